@@ -244,7 +244,8 @@ def test_a_run_that_cannot_be_written_never_fails_the_stop(
 
     monkeypatch.setattr(type(node.machine.files), "remove", refuse)
     said = node.stop()
-    assert said.code == 0 and "until then a probe takes" in said.warnings[0]
+    assert said.code == 0 and "cannot remove" in said.warnings[0]
+    assert node.probe().code == 7, "else a cleanup restarts the mail on the other node"
 
 
 def test_a_run_that_cannot_be_written_fails_the_start(
