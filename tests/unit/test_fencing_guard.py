@@ -202,6 +202,28 @@ def test_a_run_that_cannot_be_written_never_fails_the_stop(guard: GuardNode) -> 
     assert answer.code == 0 and "WARNING: cannot remove /run/mailha" in answer.log
 
 
+def test_a_group_that_left_while_run_was_read_only_is_not_found_on_two_nodes(
+        guard: GuardNode) -> None:
+    """The next cleanup restarted the healthy mail on the other node."""
+    guard.start()
+    guard.machine.files.failing["/run"] = errno.EROFS
+    assert guard.stop().code == 0
+    assert guard.probe().code == 7
+    assert guard.start().code == 1
+    del guard.machine.files.failing["/run"]
+    assert guard.probe().code == 7
+    guard.machine.clock.sleep(1.0)
+    assert guard.start().code == guard.probe().code == 0
+    assert guard.stop().code == 0 and guard.probe().code == 7
+
+
+def test_a_node_that_can_write_nowhere_is_not_fenced_for_the_mark(guard: GuardNode) -> None:
+    guard.start()
+    guard.machine.files.failing.update({"/run": errno.EROFS, "/var": errno.EROFS})
+    answer = guard.stop()
+    assert answer.code == 0 and "until then a probe takes this resource for running" in answer.log
+
+
 # validate-all
 
 def test_validate_all_finds_what_a_start_would_be_refused_for(guard: GuardNode) -> None:
@@ -308,6 +330,21 @@ def test_a_second_resource_for_the_same_disk_is_reported(guard: GuardNode, more:
     answer = guard.monitor()
     assert answer.code == code
     assert not code or answer.reason.startswith("'copy' and 'disk' mount the same disk, /dev/vdb")
+
+
+def test_a_file_system_with_recorded_errors_is_not_green(guard: GuardNode) -> None:
+    files = guard.machine.files
+    files.put("/sys/fs/ext4/vdb/errors_count", b"0\n")
+    files.put("/sys/fs/ext4/vda1/errors_count", b"5\n")
+    guard.start()
+    guard.machine.mount("/srv/mail")
+    files.links["/sys/dev/block/8:21"] = "../../devices/virtio1/block/vdb"
+    files.links["/sys/dev/block/8:20"] = "../../devices/virtio0/block/vda/vda1"
+    assert guard.monitor().code == 0
+    files.put("/sys/fs/ext4/vdb/errors_count", b"2\n")
+    answer = guard.monitor()
+    assert answer.code == 190 and "vdb has recorded errors (2 since" in answer.reason
+    assert guard.probe().code == 0
 
 
 DRBD = """<clone id="drbd"><primitive id="replica" class="ocf" provider="linbit" type="drbd"/>

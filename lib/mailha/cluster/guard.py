@@ -92,7 +92,8 @@ def _check_fencing(call: Call, machine: Machine) -> None:
         stonith.judge(found, node=call.node, manual_node=manual_node)
     except errors.NotAllowedHere as error:
         raise errors.Degraded(error.reason, remedy=error.remedy) from None
-    warning = found.warning or disks.conflict(machine, configuration, call.resource)
+    warning = (found.warning or disks.conflict(machine, configuration, call.resource)
+               or disks.damage(machine, configuration, call.resource))
     if warning is not None:
         raise warning
 
@@ -203,9 +204,9 @@ does not answer, the result of the last start in this boot counts.
 
 monitor reports later problems as "degraded" (190), which stops and moves nothing: STONITH was
 disabled, a fencing device has failed or is for no node, a setting lets Pacemaker start without
-fencing (requires=nothing, startup-fencing=false), a second resource mounts a disk of the group.
-Before DRBD, it also shows why there is no second copy of the data, and until when: crm_mon -A has
-it as an attribute of the node, under the name of this resource.
+fencing (requires=nothing, startup-fencing=false), a second resource mounts a disk of the group,
+ext4 has recorded errors on one. Before DRBD, it also shows why there is no second copy of the data,
+and until when: crm_mon -A has it as an attribute of the node, under the name of this resource.
 
 Nothing else may mount a disk that starts after the guard, in its group or by order and colocation.
 start and stop unmount it if a container, a service with mounts of its own or a person still has it.

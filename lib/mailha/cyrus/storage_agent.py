@@ -21,6 +21,7 @@ from mailha.cyrus.imapd import Hidden, Imapd
 from mailha.cyrus.profile import CONFIGURATION, PARTITIONS
 from mailha.cyrus.rules import BLOCK, LASTING, PRODUCTS, SPLIT, STRICT, Requirements, StoragePath
 from mailha.cyrus.verdict import Survey, Verdict
+from mailha.node.disks import REPAIR
 from mailha.node.files import pack, unpack
 from mailha.node.machine import Machine
 from mailha.services import data
@@ -283,7 +284,7 @@ def monitor(call: Call, machine: Machine) -> None:
     if reason:
         _report(call, f"{REFUSED}: {reason}", remedy)
     elif damaged:
-        _report(call, damaged, verdict.CHECK)
+        _report(call, damaged, REPAIR)
 
 
 def _targets_now(call: Call, survey: Survey, requirements: Requirements, marker: Marker

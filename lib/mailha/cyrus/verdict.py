@@ -33,9 +33,6 @@ subvolume of it. A directory there is what is left where the mail's own disk is 
 TIMEOUT = 5.0
 """Seconds for following symbolic links on a disk that answers slowly."""
 
-CHECK = "stop the mail, unmount it on every node, and check it with 'fsck -f'"
-"""What to do about errors that a file system has recorded."""
-
 WRITABLE = "it must be writable"
 """The rule, of whatever is read-only."""
 
@@ -376,7 +373,7 @@ class _Examination:
         self.verdict.warnings.extend(found.warnings)
         if found.damage:
             self.verdict.damage = found.damage
-            self.verdict.warnings.append(f"{found.damage}; {CHECK}")
+            self.verdict.warnings.append(f"{found.damage}; {disks.REPAIR}")
         for fault in found.faults:
             return self._refuse(mount, fault.reason, fault.remedy, inside=inside)
         return True

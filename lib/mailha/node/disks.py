@@ -25,6 +25,9 @@ DEV = "/dev/"
 EXT4 = "/sys/fs/ext4"
 """It has a directory for each ext4 that is mounted anywhere on this node."""
 
+REPAIR = "stop the mail, unmount it on every node, and check it with 'fsck -f'"
+"""What to do about errors that a file system has recorded."""
+
 VIRTUAL = "/devices/virtual/"
 """In the path in /sys of a device without hardware of its own."""
 
@@ -173,10 +176,8 @@ class _Walk:
         state = state_of(self._machine, base, link, name, partition)
         self._chain.names.append(f"{name} ({state.words})" if state.words else name)
         self._chain.warnings.extend(state.warnings)
-        errors_count = text(self._machine, f"{EXT4}/{name}/errors_count") if depth == 0 else ""
-        if errors_count not in ("", "0"):
-            self._chain.damage = (f"the file system on {name} has recorded errors ({errors_count} "
-                                  "since its last check), and may be losing mail")
+        if depth == 0:
+            self._chain.damage = damage(self._machine, name) or self._chain.damage
         if depth == 0 and text(self._machine, f"{base}/ro") == "1":
             self._fault(f"its device {name} is read-only",
                         "see the kernel's log for errors of it; a DRBD must be primary here")
@@ -336,6 +337,13 @@ def _kind(machine: Machine, base: str, link: str, name: str) -> str:
         if part in link:
             return words
     return ""
+
+
+def damage(machine: Machine, name: str) -> str:
+    """Return that the ext4 on a device ("sdb1") has recorded errors, "" if it has none."""
+    count = text(machine, f"{EXT4}/{name}/errors_count")
+    return "" if count in ("", "0") else (f"the file system on {name} has recorded errors ({count} "
+                                          "since its last check), and may be losing mail")
 
 
 def text(machine: Machine, path: str) -> str:
