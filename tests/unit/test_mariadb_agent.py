@@ -13,6 +13,7 @@ from kopano_node import mysql_greeting, mysql_refusal
 
 from mailha.agent import run
 from mailha.mariadb import agent as mariadb
+from mailha.services import data
 
 SOCKET = "/run/mysqld/mysqld.sock"
 TIMEOUTS = {"start": 900, "stop": 300, "monitor": 100}
@@ -102,6 +103,23 @@ def test_a_recovery_of_innodb_that_outlasts_the_start_is_not_cut_short(node):
     assert code == 190 and "mariadb.service is activating" in reason
     assert node.watch(3000) == [190, 0]
     assert node.alive() == [recovering]
+
+
+def test_a_server_that_cannot_start_on_a_full_disk_starts_when_there_is_room(node, monkeypatch):
+    """Both nodes gave up, and mail stayed away for ten minutes after somebody had made room."""
+    full = {"/srv/mysql": "0 MiB left"}
+    monkeypatch.setattr(data, "_why_full", lambda directory: full.get(directory, ""))
+    node.machine.children.answer(["my_print_defaults"], stdout=b"--datadir=/srv/mysql\n")
+    node.unit.notify_after, node.server.exit_after = 5.0, 0.3
+
+    def make_room():
+        full.clear()
+        node.server.exit_after = None
+
+    node.machine.clock.after(200.0, make_room)
+    begin = node.machine.clock.monotonic()
+    assert node.call("start") == node.monitor() == (0, "")
+    assert 200 <= node.machine.clock.monotonic() - begin < 220
 
 
 @pytest.mark.parametrize("habits", [{"ignores_term": False}, {"ignores_term": True}])

@@ -18,7 +18,7 @@ from mailha.mariadb.database import Database
 from mailha.mariadb.durability import Danger
 from mailha.node.files import of_resource, pack, unpack
 from mailha.node.machine import Machine
-from mailha.services import evidence, managers, records
+from mailha.services import data, evidence, managers, records
 from mailha.services.evidence import STARTING, STOPPING
 from mailha.services.lasting import Lasting
 from mailha.services.mailserver import MailServer
@@ -78,7 +78,8 @@ def _start(call: Call, machine: Machine) -> None:
         manager.prepare(call.left() / 4)
         try:
             Start(machine, group, manager, deadline=deadline, log=call.log,
-                  explain=lambda service: _last_words(machine, service.unit, begin)).run()
+                  explain=lambda service: _last_words(machine, service.unit, begin),
+                  full_disk=lambda: _full_disk(call, machine, group)).run()
         except errors.BudgetSpent as error:
             [seen] = evidence.look(machine, group, timeout=1.0, sockets=False)
             if seen.phase != STARTING or not seen.processes:
@@ -86,6 +87,15 @@ def _start(call: Call, machine: Machine) -> None:
             call.log.warning(f"{error.reason}; it is left to go on")
     finally:
         held.release()
+
+
+def _full_disk(call: Call, machine: Machine, group: Group) -> errors.Degraded | None:
+    """Return that the disk with the data is full; None if it is not, or if that is not known."""
+    try:
+        directory = durability.configured(machine).get("datadir", durability.DATA)
+    except errors.Failed:
+        return None
+    return data.full_disk(call, machine, group._replace(mount_points=[directory]))
 
 
 def _last_words(machine: Machine, unit: str, since: float) -> str:
@@ -238,7 +248,8 @@ not notice a server that hangs.
 
 start returns when the unit is ready. Nothing interrupts the recovery of InnoDB after a crash: if it
 takes longer than the timeout, start succeeds, and the monitor says "degraded" (190) until the
-server is ready.
+server is ready. A server that cannot start because its disk is full is started again as soon as
+there is room, within the timeout.
 
 monitor asks for the greeting on the local socket. Any answer is good, also "Too many connections".
 A silent server is "degraded" (190), and fails after five minutes, so that Pacemaker restarts it. A

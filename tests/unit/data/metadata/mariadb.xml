@@ -27,7 +27,8 @@ not notice a server that hangs.
 
 start returns when the unit is ready. Nothing interrupts the recovery of InnoDB after a crash: if it
 takes longer than the timeout, start succeeds, and the monitor says "degraded" (190) until the
-server is ready.
+server is ready. A server that cannot start because its disk is full is started again as soon as
+there is room, within the timeout.
 
 monitor asks for the greeting on the local socket. Any answer is good, also "Too many connections".
 A silent server is "degraded" (190), and fails after five minutes, so that Pacemaker restarts it. A
