@@ -74,6 +74,30 @@ def test_a_service_found_stopped_by_a_signal_is_broken_and_not_waited_for() -> N
         start(where, group())
 
 
+def test_a_pid_file_that_a_full_run_has_left_empty_is_not_waited_for_until_the_timeout() -> None:
+    """systemd calls such a PostgreSQL "activating" for ever, and mail waited for 15 minutes."""
+    where = machine()
+    unit(where, "server").notify_after = 10000.0
+    unit(where, "server").properties["pid_file"] = "/run/server.pid"
+    where.files.put("/run/server.pid", b"")
+    begin = where.clock.monotonic()
+    with pytest.raises(errors.Failed, match="/run/server.pid is empty"):
+        start(where, group(), budget=900.0)
+    assert where.clock.monotonic() - begin < 40.0
+
+
+@pytest.mark.parametrize("written_after", [10.0, None])
+def test_a_server_that_starts_slowly_is_waited_for(written_after: Optional[float]) -> None:
+    where = machine()
+    unit(where, "server").notify_after = 300.0
+    unit(where, "server").properties["pid_file"] = "/run/server.pid"
+    if written_after:
+        where.files.put("/run/server.pid", b"")
+        where.clock.after(written_after, lambda: where.files.put("/run/server.pid", b"77\n"))
+    start(where, group(), budget=900.0)
+    assert serves(where, group())
+
+
 def test_a_stop_that_is_not_done_is_waited_for_and_then_started_over() -> None:
     where = machine(server={"term_takes": 20.0})
     start(where, group())

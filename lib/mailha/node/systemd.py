@@ -54,7 +54,7 @@ class Unit(NamedTuple):
     has changed since systemd read it. enabled: whether it starts at boot, in systemd's word
     ("enabled", "disabled", "static"...). restart, stop_timeout: of the same settings, "infinity"
     being possible. condition, assertion: whether those held when it was last started. result: how
-    it ended, "success" if it did not fail. kind: of a service, as in Type=.
+    it ended, "success" if it did not fail. kind, pid_file: of a service, as in Type= and PIDFile=.
     """
 
     name: str
@@ -73,6 +73,7 @@ class Unit(NamedTuple):
     assertion: bool = True
     result: str = "success"
     kind: str = ""
+    pid_file: str = ""
 
     @property
     def only_groups(self) -> bool:
@@ -82,7 +83,7 @@ class Unit(NamedTuple):
 
 _PROPERTIES = ("Id", "LoadState", "ActiveState", "SubState", "Job", "ControlGroup", "ExecStart",
                "FragmentPath", "DropInPaths", "NeedDaemonReload", "UnitFileState", "Restart",
-               "TimeoutStopUSec", "ConditionResult", "AssertResult", "Result", "Type")
+               "TimeoutStopUSec", "ConditionResult", "AssertResult", "Result", "Type", "PIDFile")
 
 
 class Systemd:
@@ -281,7 +282,7 @@ def _unit(name: str, properties: dict[str, list[str]], job: str) -> Unit:
                 outdated=one("NeedDaemonReload") == "yes", enabled=one("UnitFileState"),
                 restart=one("Restart", "no"), stop_timeout=one("TimeoutStopUSec", "infinity"),
                 condition=one("ConditionResult") != "no", assertion=one("AssertResult") != "no",
-                result=one("Result", "success"), kind=one("Type"))
+                result=one("Result", "success"), kind=one("Type"), pid_file=one("PIDFile"))
 
 
 def _is_loadable(name: str) -> bool:

@@ -46,6 +46,8 @@ CLOCK_TOLERANCE = 1.0
 GREETING_TIMEOUT = 2.0
 # Seconds after which the log says what is waited for.
 LONG = 10.0
+# Seconds for which a pid file may be empty while its service starts. It is written at once.
+EMPTY_PID_FILE = 30.0
 # Seconds for an answer of systemd after the deadline: the reason still has to be reported in time.
 LAST_SYSTEMD_TIMEOUT = 0.5
 # The part of what is left of the timeout that optional services may take.
@@ -215,6 +217,14 @@ def _is_older_than_guard(machine: Machine, state: Health, guarded: float | None)
     return machine.clock.wall() - oldest < guarded - CLOCK_TOLERANCE
 
 
+def _is_empty(machine: Machine, path: str) -> bool:
+    """Return whether a file in /run is there and empty. Elsewhere a disk might hang."""
+    try:
+        return path.startswith("/run/") and machine.files.read(path) == b""
+    except (OSError, errors.Failed):
+        return False
+
+
 class Start:
     """One start of a group.
 
@@ -243,6 +253,7 @@ class Start:
         self._without_room: set[str] = set()
         self._last_reason: dict[str, str] = {}
         self._empty: set[str] = set()
+        self._without_pid: dict[str, float] = {}
         self._kill_times: dict[tuple[int, int], float] = {}
 
     def run(self) -> None:
@@ -339,9 +350,24 @@ class Start:
             self._require_room(state)
             return
         if not state.serves:
+            self._require_pid(state)
             self._last_reason[service.name] = state.reason
             return
         self._check_greeting(state)
+
+    def _require_pid(self, state: Health) -> None:
+        """Raise errors.Failed if systemd waits for a pid file that stays empty.
+
+        A full /run leaves it so, and PostgreSQL does not write it again. Its unit has no timeout.
+        """
+        name, unit = state.service.name, state.unit
+        if unit is None or unit.sub != "start" or not _is_empty(self._machine, unit.pid_file):
+            self._without_pid.pop(name, None)
+            return
+        now = self._machine.clock.monotonic()
+        if now - self._without_pid.setdefault(name, now) >= EMPTY_PID_FILE:
+            raise errors.Failed(f"{name}: its pid file {unit.pid_file} is empty, and systemd waits "
+                                "for it", remedy="see whether that file system is full")
 
     def _require_room(self, state: Health) -> None:
         """Raise errors.Failed for a service that has ended, unless the disk of its data is full.
