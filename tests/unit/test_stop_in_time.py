@@ -6,6 +6,7 @@ Mail is away for as long as a stop lasts: a changeover begins with one.
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 
 import bluemind_node
@@ -110,11 +111,38 @@ def test_a_worker_of_cyrus_that_still_writes_is_not_killed_nor_is_its_master(
     assert killed(cyrus) == []
 
 
-def test_a_hanging_disk_does_not_delay_the_fencing_by_ten_minutes(node: Node) -> None:
+def wait_for_disk(node: Node, name: str, turns: int = 7) -> None:
+    """Let a thread of a service wait in the kernel, after it has run so many times."""
+    its = node.main(name)
+    its.program.unkillable = its.program.ignores_term = True
+    node.machine.files.put(
+        f"/proc/{its.pid}/task/{its.pid + 1000}/status",
+        b"Name:\tx\nState:\tD (disk sleep)\nvoluntary_ctxt_switches:\t%d\n" % turns)
+
+
+@pytest.mark.parametrize("storage, least, most", [
+    ({}, 120.0, 135.0),
+    ({"/sys/class/iscsi_session/session1/recovery_tmo": b"15\n"}, 120.0, 135.0),
+    ({"/sys/class/iscsi_session/session1/recovery_tmo": b"200\n"}, 200.0, 215.0),
+    ({"/sys/block/dm-0/dm/uuid": b"mpath-3600a0b8\n"}, 500.0, 600.0)])
+def test_a_hanging_disk_delays_the_fencing_no_longer_than_the_storage_may_take(
+        node: Node, storage: dict[str, bytes], least: float, most: float) -> None:
     node.started()
+    for path, content in storage.items():
+        node.machine.files.put(path, content)
     for name in ("spooler", "server"):
-        its = node.main(name)
-        its.state, its.program.unkillable, its.program.ignores_term = "D", True, True
+        wait_for_disk(node, name)
     answer = node.stop()
-    assert answer.code == 1 and "it hangs in the kernel (state D)" in answer.reason
-    assert 120.0 < answer.seconds < 300.0
+    assert answer.code == 1 and "the node has to be fenced" in answer.reason
+    assert least < answer.seconds < most
+
+
+def test_an_upgrade_on_a_slow_disk_is_not_taken_for_one_that_hangs(node: Node) -> None:
+    node.started()
+    server = node.main("server")
+    node.machine.files.put(f"/proc/{server.pid}/root/tmp/kopano-upgrade-lock", b"")
+    for minute in range(7):
+        node.machine.clock.after(60.0 * minute + 1, partial(wait_for_disk, node, "server", minute))
+    server.program.term_takes = 450.0
+    answer = node.stop()
+    assert answer.code == 0 and answer.seconds >= 450.0 and killed(node) == []

@@ -6,9 +6,9 @@
 * One SIGTERM each, ever. The second one kills a Kopano server in the middle of a database upgrade,
   and so would an agent that was killed at its timeout and is called again; therefore it is written
   down which processes have had theirs.
-* SIGKILL to what has not ended when its time is over: Stop._kill_time() alone decides that. What
-  may upgrade or recover a database has no limit of its own, but the whole timeout, less what
-  killing and proof need.
+* SIGKILL to what has not ended when its time is over: Stop._kill_time() decides that. What may
+  upgrade or recover a database has no limit of its own, but the whole timeout, less what killing
+  and proof need. Only a dead disk ends that sooner (hanging.py).
 * Success means that no process lives: none in the units' control groups, none that runs one of the
   programs with the group's configuration, whatever unit, record or pid file says.
 * Nothing here reads a configuration or asks whether the stop is allowed. A stop that fails fences
@@ -27,6 +27,7 @@ from mailha.node.machine import Machine
 from mailha.node.processes import Process
 from mailha.services import evidence, records
 from mailha.services.evidence import DOWN, STARTING, STOPPING, Health
+from mailha.services.hanging import DiskWatch
 from mailha.services.mailserver import MailServer
 from mailha.services.managers import CONT, KILL, TERM, Manager, manager_of
 from mailha.services.service import DIRECT, Group, Service
@@ -46,9 +47,8 @@ KILL_SHARE, KILL_LEAST, KILL_MOST = 0.15, 1.0, 15.0
 # was stopped with clients that come and go burns a core for ever then, and writes nothing
 # (github.com/cyrusimap/cyrus-imapd/issues/5309).
 MASTER_TIMEOUT = 5.0
-# Seconds for which a process that has had SIGKILL may hang in the kernel. Storage that comes back
-# does so before, or says that it is dead (replacement_timeout of open-iscsi).
-DISK_TIMEOUT = 120.0
+# Seconds between two looks for what hangs on a disk. A usual stop is over before the first one.
+DISK_PAUSE = 4.0
 # Seconds that systemd may leave a stop in its queue before the processes get their SIGTERM from us.
 # At the shutdown of the node the order of a unit waits for Pacemaker, which waits for us.
 QUEUE_TIMEOUT = 1.0
@@ -153,6 +153,9 @@ class Stop:
         self._alone_since: dict[str, float] = {}
         self._killed: dict[str, float] = {}
         self._systemd_is_silent = False
+        self._disks = DiskWatch(machine)
+        self._next_look_at_disks = machine.clock.monotonic() + DISK_PAUSE
+        self._hanging: set[str] = set()
 
     def run(self) -> None:
         """Stop every service and return when no process of the group lives any more.
@@ -197,9 +200,8 @@ class Stop:
             now = self._machine.clock.monotonic()
             if not left or has_waited and now >= give_up:
                 return
-            if all(state.service.name in self._killed for state in left) \
-                    and now - min(self._killed.values()) >= DISK_TIMEOUT:
-                return
+            if now >= self._next_look_at_disks:
+                self._end_what_hangs()
             for state in left:
                 if state.service.name in self._ending_since \
                         and now >= self._kill_time(state, end, now):
@@ -211,6 +213,17 @@ class Stop:
             self._machine.clock.sleep(min(evidence.pause(now - begin),
                                           max(0.05, end - now) if now < end else 0.25))
             has_waited = True
+
+    def _end_what_hangs(self) -> None:
+        """Kill services that hang on a dead disk. Raises errors.Failed if that has not helped."""
+        left = self._living(list(self._group.services))
+        killed, self._hanging = self._hanging, self._disks.hanging(left)
+        self._next_look_at_disks = self._machine.clock.monotonic() + DISK_PAUSE
+        stuck = [state for state in left if state.service.name in self._hanging]
+        if any(state.service.name in killed for state in stuck):
+            raise _still_alive(stuck, hangs=True)
+        for state in stuck:
+            self._kill(state)
 
     def _kill_time(self, state: Health, end: float, now: float) -> float:
         """Return when a service that was ordered to end is killed.
@@ -322,14 +335,8 @@ class Stop:
         """Raise errors.Failed unless nothing of the whole group lives."""
         left = self._living(list(self._group.services))
         if left:
-            stuck = [process for state in left for process in state.processes]
-            hangs = any(process.state == "D" for process in stuck)
-            raise errors.Failed(
-                "still alive: " + "; ".join(f"{state.service.name}: "
-                                            f"{_names(state.processes) or state.reason}"
-                                            for state in left),
-                remedy="it hangs in the kernel (state D), usually on a dead disk; the node has to "
-                       "be fenced" if hangs else "see its log; the node has to be fenced")
+            raise _still_alive(left, hangs=any(process.state == "D" for state in left
+                                               for process in state.processes))
         for state in self._look(list(self._group.services)):
             if state.unit is not None and state.unit.active == "failed":
                 self._manager.forget_failure(state.service, self._systemd_timeout())
@@ -397,6 +404,15 @@ class _Signalled:
             self._files.remove(self._path)
         except errors.MailhaError:
             pass
+
+
+def _still_alive(left: list[Health], *, hangs: bool) -> errors.Failed:
+    """Return the failure of a stop. hangs: whether a process waits in the kernel."""
+    return errors.Failed(
+        "still alive: " + "; ".join(f"{state.service.name}: "
+                                    f"{_names(state.processes) or state.reason}" for state in left),
+        remedy="it hangs in the kernel (state D), usually on a dead disk; the node has to be fenced"
+        if hangs else "see its log; the node has to be fenced")
 
 
 def _names(processes: Sequence[Process]) -> str:
