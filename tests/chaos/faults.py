@@ -13,7 +13,7 @@ import re
 import signal
 from typing import Dict, List, NamedTuple, Union
 
-from chaos import harm
+from chaos import harm, scarcity
 from chaos.harm import NODES, Harm
 from twonode.lab import Lab
 
@@ -24,6 +24,9 @@ HARDLY = 15.0
 """Seconds for which mail may be away where a fault is no reason to interrupt it: a busy machine."""
 
 UNTIL_HEALED = math.inf
+
+DISK_AWAY = 240.0
+"""A disk that hangs has two minutes to come back, from the time at which a monitor has failed."""
 
 CABLES = ("management", "lan", "interconnect")
 
@@ -58,15 +61,22 @@ class Strike(NamedTuple):
         return f"{self.name}:{self.node}" + (f"@{self.after:g}" if self.after else "")
 
 
-# NODE and OTHER are the nodes' names. GROUP is a group whose mail is on this node, DISK where it is
-# mounted; a shared disk is named after its group.
+# NODE and OTHER are the nodes' names. NAME is that of a shared disk with mail that is mounted on
+# this node, and DISK where.
 PREAMBLE = r"""
 disks() { sed -n 's!^/dev/san-\([^ ]*\) \([^ ]*\) .*!\1 \2!p' /proc/mounts; }
 mail=$(disks | grep -v ^mysql | head -n 1)
-GROUP=${mail% *} DISK=${mail#* }
+NAME=${mail% *} DISK=${mail#* }
+group_of() {    # NAME of a shared disk
+    cibadmin --query --xpath "//group[.//nvpair[@value='/dev/san-$1']]" |
+        sed -n 's/^<group id="\([^"]*\)".*/\1/p'
+}
 mail_is_here() { [ "$mail" ] || exit 3; }
-move() { mail_is_here; crm_resource --move --resource "$GROUP" --node "$OTHER"; }
-restart() { mail_is_here; setsid crm_resource --restart --resource "$GROUP" >/dev/null 2>&1 & }
+move() { mail_is_here; crm_resource --move --resource "$(group_of "$NAME")" --node "$OTHER"; }
+restart() {
+    mail_is_here
+    setsid crm_resource --restart --resource "$(group_of "$NAME")" >/dev/null 2>&1 &
+}
 units() {
     systemctl list-units --plain --no-legend --state=active "$1.service" "$1@*.service" |
         cut -d ' ' -f 1
@@ -129,12 +139,15 @@ for directory in /var/lib/pacemaker /var/lib/corosync /var/log /var/tmp; do
 done
 """
 
+READ_ONLY_RUN = "mount --bind --make-private /run /run && mount -o remount,bind,ro /run"
+WRITABLE_RUN = "findmnt -n -o OPTIONS /run | grep -q ^ro && umount -l /run"
+
 MOUNT_BY_HAND = r"""
 for device in /dev/san-*; do
     grep -q "^$device " /proc/mounts && continue
     mkdir -p /run/chaos-disk
     mount -o ro,noload "$device" /run/chaos-disk
-    crm_resource --move --resource "${device#/dev/san-}" --node "$NODE"
+    crm_resource --move --resource "$(group_of "${device#/dev/san-}")" --node "$NODE"
     exit
 done
 exit 3
@@ -198,6 +211,9 @@ FAULTS: Dict[str, Fault] = {
                    fenced=True),
     "both-off": Fault("loses its power, as the other one does", harm.both(Lab.poweroff),
                       harm.both(Lab.poweron), 5, UNTIL_HEALED, fenced=True),
+    "both-off-one-late": Fault("loses its power, as the other one does, and is back long before it:"
+                               " by design it waits for that (wait_for_all)", harm.late_return,
+                               harm.start_other, 60, UNTIL_HEALED, fenced=True),
     "reboot": Fault("is rebooted", "systemctl reboot"),
     "shutdown": Fault("is shut down", Lab.shutdown, Lab.poweron, 20),
     "restart-alone": Fault("has its cluster restarted while the other one is away for repair: by "
@@ -215,6 +231,14 @@ FAULTS: Dict[str, Fault] = {
                   fenced=True),
     "mute": Fault("is not heard, and hears", harm.lose(100, [harm.SENDS]), harm.deliver, 60,
                   fenced=True),
+    "deaf-lan": Fault("hears nothing in the mail network, and is heard",
+                      harm.lose(100, [harm.RECEIVES], ["eth0"]), harm.deliver, 60),
+    "mute-lan": Fault("is not heard in the mail network, and hears",
+                      harm.lose(100, [harm.SENDS], ["eth0"]), harm.deliver, 60),
+    "double-packets": Fault("has each of its packets arrive twice", harm.double_packets,
+                            harm.deliver, 40, HARDLY),
+    "same-address": Fault("shares the address of the mail with a third machine", harm.take_address,
+                          away=UNTIL_HEALED),
     "switch-restarts": Fault("has lost the mail network, as the other one has",
                              harm.both(harm.cut("lan", "management")),
                              harm.both(harm.heal("lan", "management")), 45, UNTIL_HEALED),
@@ -228,8 +252,13 @@ FAULTS: Dict[str, Fault] = {
                       "mv /etc/resolv.conf.chaos /etc/resolv.conf", 60, UNTIL_HEALED),
     # -- fencing
     "late-bmc": Fault("hangs, and its BMC takes 20 s for the first order",
-                      harm.each(harm.wake_slowly, harm.hang), harm.each(harm.obey, harm.go_on), 60,
-                      fenced=True),
+                      harm.each(harm.wake_slowly(20), harm.hang), harm.each(harm.obey, harm.go_on),
+                      60, fenced=True),
+    "too-late-bmc": Fault("hangs, and its BMC takes 150 s for the first order: more than a fencing "
+                          "may take", harm.each(harm.wake_slowly(150), harm.hang),
+                          harm.each(harm.obey, harm.go_on), 170, 240, fenced=True),
+    "bmc-restarts": Fault("hangs, and its BMC restarts at the first order", harm.restart_at_order,
+                          harm.each(harm.obey, harm.go_on), 30, fenced=True),
     "cut-management": Fault("has lost the way to the BMCs",
                             harm.cut("management"), harm.heal("management"), 40, HARDLY),
     "mute-bmc": Fault("has a BMC that does not answer",
@@ -260,15 +289,29 @@ FAULTS: Dict[str, Fault] = {
                       40),
     "full-var": Fault("has a full /var", FILL_VAR,
                       "grep ^chaos-var /proc/mounts | cut -d ' ' -f 2 | xargs -r umount -l", 40),
-    "readonly-run": Fault("has a read-only /run", "mount --bind /run /run && "
-                          "mount --make-private /run && mount -o remount,bind,ro /run",
-                          "findmnt -n -o OPTIONS /run | grep -q ^ro && umount -l /run", 40),
+    "readonly-run": Fault("has a read-only /run", READ_ONLY_RUN, WRITABLE_RUN, 40),
+    "readonly-run-and-move": Fault("hands its mail over while its /run is read-only, and somebody "
+                                   "refreshes all resources after that",
+                                   f"mail_is_here; {READ_ONLY_RUN} && move",
+                                   f"{WRITABLE_RUN} && crm_resource --refresh", 20),
     "no-inodes": Fault("has a mail disk with room, but not for one more file", NO_INODES, EMPTY, 40,
                        UNTIL_HEALED),
+    # -- processes, memory, processor
+    "no-processes": Fault("can start hardly any process", scarcity.limit_processes(60),
+                          away=UNTIL_HEALED, fenced=True),
+    "no-memory": Fault("has hardly any memory left", scarcity.limit_memory(45), away=UNTIL_HEALED,
+                       fenced=True),
+    "starved": Fault("runs a tenth of the time", scarcity.starve(60), fenced=True),
     # -- what hangs or dies
     "hang": Fault("hangs as a whole, as with a kernel that does", harm.hang, harm.go_on, 25,
                   fenced=True),
     "disk-dies": Fault("gets nothing but errors from the mail disk", DISK_DIES, fenced=True),
+    "disk-hangs": Fault("has a mail disk that takes no write any more", scarcity.stall_disks(600),
+                        away=DISK_AWAY, fenced=True),
+    "disk-stalls": Fault("has a mail disk that takes no write for 25 s", scarcity.stall_disks(25),
+                         away=25 + HARDLY),
+    "slow-disk": Fault("has a mail disk on which a write takes seconds",
+                       scarcity.stall_disks(2, times=30), away=UNTIL_HEALED),
     "freeze-systemd": Fault("has a systemd that hangs", harm.send_systemd(signal.SIGSTOP),
                             harm.send_systemd(signal.SIGCONT), 60, fenced=True),
     "freeze-journald": Fault("has a journal that hangs: whoever logs much waits for it",
@@ -296,6 +339,8 @@ FAULTS: Dict[str, Fault] = {
                      away=HARDLY),
     "half-upgrade": Fault("has an upgrade of mailha killed in the middle", harm.upgrade_halfway,
                           harm.reinstall, 40, HARDLY),
+    "upgrade-cluster": Fault("has Corosync and Pacemaker upgraded",
+                             "dpkg-reconfigure --frontend=noninteractive corosync pacemaker"),
     "reload-and-move": Fault("hands its mail over while systemd reads its units anew",
                              "move & for n in $(seq 15); do systemctl daemon-reload; done; wait"),
     "reexec-and-move": Fault("hands its mail over while systemd starts anew",
@@ -320,6 +365,10 @@ SERVICES: Dict[str, List[str]] = {
 """Product -> names of units, or of processes that have none of their own. The first is the unit
 that somebody stops by hand."""
 
+PACKAGES = {"kopano": "mariadb-server", "cyrus": "cyrus-common postfix", "buddies": "cyrus-common",
+            "dovecot": "dovecot-core postfix", "bluemind": "postgresql-common postfix"}
+"""Product -> Debian's packages whose upgrade restarts something of it."""
+
 DATABASES = ("mariadb", "postgresql")
 
 DATABASE_AWAY = 420.0
@@ -339,6 +388,9 @@ def of(product: str) -> Dict[str, Fault]:
     for verb in ("stop", "restart"):
         found[f"systemctl-{verb}"] = Fault(f"is where somebody calls systemctl {verb} {unit}",
                                            f"mail_is_here; systemctl {verb} $(units {unit})")
+    found["upgrade-server"] = Fault(
+        f"has {PACKAGES[product]} upgraded",
+        f"mail_is_here; dpkg-reconfigure --frontend=noninteractive {PACKAGES[product]}")
     found["no-descriptors"] = Fault("has a mail server that may open one more file",
                                     NO_DESCRIPTORS % unit)
     if product == "kopano":

@@ -7,6 +7,7 @@ nftables, which are the host's, in the network namespace of the laboratory.
 
 from __future__ import annotations
 
+import contextlib
 import os
 import signal
 import subprocess
@@ -36,6 +37,20 @@ done
 pkill -KILL dpkg
 """
 """Install the package again, and kill dpkg as soon as it has unpacked something."""
+
+STRANGER = r"""
+ip link add eth0 type veth peer name stranger netns "/proc/$$/fd/0"
+ip address add 198.51.100.100/24 dev eth0
+ip link set eth0 up
+nsenter --net="/proc/$$/fd/0" ip link set stranger master lan up
+for second in $(seq 40); do
+    ip neighbour flush dev eth0
+    bash -c 'echo >/dev/udp/198.51.100.1/9'
+    sleep 1
+done
+"""
+"""Be a machine with the address of the mail. Each question by ARP says who has it. Its input is
+the network namespace of the switches."""
 
 
 def other(node: str) -> str:
@@ -74,6 +89,13 @@ def blink(lab: Lab, node: str) -> None:
     lab.poweron(node)
 
 
+def late_return(lab: Lab, node: str) -> None:
+    """Take the power of both nodes away, and give it back to this one alone."""
+    for name in NODES:
+        lab.poweroff(name)
+    lab.poweron(node)
+
+
 # -- cables and switches -------------------------------------------------------------------------
 
 def cut(*links: str) -> Harm:
@@ -95,15 +117,23 @@ def flap(lab: Lab, node: str) -> None:
         time.sleep(2.5)
 
 
-def lose(percent: int, ways: Sequence[str] = (RECEIVES, SENDS)) -> Harm:
+def lose(percent: int, ways: Sequence[str] = (RECEIVES, SENDS),
+         cards: Sequence[str] = CARDS) -> Harm:
     """Return a function that lets the switches lose so many of a node's packets."""
     some = "" if percent == 100 else f"numgen random mod 100 < {percent} "
 
     def do(lab: Lab, node: str) -> None:
-        rules = "\n".join(f'{way} "{node}-{card}" {some}drop' for way in ways for card in CARDS)
+        rules = "\n".join(f'{way} "{node}-{card}" {some}drop' for way in ways for card in cards)
         _filter(lab, "\n".join(f"chain {hook} {{ type filter hook {hook} priority 0; {rules}\n}}"
                                for hook in ("forward", "input", "output")))
     return do
+
+
+def double_packets(lab: Lab, node: str) -> None:
+    """Let each packet of a node reach the other one twice."""
+    _filter(lab, "\n".join(
+        f'chain {card} {{ type filter hook ingress device "{node}-{card}" priority 0; '
+        f'dup to "{other(node)}-{card}"\n}}' for card in CARDS[:2]), "netdev")
 
 
 def no_pings(lab: Lab, node: str) -> None:
@@ -113,14 +143,22 @@ def no_pings(lab: Lab, node: str) -> None:
 
 def deliver(lab: Lab, node: str) -> None:
     """Let the switches lose nothing any more."""
-    _filter(lab, "")
+    for family in ("bridge", "netdev"):
+        _filter(lab, "", family)
 
 
-def _filter(lab: Lab, chains: str) -> None:
+def _filter(lab: Lab, chains: str, family: str = "bridge") -> None:
     with lab.network():
         subprocess.run(["nft", "-f", "-"], check=True, timeout=30, universal_newlines=True,
-                       input="table bridge chaos {}\ndelete table bridge chaos\n"
-                             f"table bridge chaos {{\n{chains}\n}}\n")
+                       input=f"table {family} chaos {{}}\ndelete table {family} chaos\n"
+                             f"table {family} chaos {{\n{chains}\n}}\n")
+
+
+def take_address(lab: Lab, node: str) -> None:
+    """Let a third machine of the mail network have the address of the mail for 40 s."""
+    with lab.network(), open("/proc/thread-self/ns/net") as switches:
+        subprocess.run(["unshare", "--net", "sh", "-euc", STRANGER], stdin=switches, check=True,
+                       timeout=120)
 
 
 # -- BMCs ----------------------------------------------------------------------------------------
@@ -138,20 +176,35 @@ def ignore_orders(lab: Lab, node: str) -> None:
     _at_an_order(lab, node, "exit 0")
 
 
-def wake_slowly(lab: Lab, node: str) -> None:
-    """Let the BMC of a node take 20 s for its next order, and answer nothing meanwhile."""
-    _at_an_order(lab, node, "mkdir /run/awake 2>/dev/null && sleep 20")
+def wake_slowly(seconds: int) -> Harm:
+    """Return a function that lets a BMC take so long for its next order, and answer nothing."""
+    def do(lab: Lab, node: str) -> None:
+        _at_an_order(lab, node, f"mkdir /run/ordered-{node} 2>/dev/null && sleep {seconds}")
+    return do
+
+
+def restart_at_order(lab: Lab, node: str) -> None:
+    """Let the BMC of a node forget its next order, and be away for 30 s after it."""
+    _at_an_order(lab, node, f"mkdir /run/ordered-{node} 2>/dev/null && exit 0")
+    hang(lab, node)
+    lab.client("timeout", "120", "sh", "-c",
+               f"until [ -e /run/ordered-{node} ]; do sleep 0.1; done", timeout=150, check=False)
+    lab.bmc_off(node)
+    time.sleep(30)
+    lab.bmc_on(node)
 
 
 def _at_an_order(lab: Lab, node: str, what: str) -> None:
     place = f"{bmc.DIRECTORY}/{node}"
-    lab.client("/bin/sh", "-euc", f"cd {place}; rm -rf /run/awake; mv chassis chassis.real; "
-               "cat >chassis; chmod 755 chassis", input=ORDERED.format(what=what, place=place))
+    lab.client("/bin/sh", "-euc", f"cd {place}; rm -rf /run/ordered-{node}; "
+               "[ -e chassis.real ] || mv chassis chassis.real; cat >chassis; chmod 755 chassis",
+               input=ORDERED.format(what=what, place=place))
 
 
 def obey(lab: Lab, node: str) -> None:
     """Let the BMC of a node do what it is told."""
-    lab.client("mv", f"{bmc.DIRECTORY}/{node}/chassis.real", f"{bmc.DIRECTORY}/{node}/chassis")
+    lab.client("/bin/sh", "-euc", f"cd {bmc.DIRECTORY}/{node}; "
+               "[ ! -e chassis.real ] || mv chassis.real chassis")
 
 
 # -- the machine as a whole ----------------------------------------------------------------------
@@ -168,7 +221,7 @@ def go_on(lab: Lab, node: str) -> None:
 
 def _freeze(lab: Lab, node: str, value: str) -> None:
     """Freeze all but what the laboratory has sent in, for which a node waits when it dies."""
-    for place in _group(lab, node).glob("*/cgroup.freeze"):
+    for place in group_of(lab, node).glob("*/cgroup.freeze"):
         if place.parent.name != cgroup.EXECUTE:
             place.write_text(value)
 
@@ -176,9 +229,8 @@ def _freeze(lab: Lab, node: str, value: str) -> None:
 def send_systemd(number: signal.Signals) -> Harm:
     """Return a function that sends a node's systemd a signal, which nobody in the node can."""
     def do(lab: Lab, node: str) -> None:
-        processes = (_group(lab, node) / "init.scope" / "cgroup.procs").read_text().split()
-        for process in processes[:1]:
-            os.kill(int(process), number)
+        with contextlib.suppress(OSError):      # it was fenced
+            os.kill(systemd_of(lab, node), number)
     return do
 
 
@@ -189,7 +241,7 @@ def wake(lab: Lab, node: str) -> None:
     to go on: the node would wait for it for ever.
     """
     try:
-        processes = (_group(lab, node) / cgroup.EXECUTE / "cgroup.procs").read_text().split()
+        processes = (group_of(lab, node) / cgroup.EXECUTE / "cgroup.procs").read_text().split()
     except OSError:
         return      # it is off
     for process in processes:
@@ -200,7 +252,16 @@ def wake(lab: Lab, node: str) -> None:
             pass
 
 
-def _group(lab: Lab, node: str) -> Path:
+def systemd_of(lab: Lab, node: str) -> int:
+    """Return the number of a node's systemd on the host. Raises OSError if the node is off."""
+    processes = (group_of(lab, node) / "init.scope" / "cgroup.procs").read_text().split()
+    if not processes:
+        raise ProcessLookupError(f"{node} has no systemd")
+    return int(processes[0])
+
+
+def group_of(lab: Lab, node: str) -> Path:
+    """Return the cgroup of a node."""
     place = cgroup.hierarchy()
     assert place, "the host has no cgroups of version 2"
     return place / lab.places.cgroup / node
