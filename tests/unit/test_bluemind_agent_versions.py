@@ -141,7 +141,7 @@ def test_a_package_database_that_does_not_answer_bans_no_node(mailnode: Node) ->
 def test_a_record_that_cannot_be_written_takes_no_mail_down(mailnode: Node) -> None:
     mailnode.started()
     unpack(mailnode, "4.9.3-1")
-    mailnode.machine.children.hanging.add("*")
+    mailnode.machine.children.hanging.add("work")
     assert mailnode.monitor(10).code == 0
 
 

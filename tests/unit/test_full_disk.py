@@ -124,12 +124,36 @@ def test_a_quota_that_is_used_up(server: Any, monkeypatch: pytest.MonkeyPatch) -
     assert answer.code == 190 and "quota of user" in answer.reason
 
 
-def test_a_disk_that_does_not_say_how_full_it_is(node: Node, monkeypatch: pytest.MonkeyPatch
-                                                 ) -> None:
+def test_a_disk_that_hangs_below_a_server_that_greets_is_not_green_for_ever(node: Node) -> None:
     assert node.start().code == 0
     node.machine.children.hanging.add("look")
+    begin = node.machine.clock.monotonic()
     answer = node.monitor(level=10)
-    assert answer.code == 0 and "did not answer" in answer.log
+    assert answer.code == 190
+    while answer.code == 190:
+        assert "does not answer" in answer.reason
+        answer = node.monitor()
+    assert answer.code == 1 and 120.0 <= node.machine.clock.monotonic() - begin < 160.0
+
+
+def test_a_disk_that_is_slow_now_and_then_restarts_nothing(node: Node) -> None:
+    assert node.start().code == 0
+    for _ in range(5):
+        node.machine.children.hanging.add("look")
+        assert node.monitor(level=10).code == node.monitor().code == 190
+        node.machine.children.hanging.clear()
+        assert node.monitor().code == 0
+
+
+def test_a_disk_that_answers_with_errors_is_a_failure(server: Any,
+                                                      monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(*arguments: object) -> None:
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    assert server.start().code == 0
+    monkeypatch.setattr(os, "posix_fallocate", refuse)
+    answer = server.monitor(level=10)
+    assert answer.code == 1 and "I/O errors" in answer.reason
 
 
 def test_a_full_disk_of_the_logs_keeps_nobody_from_starting(node: Node) -> None:

@@ -139,6 +139,14 @@ def test_a_server_that_hangs_is_degraded_for_five_minutes_and_then_restarted(sta
     assert started.monitor()[0] == 190, "the five minutes begin anew"
 
 
+def test_a_disk_that_hangs_below_a_server_that_greets_is_not_green(started):
+    started.server.directory = "/var/lib/mysql"
+    assert started.monitor() == (0, "")
+    started.machine.children.hanging.add("look")
+    assert "a disk does not answer" in started.monitor()[1]
+    assert started.watch(200) == [190, 1]
+
+
 def test_a_silence_that_ends_is_forgotten(started):
     for _ in range(5):
         started.script.mood = "mute"

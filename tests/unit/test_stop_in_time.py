@@ -114,7 +114,7 @@ def test_a_worker_of_cyrus_that_still_writes_is_not_killed_nor_is_its_master(
 def wait_for_disk(node: Node, name: str, turns: int = 7) -> None:
     """Let a thread of a service wait in the kernel, after it has run so many times."""
     its = node.main(name)
-    its.program.unkillable = its.program.ignores_term = True
+    its.state, its.program.unkillable, its.program.ignores_term = "D", True, True
     node.machine.files.put(
         f"/proc/{its.pid}/task/{its.pid + 1000}/status",
         b"Name:\tx\nState:\tD (disk sleep)\nvoluntary_ctxt_switches:\t%d\n" % turns)
@@ -137,12 +137,23 @@ def test_a_hanging_disk_delays_the_fencing_no_longer_than_the_storage_may_take(
     assert least < answer.seconds < most
 
 
+def test_a_stop_does_not_wait_again_for_a_disk_that_the_monitor_has_given_up(node: Node) -> None:
+    node.started()
+    node.machine.children.hanging.add("look")
+    while node.monitor(level=10).code == 190:
+        pass
+    wait_for_disk(node, "server")
+    answer = node.stop()
+    assert answer.code == 1 and "state D" in answer.reason and answer.seconds < 25.0
+
+
 def test_an_upgrade_on_a_slow_disk_is_not_taken_for_one_that_hangs(node: Node) -> None:
     node.started()
     server = node.main("server")
     node.machine.files.put(f"/proc/{server.pid}/root/tmp/kopano-upgrade-lock", b"")
     for minute in range(7):
         node.machine.clock.after(60.0 * minute + 1, partial(wait_for_disk, node, "server", minute))
-    server.program.term_takes = 450.0
+    server.program.ignores_term = True
+    node.machine.clock.after(450.0, partial(server.die, 0))
     answer = node.stop()
     assert answer.code == 0 and answer.seconds >= 450.0 and killed(node) == []

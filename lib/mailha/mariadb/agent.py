@@ -18,7 +18,7 @@ from mailha.mariadb.database import Database
 from mailha.mariadb.durability import Danger
 from mailha.node.files import of_resource, pack, unpack
 from mailha.node.machine import Machine
-from mailha.services import data, evidence, managers, records
+from mailha.services import data, evidence, hanging, managers, records
 from mailha.services.evidence import STARTING, STOPPING
 from mailha.services.lasting import Lasting
 from mailha.services.mailserver import MailServer
@@ -79,7 +79,7 @@ def _start(call: Call, machine: Machine) -> None:
         try:
             Start(machine, group, manager, deadline=deadline, log=call.log,
                   explain=lambda service: _last_words(machine, service.unit, begin),
-                  full_disk=lambda: _full_disk(call, machine, group)).run()
+                  full_disk=lambda: _full_disk(call, machine)).run()
         except errors.BudgetSpent as error:
             [seen] = evidence.look(machine, group, timeout=1.0, sockets=False)
             if seen.phase != STARTING or not seen.processes:
@@ -89,13 +89,13 @@ def _start(call: Call, machine: Machine) -> None:
         held.release()
 
 
-def _full_disk(call: Call, machine: Machine, group: Group) -> errors.Degraded | None:
+def _full_disk(call: Call, machine: Machine) -> errors.Degraded | None:
     """Return that the disk with the data is full; None if it is not, or if that is not known."""
     try:
         directory = durability.configured(machine).get("datadir", durability.DATA)
     except errors.Failed:
         return None
-    return data.full_disk(call, machine, group._replace(mount_points=[directory]))
+    return data.full_disk(call, machine, [directory])
 
 
 def _last_words(machine: Machine, unit: str, since: float) -> str:
@@ -150,7 +150,12 @@ def _monitor(call: Call, machine: Machine) -> None:
         raise errors.Degraded(seen.reason, remedy="it may be recovering its data: let it")
     if seen.unit is not None and seen.unit.active in ("inactive", "failed"):
         raise errors.Failed(seen.reason)
+    # The server works in its data directory.
+    places = {each.directory() for each in seen.processes} - {"", "/"}
+    full = hanging.check(call, machine, sorted(places))
     _check_greeting(call, machine)
+    if full is not None:
+        raise full
     if call.in_cluster:
         _check_settings(call, machine)
 
@@ -255,6 +260,9 @@ monitor asks for the greeting on the local socket. Any answer is good, also "Too
 A silent server is "degraded" (190), and fails after five minutes, so that Pacemaker restarts it. A
 server that is starting, or has no socket there, is "degraded" and left alone. monitor logs in as
 root. If root needs a password, MariaDB logs "Access denied" each time; unix_socket prevents that.
+
+monitor writes a nameless file to the data directory. A disk that is full or does not answer is
+"degraded". One that stays silent fails after two minutes; iSCSI and multipath may have longer.
 
 monitor also reads the server's settings, after a start and then every ten minutes. It reports
 "degraded" (190) if a failover or a power cut would lose acknowledged mail: a binary or redo log

@@ -88,7 +88,7 @@ def _is_marked(machine: Machine, directory: str, timeout: float) -> bool:
         raise NotMounted(f"cannot look into '{directory}': {error.reason}") from None
 
 
-def find(machine: Machine, directories: Iterable[str], timeout: float) -> errors.Degraded | None:
+def find(machine: Machine, where: Iterable[str], timeout: float) -> errors.Degraded | None:
     """Return the first of the directories that takes no more mail, as a finding; None for none.
 
     Cyrus and Kopano refuse mail (451) when a write fails, and know no limit before that. Postfix
@@ -98,7 +98,7 @@ def find(machine: Machine, directories: Iterable[str], timeout: float) -> errors
     Where that cannot be found out, as on NFS with quotas, the directory counts as good. timeout:
     seconds for all of them. Raises mailha.node.paths.DiskSilent and ChildFailed.
     """
-    places = list(directories)
+    places = list(where)
 
     def look() -> bytes:
         for place in places:
@@ -113,9 +113,13 @@ def find(machine: Machine, directories: Iterable[str], timeout: float) -> errors
         if found else None
 
 
-def full_disk(call: Call, machine: Machine, group: Group) -> errors.Degraded | None:
+def directories(call: Call, group: Group) -> list[str]:
+    """Return a directory on each disk with data of the group."""
+    return list(filter(None, group.mount_points or [call.parameters.get("data_dir")]))
+
+
+def full_disk(call: Call, machine: Machine, places: Iterable[str]) -> errors.Degraded | None:
     """Return which disk of the data takes no more mail; None if none, or if that is not known."""
-    places = group.mount_points or [each for each in [call.parameters.get("data_dir")] if each]
     try:
         return find(machine, places, min(DISK_TIMEOUT, call.left() / 2))
     except errors.MailhaError as error:
@@ -124,7 +128,10 @@ def full_disk(call: Call, machine: Machine, group: Group) -> errors.Degraded | N
 
 
 def _why_full(directory: str) -> str:
-    """Return why nothing more can be written in the directory, "" if it can."""
+    """Return why nothing more can be written in the directory, "" if it can.
+
+    Raises OSError for an I/O error.
+    """
     try:
         user = _user_of(directory)
         room = os.statvfs(directory)
@@ -138,6 +145,8 @@ def _why_full(directory: str) -> str:
             return f"the quota of user number {user} is used up"
         if error.errno == errno.ENOSPC:
             return "no more files can be made"
+        if error.errno == errno.EIO:
+            raise
     return ""
 
 
@@ -153,13 +162,14 @@ def _user_of(directory: str) -> int:
 
 
 def _write(directory: str, user: int) -> None:
-    """Allocate a nameless file as the user for a moment. Raises OSError if that is impossible."""
+    """Allocate a nameless file on the disk as the user. Raises OSError if that is impossible."""
     file = os.open(directory, os.O_TMPFILE | os.O_WRONLY | os.O_CLOEXEC, 0o600)
     try:
         os.fchown(file, user, -1)
         # Quotas do not hold for root, not even where the file belongs to somebody else.
         os.seteuid(user)
         os.posix_fallocate(file, 0, _TEST_SIZE)
+        os.fsync(file)
     finally:
         os.seteuid(os.getuid())
         os.close(file)

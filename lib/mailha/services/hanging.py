@@ -1,41 +1,88 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Which services hang on a disk that does not come back.
+"""A disk that hangs: how the monitor finds it, and when the stop gives up.
 
-No signal ends such a process, so its stop will fail, and the node will be fenced. To say so early
-gives the mail to the other node minutes sooner. A slow disk does not count: there the process runs
-between two writes.
+A mail server on such a disk greets as ever and takes no letter. So the monitor writes to the disk.
+It says "degraded" for as long as the storage may take to come back, and fails after that.
+
+No signal ends a process that waits for the disk, so the stop will fail, and the node will be
+fenced. To say so early gives the mail to the other node minutes sooner. A slow disk does not count:
+there the process runs between two writes.
 """
 
 from __future__ import annotations
 
-import math
+import errno
 import re
 from typing import Iterable, Iterator
 
 from mailha import errors
+from mailha.agent.declaration import Call
+from mailha.node.commands import ChildFailed
 from mailha.node.disks import text
 from mailha.node.machine import Machine
+from mailha.node.paths import DiskSilent
 from mailha.node.processes import Process
+from mailha.services import data, lasting
 from mailha.services.evidence import Health
 
 DISK_TIMEOUT = 120.0
 """Promise: a disk has at least these seconds to come back. It is the default of open-iscsi."""
+
+MULTIPATH_TIMEOUT = 600.0
+"""Seconds that it has with multipath, whose own limit (no_path_retry) is long or missing."""
+
+LEAST_WAIT = 8.0
+"""Seconds that a stop leaves a thread in the kernel, however long the monitor has waited before."""
+
+SILENCE_DIRECTORY = "/run/mailha/disk-silent"
+"""Holds a file for each resource whose disk does not answer: since when."""
+
+FORGOTTEN_AFTER = 1800.0
+"""Seconds after which such a file is taken for one that maintenance mode has left."""
 
 ISCSI = "/sys/class/iscsi_session"
 BLOCK = "/sys/block"
 
 
 def storage_timeout(machine: Machine) -> float:
-    """Return the seconds within which the storage of this node comes back or reports an error.
-
-    That is replacement_timeout of iSCSI. The limit of multipath (no_path_retry) is not known here,
-    so there is none.
-    """
-    if any(text(machine, f"{BLOCK}/{name}/dm/uuid").startswith("mpath-")
-           for name in machine.files.names(BLOCK)):
-        return math.inf
+    """Return the seconds within which the storage of this node comes back or reports an error."""
+    has_multipath = any(text(machine, f"{BLOCK}/{name}/dm/uuid").startswith("mpath-")
+                        for name in machine.files.names(BLOCK))
+    # The kernel's name for replacement_timeout.
     limits = [text(machine, f"{ISCSI}/{name}/recovery_tmo") for name in machine.files.names(ISCSI)]
-    return max([DISK_TIMEOUT, *(float(each) for each in limits if each.isdigit())])
+    return max([MULTIPATH_TIMEOUT if has_multipath else DISK_TIMEOUT,
+                *(float(each) for each in limits if each.isdigit())])
+
+
+def silence(call: Call, machine: Machine) -> lasting.Lasting:
+    """Return the state in which a disk of the resource does not answer."""
+    return lasting.Lasting(call, machine, SILENCE_DIRECTORY, call.resource, FORGOTTEN_AFTER)
+
+
+def check(call: Call, machine: Machine, directories: list[str]) -> errors.Degraded | None:
+    """Write to the disks, within half of the time that is left; return that one is full, or None.
+
+    Raises errors.Degraded while one does not answer. Raises errors.Failed when that has lasted for
+    longer than the storage may take, and for a disk that answers with an I/O error.
+    """
+    state, patience = silence(call, machine), round(call.left() / 2)
+    try:
+        full = data.find(machine, directories, patience)
+    except DiskSilent:
+        lasted, limit = state.seconds(at_first=patience), storage_timeout(machine)
+        what = f"a disk does not answer, for {lasted:.0f} s now: {errors.listed(directories)}"
+        if lasted >= limit:
+            raise errors.Failed(what, remedy="see the kernel's log, and the storage") from None
+        raise errors.Degraded(what, remedy="mail waits; see the kernel's log, and the storage. The "
+                                           f"resource fails after {limit:.0f} s") from None
+    except ChildFailed as error:
+        if error.errno == errno.EIO:
+            raise errors.Failed(f"a disk has I/O errors: {errors.listed(directories)}",
+                                remedy="see the kernel's log, and the storage") from None
+        call.log.warning(error.reason)
+        full = None
+    state.end()
+    return full
 
 
 class DiskWatch:
@@ -57,10 +104,13 @@ class DiskWatch:
         now = self._machine.clock.monotonic()
         try:
             self._since = {wait: self._since.get(wait, now) for wait in self._waits()}
-            limit = storage_timeout(self._machine) if self._since else math.inf
+            limit = storage_timeout(self._machine)
+            # What the monitor of any resource has waited counts: the node is fenced as a whole.
+            before = lasting.longest(self._machine, SILENCE_DIRECTORY, FORGOTTEN_AFTER)
         except errors.Failed:
             return set()
-        return {service for (service, _, _), since in self._since.items() if now - since >= limit}
+        return {service for (service, _, _), since in self._since.items()
+                if now - since >= LEAST_WAIT and max(now - since, before) >= limit}
 
     def _waits(self) -> Iterator[tuple[str, str, str]]:
         """Yield service, thread, and how often the thread has run, for each one that waits."""

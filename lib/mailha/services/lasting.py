@@ -31,21 +31,18 @@ class Lasting:
         """Return whether the state has been seen, and not its end."""
         return self._machine.files.exists(self._path)
 
-    def seconds(self) -> float:
-        """Return for how long the state has lasted, 0 if this is the first time that it is seen."""
-        files, now = self._machine.files, self._machine.clock.monotonic()
-        try:
-            lasted = now - float(files.read(self._path))
-            if 0 <= lasted < self._forgotten_after:
-                return lasted
-        except (OSError, ValueError, errors.MailhaError):
-            pass
+    def seconds(self, at_first: float = 0.0) -> float:
+        """Return for how long the state has lasted; at_first if it is seen for the first time."""
+        lasted = _read(self._machine, self._path, self._forgotten_after)
+        if lasted is not None:
+            return lasted
+        files, since = self._machine.files, self._machine.clock.monotonic() - at_first
         try:
             files.make_directory(self._directory)
-            files.write_atomic(self._path, f"{now}\n".encode())
+            files.write_atomic(self._path, f"{since}\n".encode())
         except errors.MailhaError as error:
             self._log.warning(f"{error}; so nobody knows how long this lasts")
-        return 0.0
+        return at_first
 
     def end(self) -> None:
         """Forget the state, which is over; a /run that cannot be written is only logged."""
@@ -54,3 +51,18 @@ class Lasting:
                 self._machine.files.remove(self._path)
         except errors.MailhaError as error:
             self._log.warning(str(error))
+
+
+def longest(machine: Machine, directory: str, forgotten_after: float) -> float:
+    """Return the seconds of the oldest state in a directory, 0 for none. Raises errors.Failed."""
+    return max((_read(machine, f"{directory}/{name}", forgotten_after) or 0.0
+                for name in machine.files.names(directory)), default=0.0)
+
+
+def _read(machine: Machine, path: str, forgotten_after: float) -> float | None:
+    """Return for how long the state of a file has lasted, None if that is unknown or forgotten."""
+    try:
+        lasted = machine.clock.monotonic() - float(machine.files.read(path))
+    except (OSError, ValueError, errors.MailhaError):
+        return None
+    return lasted if 0 <= lasted < forgotten_after else None

@@ -2,7 +2,7 @@
 """The monitor and the probe of a mail server, from what is found of its services.
 
 Depth 0 needs the record that start has left, and no configuration file. The other depths begin with
-it, and then talk to every service that serves by all other evidence.
+it, then write to the disks, and talk to every service that serves by all other evidence.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.node.mounts import Mount
 from mailha.node.sockets import is_local
-from mailha.services import data, evidence, records, restarts
+from mailha.services import data, evidence, hanging, records, restarts
 from mailha.services.evidence import DOWN, Health
 from mailha.services.mailserver import MailServer
 from mailha.services.parameters import optional_services
@@ -54,11 +54,15 @@ def monitor(server: MailServer) -> None:
     if record is None:
         call.log.warning(f"{call.resource} serves, but {records.path_of(call.resource)} is gone: "
                          "its units could not be started again without a stop of the resource")
+    full = None
+    if call.check_level >= 10 or hanging.silence(call, machine).is_known():
+        # First: a service that waits for its disk is mute, and no restart would cure that.
+        full = hanging.check(call, machine, data.directories(call, group))
     degraded = server.check_state(group, seen) or degraded
     if call.check_level >= 10:
         restarts.revive(call, machine, group, seen)
         server.check_answers(group, seen)
-        degraded = data.full_disk(call, machine, group) or degraded
+        degraded = full or degraded
     if degraded is not None:
         raise degraded
 

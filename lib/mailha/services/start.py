@@ -157,7 +157,7 @@ def _start_group(server: MailServer, group: Group, record: Group | None) -> None
     try:
         Start(machine, group, manager, deadline=server.deadline, log=call.log,
               explain=lambda service: server.explain(service, release), ask=server.ask,
-              full_disk=lambda: data.full_disk(call, machine, group)).run()
+              full_disk=lambda: data.full_disk(call, machine, data.directories(call, group))).run()
     except errors.BudgetSpent as error:
         if not server.still_prepares(group):
             raise

@@ -25,9 +25,8 @@ from mailha.agent.output import Output
 from mailha.node.files import FileLock, pack, unpack
 from mailha.node.machine import Machine
 from mailha.node.processes import Process
-from mailha.services import evidence, records
+from mailha.services import evidence, hanging, records
 from mailha.services.evidence import DOWN, STARTING, STOPPING, Health
-from mailha.services.hanging import DiskWatch
 from mailha.services.mailserver import MailServer
 from mailha.services.managers import CONT, KILL, TERM, Manager, manager_of
 from mailha.services.service import DIRECT, Group, Service
@@ -70,6 +69,7 @@ def stop(server: MailServer) -> None:
             held = records.take(machine, call.resource, min(SECOND_LOCK_TIMEOUT, call.left() / 2))
             group = _stop_group(server)
         try:
+            hanging.silence(call, machine).end()
             server.tidy_up(group)
         except Exception as error:
             # It has been proven that nothing lives, so nothing may make a failure of this stop any
@@ -153,7 +153,7 @@ class Stop:
         self._alone_since: dict[str, float] = {}
         self._killed: dict[str, float] = {}
         self._systemd_is_silent = False
-        self._disks = DiskWatch(machine)
+        self._disks = hanging.DiskWatch(machine)
         self._next_look_at_disks = machine.clock.monotonic() + DISK_PAUSE
         self._hanging: set[str] = set()
 

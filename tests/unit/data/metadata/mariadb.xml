@@ -35,6 +35,9 @@ A silent server is "degraded" (190), and fails after five minutes, so that Pacem
 server that is starting, or has no socket there, is "degraded" and left alone. monitor logs in as
 root. If root needs a password, MariaDB logs "Access denied" each time; unix_socket prevents that.
 
+monitor writes a nameless file to the data directory. A disk that is full or does not answer is
+"degraded". One that stays silent fails after two minutes; iSCSI and multipath may have longer.
+
 monitor also reads the server's settings, after a start and then every ten minutes. It reports
 "degraded" (190) if a failover or a power cut would lose acknowledged mail: a binary or redo log
 that does not move with the disks, or innodb_flush_log_at_trx_commit=2. It changes nothing.
