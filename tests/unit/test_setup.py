@@ -9,6 +9,7 @@ import re
 import socket
 import subprocess
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from fake_machine import FakeMachine
@@ -238,8 +239,7 @@ def test_a_no_in_the_file_of_answers_is_never_taken_for_a_yes(tmp_path, line, tr
     def agreed():
         asked = questions.Questions(FakeMachine(), questions.load(tmp_path / "answers"))
         asked.require_known(setup.QUESTIONS)
-        asked.require_known(name.replace("NODE", node) for name in setup.QUESTIONS
-                            for node in ("alice", "bob"))
+        asked.require_known(setup.QUESTIONS, ("alice", "bob"))
         return asked.agree("load", "move the mail"), asked.agree("reset.alice", "restart alice")
 
     if trouble:
@@ -247,6 +247,42 @@ def test_a_no_in_the_file_of_answers_is_never_taken_for_a_yes(tmp_path, line, tr
             agreed()
     else:
         assert agreed() == ("load" not in line.lower(), "reset" not in line.lower())
+
+
+class Begun(Exception):
+    """Setup has taken the file of answers, and looks at the machines."""
+
+
+@pytest.mark.parametrize("lines, trouble", [
+    ("reset-maila: no", "no question 'reset-maila'"),
+    ("reset_maila: no", "no question 'reset_maila'"),
+    ("reset/maila: no", "no question 'reset/maila'"),
+    ("reset.MAILX: no", "no question 'reset.mailx'"),
+    ("Load: no\nload: yes", "lines 1 and 2 have different answers for 'load'"),
+    ("load: no\n\nload: yes", "lines 1 and 3 have different answers for 'load'"),
+    ("load: nein", "load: 'nein' is neither yes nor no"),
+    ("load: no # later", "load: 'no # later' is neither yes nor no"),
+    ("load:", "load: '' is neither"), ("cluster: nein", "neither"), ("postfix: ja", "neither"),
+    ("reset.MAILB: nein", "neither"),
+    ("neighbour.rspamd.service: stay", "answer mail, both or stays"),
+    ("reset.MAILA: no\nreset.mailb: Yes\nload: no\nload: no\nfence-ip.maila: kvm1\n"
+     "neighbour.web.service: mail /var/lib/web\nneighbour.rspamd.service:", "")])
+def test_a_slip_in_the_file_of_answers_is_refused_before_anything_is_done(
+        tmp_path, monkeypatch, lines, trouble):
+    """Machines were restarted although the file said no, or before its slip was found."""
+    def begin(self, hosts):
+        raise Begun
+
+    (tmp_path / "answers").write_text(f"{lines}\n")
+    machine = FakeMachine()
+    monkeypatch.setattr("os.uname", lambda: SimpleNamespace(nodename="MAILA"))
+    monkeypatch.setattr("signal.signal", lambda *_: None)
+    monkeypatch.setattr(setup.Setup, "_other", lambda self: host.SetupHost(machine, "MAILB"))
+    monkeypatch.setattr(setup.Setup, "_require_tools", begin)
+    options = SimpleNamespace(answers=tmp_path / "answers", answer=False, move=False,
+                              put_back=False, join="", undo=False)
+    with pytest.raises(errors.Failed if trouble else Begun, match=trouble or None):
+        setup.run(machine, None, options)
 
 
 def test_questions_are_cut_between_words(monkeypatch, capsys):

@@ -8,7 +8,7 @@ import getpass
 import re
 import sys
 import textwrap
-from typing import Callable, Iterable, Sequence, TypeVar
+from typing import Callable, Iterable, Iterator, Sequence, TypeVar
 
 from mailha import errors
 from mailha.cli.terminal import WIDTH
@@ -128,8 +128,9 @@ class Questions:
         if self._given is None:
             return agrees(text, OTHERWISE)
         answer = self._given.get(name.lower(), given)
-        if answer.lower() not in YES + NO:
-            raise errors.Failed(f"{name}: '{answer}' is neither yes nor no",
+        wrong = neither_yes_nor_no(answer)
+        if wrong:
+            raise errors.Failed(f"{name}: {wrong}",
                                 remedy=f"write '{name}: yes' or '{name}: no' ({text})")
         return answer.lower() in YES
 
@@ -151,20 +152,32 @@ class Questions:
             answer = secret(f"? {text}: ", OTHERWISE)
         return answer
 
-    def require_known(self, names: Iterable[str]) -> None:
+    def require_known(self, names: Iterable[str], nodes: Sequence[str] = ()) -> None:
         """Raise errors.Failed for an answer in the file of --answers that no question has.
 
-        names: of all questions; capitals at the end, as in "reset.NODE", stand for anything.
+        names: of all questions. NAME at the end stands for anything, and NODE for one of the nodes,
+        or for anything while they are not known.
         """
         wanted = [*names]
-        patterns = [re.sub("[A-Z]+$", "", name) + (".+" if name[-1].isupper() else "")
-                    for name in wanted]
+        if nodes:
+            wanted = [name.replace("NODE", node.lower()) for name in wanted for node in nodes]
         for given in self._given or ():
-            if not any(re.fullmatch(each, given, re.IGNORECASE) for each in patterns):
+            if not any(_fits(given, name) for name in wanted):
                 near = difflib.get_close_matches(given, wanted, 1, 0) or [""]
                 raise errors.Failed(f"there is no question '{given}'",
                                     remedy=f"correct its name in the file of --answers; '{near[0]}'"
                                            " is the nearest")
+
+    def require_right(self, name: str, trouble: Callable[[str, str], str]) -> None:
+        """Raise errors.Failed now for an answer in the file that its question would refuse later.
+
+        name: as for require_known(). trouble: returns what is wrong with a name and its answer.
+        """
+        for given, answer in (self._given or {}).items():
+            wrong = trouble(given, answer) if _fits(given, name) else ""
+            if wrong:
+                raise errors.Failed(f"{given}: {wrong}",
+                                    remedy="correct it in the file of --answers")
 
     def exchange(self, one: str, other: str) -> None:
         """Propose two answers in each other's place the next time, if there are any."""
@@ -187,26 +200,48 @@ class Questions:
 
 
 def load(path: str) -> dict[str, str]:
-    """Return the answers in a file. Raises errors.Failed."""
+    """Return the answers in a file. Raises errors.Failed, also where it contradicts itself."""
     try:
         with open(path, encoding="utf-8") as file:
-            return parse(file.read())
+            text = file.read()
     except (OSError, UnicodeDecodeError) as error:
         raise errors.Failed(f"cannot read {path}: {error}",
                             remedy="name a file with lines 'name: answer'") from None
+    seen: dict[str, tuple[int, str]] = {}
+    for number, name, answer in _lines(text):
+        first, earlier = seen.setdefault(name.lower(), (number, answer))
+        if answer != earlier:
+            # The answers are not shown: they may be passwords.
+            raise errors.Failed(f"lines {first} and {number} have different answers for '{name}'",
+                                remedy=f"remove one of them from {path}")
+    return parse(text)
 
 
 def parse(text: str) -> dict[str, str]:
     """Return the answers in a text of lines "name: answer". Raises errors.Failed."""
-    found = {}
+    return {name: answer for _, name, answer in _lines(text)}
+
+
+def _lines(text: str) -> Iterator[tuple[int, str, str]]:
+    """Yield number, name and answer of each line that is no comment. Raises errors.Failed."""
     for number, line in enumerate(text.splitlines(), 1):
         if line.strip() and not line.lstrip().startswith("#"):
             match = re.fullmatch(r"\s*([a-z0-9_.@/\\-]+):\s*(.*?)\s*", line, re.IGNORECASE)
             if match is None:
                 raise errors.Failed(f"line {number} of the answers is not 'name: answer'",
                                     remedy="correct it")
-            found[match[1]] = match[2]
-    return found
+            yield number, match[1], match[2]
+
+
+def _fits(given: str, name: str) -> bool:
+    """Tell whether a name in small letters is that of a question, which may end in NAME or NODE."""
+    stem = name.removesuffix("NAME").removesuffix("NODE")
+    return given == name if stem == name else given.startswith(stem) and given != stem
+
+
+def neither_yes_nor_no(answer: str) -> str:
+    """Return what is wrong with an answer that has to be yes or no, "" for nothing."""
+    return "" if answer.lower() in YES + NO else f"'{answer}' is neither yes nor no"
 
 
 def _trouble(check: Check, answer: str) -> str:

@@ -36,7 +36,7 @@ from mailha.setup.corosync import CommonNetwork
 from mailha.setup.host import (DIRECTORY, KEY, SetupHost, admit, fingerprint, in_time, leave,
                                public_key)
 from mailha.setup.mailgroup import MailGroup
-from mailha.setup.neighbours import Pair
+from mailha.setup.neighbours import Pair, trouble
 from mailha.setup.undo import undo
 
 DESCRIPTION = f"""\
@@ -94,6 +94,9 @@ QUESTIONS = [name for line in re.findall(r"^  (\S+(?:, \S+)*)  ", ANSWERS, re.MU
              for name in line.split(", ")]
 """The names of all questions: what ANSWERS does not explain is refused."""
 
+AGREED = ("cluster", "load", "reset.NODE", setup_neighbours.JOIN)
+"""The questions whose answer is yes or no."""
+
 TOOLS = {"corosync": "corosync", "cibadmin": "pacemaker-cli-utils", "mailha": "mailha",
          "mkfs.ext4": "e2fsprogs", "lsblk": "util-linux", "ip": "iproute2", "rsync": "rsync",
          "ssh": "openssh-client"}
@@ -134,7 +137,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     else:
         given = questions.load(options.answers) if options.answers else None
         asked = Questions(machine, given)
-        asked.require_known(QUESTIONS)
+        _require_right(asked)
         setup = Setup(machine, terminal, asked)
         # What is under way here is to end in order, whoever wants it to.
         for each in (signal.SIGTERM, signal.SIGHUP):
@@ -146,6 +149,15 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
                 setup.run()
         except KeyboardInterrupt:
             raise KeyboardInterrupt(setup.situation()) from None
+
+
+def _require_right(asked: Questions) -> None:
+    """Raise errors.Failed for what is wrong in the file of --answers on whatever machines."""
+    asked.require_known(QUESTIONS)
+    for name in AGREED:
+        asked.require_right(name, lambda _, answer: questions.neither_yes_nor_no(answer))
+    # An empty answer means the default.
+    asked.require_right("neighbour.NAME", lambda name, answer: answer and trouble(name, answer))
 
 
 class Setup:
@@ -172,8 +184,7 @@ class Setup:
             return
         other = self._other()
         hosts = [self._here, other]
-        self._ask.require_known(name.replace("NODE", host.name) for name in QUESTIONS
-                                for host in hosts)
+        self._ask.require_known(QUESTIONS, [host.name for host in hosts])
         self._require_tools(hosts)
         group = self._group(hosts)
         links = corosync.common(hosts)
