@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import io
 import json
 import os
@@ -43,16 +44,49 @@ def test_mail_behind_a_symbolic_link_is_seen(tmp_path):
     assert data.size(Shell(), [str(tmp_path / "spool")]) >= 3
 
 
-def test_a_link_to_data_that_would_stay_behind_is_refused(tmp_path):
-    for name in ("spool/mail", "state"):
+@pytest.fixture
+def moving(tmp_path):
+    """Two directories that move; spool is a link to a larger disk."""
+    for name in ("disk/big/real", "disk/state", "state", "elsewhere"):
         (tmp_path / name).mkdir(parents=True)
-    moving = [str(tmp_path / name) for name in ("spool", "state")]
-    (tmp_path / "spool/sieve").symlink_to(tmp_path / "state")
-    (tmp_path / "spool/help").symlink_to("/usr/share")
-    data.require_movable([Shell()], moving)
-    (tmp_path / "spool/archive").symlink_to("/var/lib")
-    with pytest.raises(errors.Failed, match="spool/archive on alice is a link"):
-        data.require_movable([Shell()], moving)
+    for name in ("disk/big/real/script.bc", "elsewhere/ibdata1", "elsewhere/server.pem"):
+        (tmp_path / name).touch()
+    (tmp_path / "spool").symlink_to(tmp_path / "disk/big")
+    return [str(tmp_path / name) for name in ("spool", "state", "not-made-yet")]
+
+
+@pytest.mark.parametrize("target", [
+    "/var/lib", "{}/elsewhere/ibdata1", "/usr/local", "/usr/src", "{}/disk/big/real", "../state",
+    "../big/real"])
+def test_a_link_to_data_that_would_stay_behind_is_refused(tmp_path, moving, target):
+    (tmp_path / "spool/old mail").symlink_to(target.format(tmp_path))
+    with pytest.raises(errors.Failed, match="spool/old mail on alice is a link"):
+        data.require_movable([SetupHost(Machine(), "alice")], moving)
+
+
+def test_ordinary_links_in_the_data_are_not_mentioned(tmp_path, moving):
+    os.mkfifo(tmp_path / "elsewhere/pipe")
+    for name, target in {
+            "defaultbc": "real/script.bc", "real/again": "../defaultbc", "sieve": "{}/state",
+            "named": "{}/spool/real", "help": "/usr/share", "program": "/bin/sh",
+            "settings": "/etc/passwd", "server.crt": "{}/elsewhere/server.pem", "log": "/dev/null",
+            "pipe": "{}/elsewhere/pipe", "gone": "/no/such/file", "loop": "loop"}.items():
+        (tmp_path / "spool" / name).symlink_to(target.format(tmp_path))
+    data.require_movable([SetupHost(Machine(), "alice")], moving)
+
+
+@pytest.mark.parametrize("find, trouble", [
+    ("exit 124", "links in .*spool"),
+    ("echo 'find: x: Input/output error' >&2; exit 1", "Input/output error"),
+    ("echo 'find: x: No such file or directory' >&2; exit 1", "")])
+def test_a_search_for_links_that_did_not_finish_is_not_taken_for_no_link(
+        tmp_path, monkeypatch, moving, find, trouble):
+    """But letters may be deleted while it runs."""
+    (tmp_path / "find").write_text(f"#!/bin/sh\n{find}\n")
+    (tmp_path / "find").chmod(0o700)
+    monkeypatch.setattr(commands, "ENVIRONMENT", {"PATH": f"{tmp_path}:/usr/bin:/bin"})
+    with pytest.raises(errors.Failed, match=trouble) if trouble else contextlib.nullcontext():
+        data.require_movable([SetupHost(Machine(), "alice")], moving)
 
 
 def test_a_disk_with_data_and_no_signature_is_not_empty(tmp_path, monkeypatch):

@@ -56,6 +56,8 @@ class Mail:
         """
         self.home, self._size = self._home(settled)
         directories = answering.move(self.home, self._group).directories
+        self._say("Searching the data for links that lead elsewhere. With much mail this takes a "
+                  "while.")
         data.require_movable(self._hosts, directories)
         users.missing_owners(self.home, self._other, directories)
         self._volumes = self._ask.until_right(

@@ -12,6 +12,7 @@ from typing import Sequence
 
 from mailha import errors
 from mailha.product import Move, Volume
+from mailha.setup import symlinks
 from mailha.setup.host import BEFORE, SetupHost
 from mailha.setup.mailgroup import MailGroup
 
@@ -54,12 +55,8 @@ def require_movable(hosts: Sequence[SetupHost], directories: Sequence[str]) -> N
     The same for a link in it to data that would stay behind.
     """
     for host in hosts:
+        symlinks.require_none_away(host, directories)
         for each in directories:
-            away = _links_away(host, each, directories)
-            if away:
-                raise errors.Failed(f"{away} on {host.name} is a link to a directory elsewhere, "
-                                    "which would not move with the mail", remedy="move that "
-                                    "directory into the place of the link")
             if host.ask(f"[ ! -L {shlex.quote(each)} ] && mountpoint -q {shlex.quote(each)} "
                         "&& echo yes"):
                 raise errors.Failed(
@@ -67,18 +64,6 @@ def require_movable(hosts: Sequence[SetupHost], directories: Sequence[str]) -> N
                     remedy="copy what is on it into the directory below it, and take it out of "
                            "/etc/fstab; or set the cluster up by hand: "
                            "/usr/share/doc/mailha/examples")
-
-
-def _links_away(host: SetupHost, directory: str, moving: Sequence[str]) -> str:
-    """Return a link in a directory to another one with data that do not move, "" for none."""
-    place = shlex.quote(directory)
-    # What the packages bring is on both machines.
-    fine = "|".join(f"{each}/*" for each in (
-        "/usr", "/etc", "/run", "/dev", "/proc",
-        *(f"$(readlink -f {shlex.quote(each)})" for each in moving)))
-    return host.ask(f"""timeout 20 find {place}/ -type l -xtype d | while read -r link; do
-case $(readlink -f "$link")/ in {fine}) ;; *) echo "$link"; break ;; esac
-done""")
 
 
 def move_directory(home: SetupHost, other: SetupHost, unit: str, directory: str, place: str
