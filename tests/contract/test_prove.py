@@ -59,6 +59,27 @@ quorum {{
 DEVICE = "device {\n model: net\n net {\n algorithm: ffsplit\n }\n }"
 
 
+FIPS = """openssl_conf = start
+[start]
+alg_section = algorithms
+[algorithms]
+default_properties = fips=yes
+"""
+
+
+def test_it_works_where_fips_forbids_md5(sandbox: Sandbox) -> None:
+    """It ended with "defect of mailha": Pacemaker's digests of parameters are MD5."""
+    sandbox.path("/fips.cnf").write_text(FIPS)
+    sandbox.path("/draft").write_text(SOUND_PAIR)
+    strict = ["env", "OPENSSL_CONF=/fips.cnf"]
+    forbidden = sandbox.run([*strict, "python3", "-c", "import hashlib; hashlib.md5()"],
+                            timeout=LIMIT)
+    # Only OpenSSL 3 has this setting.
+    assert "unsupported" in forbidden.stderr.lower() or os.environ.get("LAB_SUITE") == "bullseye"
+    done = sandbox.run([*strict, "mailha", "prove", "/draft"], timeout=LIMIT)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
 @pytest.mark.parametrize("text, cause, fault", [
     (SOUND_PAIR.replace("failure-timeout=10min", ""), "away:refused",
      ["refused:db@bob", "power:alice"]),

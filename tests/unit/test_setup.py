@@ -20,9 +20,10 @@ from mailha.cli import questions, setup
 from mailha.cyrus import product
 from mailha.cyrus.imapd import read
 from mailha.cyrus.profile import CONFIGURATION
-from mailha.node import drbd
+from mailha.node import commands, drbd
+from mailha.node.machine import Machine
 from mailha.product import Move, Volume
-from mailha.setup import bmc, configuration, corosync, host, mailgroup
+from mailha.setup import bmc, configuration, corosync, devices, host, mailgroup
 from mailha.setup.devices import FencingDevice
 
 LIBRARY = Path(mailha.__file__).parent
@@ -190,6 +191,28 @@ def test_a_key_that_a_terminal_has_broken_in_two_lines_is_let_in():
     machine.children.answer(["sh"], stdout=b"SHA256:x")
     assert host.admit(machine, "ssh-ed25519 AAAA\nBBBB mailha-\nsetup") == "SHA256:x"
     assert "ssh-ed25519 AAAABBBB mailha-setup" in str(machine.children.ran)
+
+
+@pytest.mark.parametrize("fips, kind", [(False, "ssh-ed25519"), (True, "ecdsa-sha2-nistp256")])
+def test_setup_has_keys_where_fips_forbids_ed25519(tmp_path, monkeypatch, fips, kind):
+    if fips:
+        (tmp_path / "ssh-keygen").write_text(
+            '#!/bin/sh\ncase "$*" in *"-t ed25519"*) echo "not allowed in FIPS mode" >&2; exit 255'
+            ' ;; esac\nexec /usr/bin/ssh-keygen "$@"\n')
+        (tmp_path / "ssh-keygen").chmod(0o700)
+    monkeypatch.setattr(commands, "ENVIRONMENT", {"PATH": f"{tmp_path}:/usr/bin:/bin"})
+    monkeypatch.setattr(host, "DIRECTORY", f"{tmp_path}/setup")
+    monkeypatch.setattr(host, "KEY", f"{tmp_path}/setup/key")
+    monkeypatch.setattr(devices, "KEY", f"{tmp_path}/etc/key")
+    alice, bob = host.SetupHost(Machine(), "alice"), FakeMachine()
+    bob.children.answer(["sh"])
+    host.introduce(alice, host.SetupHost(bob, "bob"))
+    key = host.public_key(Machine())
+    assert key.startswith(f"{kind} ") and key in bob.children.ran[-1].argv[-1]
+    bob.children.ran.clear()
+    host.admit(bob, key)
+    assert key in bob.children.ran[0].argv[-1]
+    assert devices.share_key([alice]).startswith(f"{kind} ")
 
 
 def test_roots_own_key_lets_setup_in(tmp_path, monkeypatch):

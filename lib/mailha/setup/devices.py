@@ -12,7 +12,7 @@ from xml.etree import ElementTree
 
 from mailha import errors
 from mailha.cluster.fence_agents import KEY, PLUG, SetupOffer
-from mailha.setup.host import SetupHost
+from mailha.setup.host import SetupHost, make_key
 
 BMC_PASSWORD = "/etc/mailha/bmc-password"
 PASSWORD = "/etc/mailha/fencing-password"
@@ -103,7 +103,7 @@ def share_key(hosts: Sequence[SetupHost]) -> str:
     """Give the machines one key for the devices that want one; return its public half."""
     first = hosts[0]
     first.run(f"umask 077; mkdir -p -m 755 {os.path.dirname(KEY)}\n"
-              f"[ -e {KEY} ] || ssh-keygen -q -t ed25519 -N '' -C mailha-fencing -f {KEY}")
+              + make_key(KEY, "mailha-fencing"))
     private = first.run(f"cat {KEY}")
     for host in hosts[1:]:
         host.write(KEY, f"{private}\n", 0o600)

@@ -12,6 +12,7 @@ from typing import Callable, Sequence
 from mailha import errors
 from mailha.node.commands import ENVIRONMENT, ChildFailed
 from mailha.node.machine import Machine
+from mailha.sync.peers import KEY_TYPES
 
 DIRECTORY = "/var/lib/mailha/setup"
 KEY = f"{DIRECTORY}/key"
@@ -108,13 +109,20 @@ def login(address: str) -> list[str]:
             "-o", f"ControlPath={DIRECTORY}/%C-{os.getpid()}", "--", address]
 
 
+def make_key(path: str, comment: str) -> str:
+    """Return a script that makes a key of SSH unless it is there, of the first kind allowed."""
+    return " || ".join([f"[ -e {path} ]", *(
+        f"ssh-keygen -q -t {' '.join(kind)} -N '' -C {comment} -f {path}" for kind in KEY_TYPES)])
+
+
+def _key_of(host: SetupHost) -> str:
+    """Return the public key with which a machine logs in at the other one; made when missing."""
+    return host.run(f"umask 077; mkdir -p {DIRECTORY}\n{make_key(KEY, COMMENT)}\ncat {KEY}.pub")
+
+
 def public_key(machine: Machine) -> str:
-    """Return the public key with which this machine logs in at the other one; made when missing."""
-    machine.files.make_directory(DIRECTORY, 0o700)
-    if not machine.files.exists(KEY):
-        machine.children.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", COMMENT,
-                              "-f", KEY], timeout=TIMEOUT)
-    return machine.files.read(f"{KEY}.pub").decode("ascii").strip()
+    """Return that key of this machine. Raises errors.Failed."""
+    return _key_of(SetupHost(machine, "this machine"))
 
 
 def fingerprint(machine: Machine, address: str) -> str:
@@ -131,11 +139,12 @@ def admit(machine: Machine, key: str) -> str:
     Raises errors.Failed for what is no key of another machine's setup.
     """
     # A terminal may have broken the line.
-    found = re.fullmatch(rf"ssh-ed25519([A-Za-z0-9+/=]+){COMMENT}", "".join(key.split()))
+    found = re.fullmatch(rf"(ssh-ed25519|ecdsa-sha2-nistp256)([A-Za-z0-9+/=]+){COMMENT}",
+                         "".join(key.split()))
     if found is None:
         raise errors.Failed("this is not the key of a setup",
                             remedy="copy the whole line that 'mailha setup' shows, with its quotes")
-    key = f"ssh-ed25519 {found[1]} {COMMENT}"
+    key = f"{found[1]} {found[2]} {COMMENT}"
     here = SetupHost(machine, "this machine")
     here.run(f"umask 077; mkdir -p /root/.ssh; touch {AUTHORIZED}\n"
              f"grep -qxF {shlex.quote(key)} {AUTHORIZED} || printf '%s\\n' {shlex.quote(key)} "
@@ -148,10 +157,7 @@ def introduce(guest: SetupHost, host: SetupHost) -> None:
 
     The administrator's keys may be in an agent, which a service does not reach.
     """
-    key = guest.run(f"""umask 077; mkdir -p {DIRECTORY}
-[ -e {KEY} ] || ssh-keygen -q -t ed25519 -N '' -C {COMMENT} -f {KEY}
-cat {KEY}.pub""")
-    host.run(f"mailha setup --join {shlex.quote(key)}")
+    host.run(f"mailha setup --join {shlex.quote(_key_of(guest))}")
 
 
 def leave(hosts: Sequence[SetupHost]) -> None:
