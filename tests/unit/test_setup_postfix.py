@@ -90,11 +90,12 @@ def test_a_node_that_cannot_run_it_is_named_first(says, why):
 def test_postfix_runs_as_before_when_it_cannot_start_on_the_disk():
     made = newcomer()
     made.home.says["postfix start"] = errors.Failed("no room")
-    with pytest.raises(errors.Failed, match="no room"):
+    made.home.says["postfix status"] = "yes"
+    with pytest.raises(errors.Failed, match="no room$"):
         made.join()
     assert not any("configure load" in each for each in made.home.ran)
     for host in (made.home, made._other):
-        assert "systemctl start $unit" in host.ran[-1]
+        assert "systemctl start $unit" in "".join(host.ran[-2:])
 
 
 def test_letters_that_are_still_written_stay_on_the_other_node(tmp_path):

@@ -35,6 +35,7 @@ from mailha.setup import (afterwards, answering, configuration, corosync, data, 
 from mailha.setup.corosync import CommonNetwork
 from mailha.setup.host import (DIRECTORY, KEY, SetupHost, admit, fingerprint, in_time, leave,
                                public_key)
+from mailha.setup.interruptions import SIGNALS
 from mailha.setup.mailgroup import MailGroup
 from mailha.setup.neighbours import Pair, trouble
 from mailha.setup.undo import undo
@@ -147,8 +148,11 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
                 setup.undo()
             else:
                 setup.run()
-        except KeyboardInterrupt:
-            raise KeyboardInterrupt(setup.situation()) from None
+        except KeyboardInterrupt as error:
+            # A second Ctrl-C must not take these words away.
+            for each in SIGNALS:
+                signal.signal(each, lambda *_: None)
+            raise KeyboardInterrupt(*error.args, setup.situation()) from None
 
 
 def _require_right(asked: Questions) -> None:

@@ -90,8 +90,7 @@ def offer_postfix(terminal: Terminal, questions: Questions, pair: Pair, title: s
                   ) -> Newcomer | None:
     """Let Postfix move with the mail where it does not yet, and somebody wants it.
 
-    Return a Postfix that did not, None if there was none. Raises errors.Failed; then Postfix runs
-    as before.
+    Return a Postfix that did not, None if there was none. Raises errors.Failed.
     """
     newcomer = pair.postfix()
     if newcomer is None:

@@ -9,8 +9,10 @@ disk, blocks    what there is, and what is on it
 drbd            or each has one of its own, and DRBD mirrors it
 mailgroup       the mail server, and what moves with it
 data            what of it is on the machines, and what changes there
+symlinks        links in these data that would leave some of them behind
 users           whom the mail belongs to, and who logs in, on both machines
 move            the mail moves onto the disk, by a unit that nobody has to wait for
+interruptions   Ctrl-C and a closed terminal wait while another service is stopped
 configuration   the ordinary configuration for crmsh or pcs, which is shown and loaded
 undo            the way back from all that comes before the mail moves
 

@@ -14,6 +14,7 @@ from mailha import errors
 from mailha.product import Move, Volume
 from mailha.setup import symlinks
 from mailha.setup.host import BEFORE, SetupHost
+from mailha.setup.interruptions import Uninterrupted
 from mailha.setup.mailgroup import MailGroup
 
 UNKNOWN = 1 << 40
@@ -66,18 +67,19 @@ def require_movable(hosts: Sequence[SetupHost], directories: Sequence[str]) -> N
                            "/usr/share/doc/mailha/examples")
 
 
-def move_directory(home: SetupHost, other: SetupHost, unit: str, directory: str, place: str
-                   ) -> None:
-    """Move the data of another service to the disk of the mail. place: where that is mounted.
+def move_directory(home: SetupHost, other: SetupHost, unit: str, directory: str, place: str,
+                   step: Uninterrupted) -> None:
+    """Move the data of another service to the disk of the mail, and leave the service stopped.
 
-    Raises errors.Failed; if that is while they are copied, the service runs again as before.
+    place: where that is mounted. step: lasts until the service runs again; only the copy may be
+    interrupted. Raises errors.Failed; if that is before they are copied, the service is started.
     """
-    require_movable([home, other], [directory])
     old, new = shlex.quote(directory), shlex.quote(f"{place}{directory}")
     name = shlex.quote(unit)
     try:
-        home.run(f"""systemctl stop {name}
-if [ ! -e {old}{BEFORE} ]; then
+        home.run(f"systemctl stop {name}", timeout=STOP)
+        with step.lifted():
+            home.run(f"""if [ ! -e {old}{BEFORE} ]; then
 mkdir -p {os.path.dirname(new)}
 rsync -aHAX --numeric-ids --delete {old}/ {new}/
 sync -f {new}

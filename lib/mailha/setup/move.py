@@ -28,6 +28,7 @@ from mailha.setup.data import (COPY, STOP, configure, join_groups, require_mount
                                set_aside, settle)
 from mailha.setup.disk import MOVED, PLACE, mounted
 from mailha.setup.host import BEFORE, DIRECTORY, ENABLED, SetupHost, in_time
+from mailha.setup.interruptions import Uninterrupted
 from mailha.setup.mailgroup import MailGroup
 
 UNIT = "mailha-move.service"
@@ -131,11 +132,14 @@ class Plan:
 # The conversation, on either machine
 
 def begin(home: SetupHost, plan: Plan) -> None:
-    """Have the unit on the machine with the mail; follow() starts it. Raises errors.Failed."""
-    home.run(f"rm -f {LOG} {COMMITTED}")
-    home.write(PLAN, json.dumps(asdict(plan)), 0o600)
-    home.write(UNIT_FILE, UNIT_TEXT)
-    home.run(f"systemctl daemon-reload; systemctl enable --quiet {UNIT}")
+    """Start the unit on the machine with the mail. Raises errors.Failed."""
+    with Uninterrupted():
+        home.run(f"rm -f {LOG} {COMMITTED}")
+        home.write(UNIT_FILE, UNIT_TEXT)
+        home.run(f"systemctl daemon-reload; systemctl enable --quiet {UNIT}")
+        # Last: without it the unit does nothing, and with it the next call counts on the unit.
+        home.write(PLAN, json.dumps(asdict(plan)), 0o600)
+        home.run(f"systemctl start {UNIT}")
 
 
 def is_under_way(host: SetupHost) -> bool:
@@ -177,12 +181,16 @@ def situation(home: SetupHost, title: str) -> str:
     try:
         state = home.run(f"[ ! -e {PLAN} ] || echo moving; [ ! -e {OFF} ] || echo off\n"
                          f"[ ! -e {COMMITTED} ] || echo committed; [ ! -e {ENABLED} ] || echo moved"
-                         ).split()
+                         f"\nsystemctl show --property=ActiveState --value {UNIT}").split()
     except errors.Failed as error:
         return f"whether {title} runs was not seen ({error.reason}); 'mailha setup' goes on"
     if "moving" not in state:
         return f"{title} {'is in the cluster' if 'moved' in state else 'runs as before'}; " \
             "'mailha setup' goes on"
+    if "inactive" in state or "failed" in state:
+        now = "is off, and the move has stopped" if "committed" in state or "off" in state else \
+            "runs as before, and the move has not begun"
+        return f"{title} {now}; 'mailha setup' goes on"
     goes_on = f"the move goes on by itself on {home.name}, and 'mailha setup' shows how far it is"
     if "committed" in state:
         return f"{title} is off until the cluster starts it; {goes_on}"

@@ -19,6 +19,7 @@ from mailha.check import neighbours, node
 from mailha.check.neighbours import CRONTABS, SCRIPTS, STAYS, Neighbour
 from mailha.setup import configuration, data, postfix
 from mailha.setup.host import SetupHost
+from mailha.setup.interruptions import Uninterrupted
 from mailha.setup.postfix import Newcomer
 
 MAIL, BOTH, ONE = "mail", "both", "stays"
@@ -257,7 +258,7 @@ grep -qxF {shlex.quote(name)} {STAYS} || echo {shlex.quote(name)} >>{STAYS}""")
 
         directory: with its data, "" for none.
         """
-        place, name = "", shlex.quote(unit)
+        place = ""
         if directory:
             place = self._config_sync("generation_dir")
             if not place or self.home.run(
@@ -266,7 +267,31 @@ grep -qxF {shlex.quote(name)} {STAYS} || echo {shlex.quote(name)} >>{STAYS}""")
                     "it is not known where the disk of the mail is mounted", remedy="name a "
                     f"directory on it in the parameter generation_dir of {self._group}_config")
             self._require_same_owner(directory)
-            data.move_directory(self.home, self.other, unit, directory, place)
+            data.require_movable(self._hosts, [directory])
+        off = f"{unit} is off on {self.home.name}, and 'mailha setup' goes on with it"
+        with Uninterrupted(f"{unit} is in the cluster.") as step:
+            try:
+                if directory:
+                    data.move_directory(self.home, self.other, unit, directory, place, step)
+                self._load(unit, place, directory)
+            except KeyboardInterrupt:
+                raise KeyboardInterrupt(f"{unit} runs as before." if self._runs(unit) else off
+                                        ) from None
+            except errors.Failed as error:
+                if self._runs(unit):
+                    raise
+                raise errors.Failed(str(error), remedy=off) from None
+            if not self._runs(unit):
+                raise errors.Failed(f"{unit} does not run in the cluster",
+                                    remedy="'crm_mon -1rf' says why")
+
+    def _runs(self, unit: str) -> bool:
+        """Tell whether a unit runs on the node with the mail."""
+        return bool(self.home.ask(f"systemctl is-active {shlex.quote(unit)}"))
+
+    def _load(self, unit: str, place: str, directory: str) -> None:
+        """Give a service to the cluster, which starts it. Raises errors.Failed."""
+        name = shlex.quote(unit)
         # Where an init script has no links, systemctl fails although it has done it.
         self.other.run(f"systemctl disable --quiet {name} || :; systemctl stop {name}")
         shell = "crm" if self.home.ask("command -v crm") else "pcs"
@@ -278,9 +303,6 @@ grep -qxF {shlex.quote(name)} {STAYS} || echo {shlex.quote(name)} >>{STAYS}""")
                       "crm_resource --wait --timeout 300", timeout=420)
         # Until here the next call finds it again.
         self.home.run(f"systemctl disable --quiet {name} || :")
-        if not self.home.ask(f"systemctl is-active {name}"):
-            raise errors.Failed(f"{unit} does not run in the cluster", remedy="'crm_mon -1rf' says "
-                                "why")
 
     def _state(self, unit: str) -> str:
         """Return the directory that systemd keeps for a service, "" for none."""

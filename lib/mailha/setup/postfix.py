@@ -21,6 +21,7 @@ from mailha.postfix.product import OWN, PRODUCT, own_letters
 from mailha.prove import scheduler
 from mailha.setup import configuration, corosync, data
 from mailha.setup.host import DIRECTORY, SetupHost, login
+from mailha.setup.interruptions import Uninterrupted
 
 NODES = "/etc/postfix/mailha-nodes.cidr"
 """The addresses of the nodes, for mynetworks."""
@@ -131,7 +132,23 @@ class Newcomer:
                                 remedy=f"on {self._other.name}: {tool} install postfix")
 
     def join(self) -> None:
-        """Let Postfix move with the mail. Raises errors.Failed, when it runs as before."""
+        """Let Postfix move with the mail. Raises errors.Failed, which says so if Postfix is off.
+
+        An interruption waits for the end: no later call would find a Postfix that is half way.
+        """
+        with Uninterrupted("Postfix is in the cluster."):
+            try:
+                self._start_on_the_disk()
+                self._load()
+            except errors.Failed as error:
+                if self.home.ask("postfix status && echo yes"):
+                    raise
+                raise errors.Failed(
+                    str(error), remedy=f"Postfix is off on {self.home.name}: if 'crm_mon -1rf' "
+                    "does not show it, call 'systemctl start postfix' there") from None
+
+    def _start_on_the_disk(self) -> None:
+        """Start Postfix with the queue that moves. After a failure it is started as before."""
         try:
             self._hand_over()
             self.home.run(self._stop())
@@ -142,6 +159,9 @@ class Newcomer:
         except BaseException:
             self._take_back()
             raise
+
+    def _load(self) -> None:
+        """Give the cluster the Postfix that runs. Raises errors.Failed."""
         self.home.run(f"{configuration.load_command(self._shell, self._file)}\n"
                       "crm_resource --wait --timeout 300", timeout=420)
         if self.home.name not in self.home.run(
