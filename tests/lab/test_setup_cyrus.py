@@ -215,6 +215,11 @@ def test_two_bare_machines_keep_mail_available(lab, elsewhere):
     assert checked.returncode == 0, checked.stdout
 
 
+def test_a_power_cut_cannot_tear_files_on_the_disk_of_cyrus(lab):
+    said = lab.execute("alice", ["tune2fs", "-l", "/dev/san-mail"], timeout=60).stdout
+    assert re.search(r"^Default mount options:.* journal_data\b", said, re.M), said
+
+
 def test_the_drill_shows_that_nothing_is_lost(lab):
     letter_arrives(lab, "first")
     assert " s  alice fenced\n" in drill(lab, USER, PASSWORD)

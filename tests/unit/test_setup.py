@@ -25,6 +25,7 @@ from mailha.node.machine import Machine
 from mailha.product import Move, Volume
 from mailha.setup import bmc, configuration, corosync, devices, host, mailgroup
 from mailha.setup.devices import FencingDevice
+from mailha.sync import peers
 
 LIBRARY = Path(mailha.__file__).parent
 
@@ -79,6 +80,17 @@ def test_a_bridge_of_docker_is_no_network_between_the_machines():
     hosts = [Said("alice", eth0="192.0.2.11", docker0="172.17.0.1"),
              Said("bob", eth0="192.0.2.12", docker0="172.17.0.1")]
     assert [str(link.network) for link in corosync.common(hosts)] == ["192.0.2.0/24"]
+
+
+def test_a_firewall_has_to_let_the_port_of_each_link_through(monkeypatch):
+    """Only 5405 was named, and the second link has 5406."""
+    monkeypatch.setattr(corosync, "in_time", lambda seconds, look: False)
+    machine = FakeMachine()
+    machine.children.answer(["sh"])
+    with pytest.raises(errors.Failed) as failure:
+        corosync.start([host.SetupHost(machine, name) for name in ("alice", "bob")])
+    assert re.findall(r"\b54\d\d\b", failure.value.remedy) == [
+        str(5405 + link) for link in range(corosync.MOST_LINKS)]
 
 
 def passwords(text, *, exists=True):
@@ -213,6 +225,15 @@ def test_setup_has_keys_where_fips_forbids_ed25519(tmp_path, monkeypatch, fips, 
     host.admit(bob, key)
     assert key in bob.children.ran[0].argv[-1]
     assert devices.share_key([alice]).startswith(f"{kind} ")
+
+
+def test_a_name_typed_with_a_capital_has_its_fingerprint(tmp_path, monkeypatch):
+    """ssh notes 'Bob' as 'bob', and no fingerprint was shown."""
+    subprocess.run(["sh", "-euc", "ssh-keygen -q -t ecdsa -N '' -f key; echo bob $(cat key.pub) "
+                    ">known; ssh-keygen -H -f known"], cwd=tmp_path, check=True)
+    monkeypatch.setattr(host, "KNOWN_HOSTS", tmp_path / "known")
+    assert host.fingerprint(Machine(), "Bob") == peers.fingerprint(
+        (tmp_path / "key.pub").read_text())
 
 
 def test_roots_own_key_lets_setup_in(tmp_path, monkeypatch):

@@ -17,6 +17,7 @@ from mailha.cli.setup_fencing import FencingQuestions
 from mailha.cli.terminal import Terminal
 from mailha.cluster.fence_agents import (CONTROLLER, KEY, SETUP_OFFERS, SetupOffer,
                                          method_of, setup_offer)
+from mailha.fencing.failures import missing_library
 from mailha.fencing.ipmi import WRONG_PROOF, Login
 from mailha.node.machine import Machine
 from mailha.setup import bmc, configuration, corosync, devices, fencing
@@ -288,6 +289,17 @@ def test_a_wrong_password_is_tried_once(site):
     with pytest.raises(errors.Failed, match="has another password for user 'fencing'"):
         bmc.reach(site.hosts[0], "bob", "192.0.2.101", "fencing")
     assert len(site.asked) == 1
+
+
+def test_a_library_that_the_other_machine_lacks_is_not_blamed_on_the_password(site):
+    """The remedy for a missing python3-cryptography was "correct address, user or password"."""
+    said = missing_library("cryptography", ImportError(name="cryptography"))
+    path = site.root / "usr/sbin" / bmc.IPMI
+    path.write_text(f"#!/bin/sh\necho '{said}' >&2\nexit 1\n")
+    path.chmod(0o755)
+    with pytest.raises(errors.Failed, match="on bob: .*cryptography is not installed") as failure:
+        bmc.reach(site.hosts[1], "alice", "192.0.2.101", "fencing")
+    assert failure.value.remedy == "install the package python3-cryptography"
 
 
 # What agents say about themselves
