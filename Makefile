@@ -62,6 +62,7 @@ install:
 	rmdir $(DESTDIR)$(MANDIR)/.pages
 	if [ "$(COMPILE)" = yes ]; then \
 	    $(PYTHON) -m compileall -q -f -d $(LIBDIR) $(DESTDIR)$(LIBDIR); fi
+	@[ -n "$(DESTDIR)" ] || echo "mailha is installed. For a new cluster, install it on both machines and call 'mailha setup' on one."
 
 install-prove:
 	$(INSTALL) -D -m 0755 standalone/pacemaker-prove $(DESTDIR)$(PREFIX)/bin/pacemaker-prove

@@ -41,8 +41,9 @@ def installed(node: BareSandbox) -> BareSandbox:
     """The machine after the commands of the README's chapter "Install"."""
     block = re.search(r"```sh\n(.*?)```", README, re.DOTALL)
     assert block is not None
-    node.run(["sh", "-e", "-c", f"cd /checkout\n{block.group(1)}\nrm -r /checkout"], timeout=LIMIT,
-             check=True)
+    done = node.run(["sh", "-e", "-c", f"cd /checkout\n{block.group(1)}\nrm -r /checkout"],
+                    timeout=LIMIT, check=True)
+    assert "'mailha setup'" in done.stdout.splitlines()[-1], "the next step is not named"
     return node
 
 

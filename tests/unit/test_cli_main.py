@@ -56,7 +56,7 @@ def test_a_wrong_command_line_is_said_in_one_line_with_code_2(
 
 
 @pytest.mark.parametrize("argv, words", [
-    ([], "COMMAND is missing; 'mailha --help'"),
+    ([], f"COMMAND is missing: one of {', '.join(COMMANDS)}, help; 'mailha --help'"),
     (["frobnicate"], f"'frobnicate' is not one of {', '.join(COMMANDS)}, help; 'mailha --help'"),
     (["help", "me"], f"'me' is not one of {', '.join(COMMANDS)}, help; 'mailha --help'"),
     (["help", "sync", "me"], "'me' is not one of pair, status, diff, push, pause, resume, "
