@@ -299,6 +299,12 @@ def test_the_way_back_leads_to_one_machine_with_the_mail(lab):
         runbooks.play(lab, "bob", block, "mailha-cyrus")
     for node in lab.plan.nodes:
         runbooks.play(lab, node, "one-machine.free")
+    # Setup cannot disable a unit where an init script stands in the way.
+    lab.execute("bob", ["env", "SYSTEMCTL_SKIP_SYSV=1", "systemctl", "enable", "cyrus-imapd"],
+                timeout=60)
+    runbooks.play(lab, "bob", "one-machine.other", "mailha-cyrus")
+    assert lab.execute("bob", ["env", "SYSTEMCTL_SKIP_SYSV=1", "systemctl", "is-enabled",
+                               "cyrus-imapd"], timeout=60, check=False).stdout == "disabled\n"
     runbooks.play(lab, "alice", "one-machine.copy", san="san-mail")
     runbooks.play(lab, "alice", "one-machine.boot", "mailha-cyrus")
     runbooks.play(lab, "alice", "one-machine.postfix", "mailha-cyrus")
