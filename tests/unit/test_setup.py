@@ -25,6 +25,7 @@ from mailha.node.machine import Machine
 from mailha.product import Move, Volume
 from mailha.setup import bmc, configuration, corosync, devices, host, mailgroup
 from mailha.setup.devices import FencingDevice
+from mailha.setup.drbd import require as require_drbd
 from mailha.sync import peers
 
 LIBRARY = Path(mailha.__file__).parent
@@ -46,12 +47,15 @@ class Said:
         self.name = name
         self._addresses = addresses
         self._virtual = virtual
+        self.links = []
 
     def ask(self, script):
         assert "detect-virt" in script
         return self._virtual
 
     def run(self, script):
+        if " link " in script:
+            return json.dumps(self.links)
         if "route" in script:
             return json.dumps([{"dev": next(iter(self._addresses)), "gateway": "192.0.2.1"}])
         return json.dumps([{"ifname": card, "addr_info": [
@@ -80,6 +84,34 @@ def test_a_bridge_of_docker_is_no_network_between_the_machines():
     hosts = [Said("alice", eth0="192.0.2.11", docker0="172.17.0.1"),
              Said("bob", eth0="192.0.2.12", docker0="172.17.0.1")]
     assert [str(link.network) for link in corosync.common(hosts)] == ["192.0.2.0/24"]
+
+
+@pytest.mark.parametrize("ports, connects", [
+    ([], False), (["veth", "tun"], False), (["veth", ""], True), (["bond"], True)])
+def test_a_bridge_without_a_real_card_is_no_network_between_the_machines(ports, connects):
+    """Also with different addresses. The bridge of the default route always counts."""
+    hosts = [Said("alice", br0="192.0.2.11", docker0="172.17.0.1"),
+             Said("bob", br0="192.0.2.12", docker0="172.17.0.2")]
+    hosts[1].links = [
+        *({"ifname": name, "linkinfo": {"info_kind": "bridge"}} for name in ("br0", "docker0")),
+        *({"ifname": f"port{kind}", "master": "docker0",
+           "linkinfo": {"info_kind": kind} if kind else {"info_slave_kind": "bridge"}}
+          for kind in ports)]
+    assert [str(link.network) for link in corosync.common(hosts)] == [
+        "192.0.2.0/24", *["172.17.0.0/24"] * connects]
+
+
+@pytest.mark.parametrize("tool, packages", [
+    ("apt", "pacemaker-cli-utils iproute2 openssh-client crmsh"),
+    ("dnf", "pacemaker-cli iproute openssh-clients pcs"),
+    ("zypper", "pacemaker-cli iproute2 openssh-clients crmsh")])
+def test_what_is_missing_is_named_for_the_distribution_of_that_machine(tool, packages):
+    there = (tool, "corosync", "mailha", "mkfs.ext4", "lsblk", "rsync")
+    bob = SimpleNamespace(name="bob", ask=lambda script: "yes" * (script.split()[-1] in there))
+    with pytest.raises(errors.Failed, match=f"on bob: {tool} install {packages}$"):
+        setup.Setup(FakeMachine(), None, None)._require_tools([bob])
+    with pytest.raises(errors.Failed, match=f"on bob: {tool} install drbd"):
+        require_drbd([bob])
 
 
 def test_a_firewall_has_to_let_the_port_of_each_link_through(monkeypatch):

@@ -33,8 +33,8 @@ from mailha.products import MAIL_SERVERS, independent
 from mailha.setup import (afterwards, answering, configuration, corosync, data, drbd, letters,
                           move)
 from mailha.setup.corosync import CommonNetwork
-from mailha.setup.host import (DIRECTORY, KEY, SetupHost, admit, fingerprint, in_time, leave,
-                               public_key)
+from mailha.setup.host import (DIRECTORY, KEY, SetupHost, admit, fingerprint, how_to_install,
+                               in_time, leave, public_key)
 from mailha.setup.interruptions import SIGNALS
 from mailha.setup.mailgroup import MailGroup
 from mailha.setup.neighbours import Pair, trouble
@@ -307,7 +307,7 @@ class Setup:
                 missing.append("crmsh")
             if missing:
                 raise errors.Failed(f"{host.name} has no {', '.join(missing)}",
-                                    remedy=f"on {host.name}: apt install {' '.join(missing)}")
+                                    remedy=how_to_install(host, *missing))
             release = host.ask("mailha --version").rpartition(" ")[2]
             if release != mailha.__version__:
                 raise errors.Failed(f"{host.name} has mailha {release or 'of no known release'}, "

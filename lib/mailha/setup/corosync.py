@@ -20,6 +20,9 @@ CIB = "/var/lib/pacemaker/cib"
 MOST_LINKS = 2
 """Networks over which Corosync talks, at most."""
 
+INSIDE = ("veth", "tun", "dummy")
+"""Kinds of cards that lead to a container or a virtual machine, or nowhere."""
+
 VIRTUAL = 10000
 """Milliseconds without a word after which a node is lost, where one is a virtual machine."""
 
@@ -55,13 +58,25 @@ def cards(host: SetupHost) -> list[Card]:
 def common(hosts: Sequence[SetupHost]) -> list[CommonNetwork]:
     """Return the networks in which all machines have an address, that of the users first.
 
-    The bridges of Docker and libvirt have the same address on every machine, and connect none.
+    The bridges of Docker and libvirt connect none. Mostly they have the same address everywhere.
     """
-    by_host = [{card.interface.network: card for card in reversed(cards(host))} for host in hosts]
+    by_host = [{card.interface.network: card for card in reversed(_connected(host))}
+               for host in hosts]
     found = [CommonNetwork(card.interface.network,
                            tuple(each[card.interface.network] for each in by_host))
              for card in cards(hosts[0]) if all(card.interface.network in each for each in by_host)]
     return [each for each in found if len({card.interface for card in each.cards}) == len(hosts)]
+
+
+def _connected(host: SetupHost) -> list[Card]:
+    """Return the addresses of a machine, but for those of bridges without a real card."""
+    links = json.loads(host.run("ip -json -details link show"))
+    kinds = {each["ifname"]: each.get("linkinfo", {}).get("info_kind") for each in links}
+    # In a container the real card is a veth, too.
+    outwards = {_default_route(host).get("dev"),
+                *(each.get("master") for each in links if kinds[each["ifname"]] not in INSIDE)}
+    return [card for card in cards(host)
+            if kinds.get(card.name) != "bridge" or card.name in outwards]
 
 
 def gateway(host: SetupHost) -> str:

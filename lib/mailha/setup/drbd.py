@@ -15,7 +15,7 @@ from typing import Mapping, Sequence
 from mailha import errors
 from mailha.node.drbd import Mirror, parse
 from mailha.setup.corosync import CommonNetwork
-from mailha.setup.host import DIRECTORY, MIRRORED, SetupHost, in_time
+from mailha.setup.host import DIRECTORY, MIRRORED, SetupHost, how_to_install, in_time
 
 NAME = "mail"
 FILE = f"/etc/drbd.d/{NAME}.res"
@@ -47,7 +47,7 @@ def require(hosts: Sequence[SetupHost]) -> None:
     for host in hosts:
         if not host.ask("command -v drbdadm"):
             raise errors.Failed(f"{host.name} has no drbdadm",
-                                remedy=f"on {host.name}: apt install drbd-utils")
+                                remedy=how_to_install(host, "drbd-utils"))
         releases[host.name] = found = release(host)
         if found < (8, 4):
             raise errors.Failed(f"the kernel of {host.name} has no module of DRBD 8.4 or 9",

@@ -32,6 +32,12 @@ BEFORE = ".before-mailha"
 
 TIMEOUT = 60.0
 
+PACKAGES = {
+    "zypper": {"pacemaker-cli-utils": "pacemaker-cli", "openssh-client": "openssh-clients"},
+    "dnf": {"pacemaker-cli-utils": "pacemaker-cli", "openssh-client": "openssh-clients",
+            "iproute2": "iproute", "crmsh": "pcs", "drbd-utils": "drbd9x-utils"}}
+"""By package manager, the packages that have another name than on Debian."""
+
 
 class SetupHost:
     """One of the two machines. name: its host name. address: for SSH, "" for this machine."""
@@ -83,6 +89,13 @@ class SetupHost:
         """Keep a file as it was before the first change, for the way back."""
         place = shlex.quote(path)
         self.run(f"[ -e {place}{BEFORE} ] || [ ! -e {place} ] || cp -a {place} {place}{BEFORE}")
+
+
+def how_to_install(host: SetupHost, *packages: str) -> str:
+    """Return the remedy for missing packages. packages: as Debian calls them."""
+    tool = next((each for each in ("apt", *PACKAGES) if host.ask(f"command -v {each}")), "apt")
+    names = [PACKAGES.get(tool, {}).get(each, each) for each in packages]
+    return f"on {host.name}: {tool} install {' '.join(names)}"
 
 
 def in_time(seconds: float, look: Callable[[], object]) -> bool:

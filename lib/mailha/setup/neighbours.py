@@ -18,7 +18,7 @@ from mailha import errors
 from mailha.check import neighbours, node
 from mailha.check.neighbours import CRONTABS, SCRIPTS, STAYS, Neighbour
 from mailha.setup import configuration, data, postfix
-from mailha.setup.host import SetupHost
+from mailha.setup.host import SetupHost, how_to_install
 from mailha.setup.interruptions import Uninterrupted
 from mailha.setup.postfix import Newcomer
 
@@ -188,9 +188,8 @@ grep -qxF {shlex.quote(name)} {STAYS} || echo {shlex.quote(name)} >>{STAYS}""")
             f"dpkg -S {shlex.quote(f'*/{unit}')} /etc/init.d/{stem} 2>/dev/null | head -n 1 "
             f"| cut -d : -f 1 | grep . || rpm -qf --qf '%{{NAME}}' {shlex.quote(files[0])}")
         if package and not self._has(unit):
-            tool = "apt" if self.other.ask("command -v apt") else "dnf"
             raise errors.Failed(f"{self.other.name} has no {unit}",
-                                remedy=f"on {self.other.name}: {tool} install {package}")
+                                remedy=how_to_install(self.other, package))
         own = {stem, package} - {""}
         self._carry([*(f"/etc/{place}" for each in sorted(own) for place in (
             each, f"{each}.conf", f"default/{each}", f"sysconfig/{each}")),

@@ -20,7 +20,7 @@ from mailha.postfix.agent import AGENT, STANDBY, USUAL_QUEUE
 from mailha.postfix.product import OWN, PRODUCT, own_letters
 from mailha.prove import scheduler
 from mailha.setup import configuration, corosync, data
-from mailha.setup.host import DIRECTORY, SetupHost, login
+from mailha.setup.host import DIRECTORY, SetupHost, how_to_install, login
 from mailha.setup.interruptions import Uninterrupted
 
 NODES = "/etc/postfix/mailha-nodes.cidr"
@@ -127,9 +127,8 @@ class Newcomer:
     def _require_postfix(self) -> None:
         """Raise errors.Failed unless both nodes have Postfix."""
         if not self._other.ask(f"command -v postconf && [ -e {USUAL_QUEUE} ] && echo yes"):
-            tool = "apt" if self._other.ask("command -v apt") else "dnf"
             raise errors.Failed(f"{self._other.name} has no Postfix",
-                                remedy=f"on {self._other.name}: {tool} install postfix")
+                                remedy=how_to_install(self._other, "postfix"))
 
     def join(self) -> None:
         """Let Postfix move with the mail. Raises errors.Failed, which says so if Postfix is off.
