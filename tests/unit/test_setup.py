@@ -335,7 +335,7 @@ class Begun(Exception):
     ("reset/maila: no", "no question 'reset/maila'"),
     ("reset.MAILX: no", "no question 'reset.mailx'"),
     ("Load: no\nload: yes", "lines 1 and 2 have different answers for 'load'"),
-    ("load: no\n\nload: yes", "lines 1 and 3 have different answers for 'load'"),
+    ("load: yes\n\nload: no", ""),
     ("load: nein", "load: 'nein' is neither yes nor no"),
     ("load: no # later", "load: 'no # later' is neither yes nor no"),
     ("load:", "load: '' is neither"), ("cluster: nein", "neither"), ("postfix: ja", "neither"),

@@ -200,17 +200,20 @@ class Questions:
 
 
 def load(path: str) -> dict[str, str]:
-    """Return the answers in a file. Raises errors.Failed, also where it contradicts itself."""
+    """Return the answers in a file. Raises errors.Failed, also for "Load" beside "load".
+
+    Of lines with the very same name the last one counts: scripts append to the file.
+    """
     try:
         with open(path, encoding="utf-8") as file:
             text = file.read()
     except (OSError, UnicodeDecodeError) as error:
         raise errors.Failed(f"cannot read {path}: {error}",
                             remedy="name a file with lines 'name: answer'") from None
-    seen: dict[str, tuple[int, str]] = {}
+    seen: dict[str, tuple[int, str, str]] = {}
     for number, name, answer in _lines(text):
-        first, earlier = seen.setdefault(name.lower(), (number, answer))
-        if answer != earlier:
+        first, spelling, earlier = seen.setdefault(name.lower(), (number, name, answer))
+        if name != spelling and answer != earlier:
             # The answers are not shown: they may be passwords.
             raise errors.Failed(f"lines {first} and {number} have different answers for '{name}'",
                                 remedy=f"remove one of them from {path}")
