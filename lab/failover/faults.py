@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import imaplib
 import time
 from dataclasses import dataclass, field
@@ -69,10 +70,13 @@ def node_failure(cluster: Cluster, postmen: Sequence[Postman], say: Say) -> Faul
 def changeover(cluster: Cluster, postmen: Sequence[Postman], move: Move, say: Say) -> Fault:
     """Move a group as an administrator does; return when it has arrived and all mail is taken.
 
-    Passed if it came there without a fencing, and stayed when the order was taken back.
+    Passed if it came there without a fencing, and stayed when the order was taken back. A mail
+    client is connected meanwhile, since a server takes longer to stop then. It tries only once to
+    log in: a move may also be what brings the mail back.
     Raises NotInTime and NotPassed.
     """
     lab, witness = cluster.lab, cluster.nodes[0]
+    reader = _try_to_log_in(cluster)
     fault = Fault(f"Changeover on command: {move.group} to {move.node}",
                   f"{move.group} was ordered to {move.node}", time.time())
     say(fault.title)
@@ -82,6 +86,7 @@ def changeover(cluster: Cluster, postmen: Sequence[Postman], move: Move, say: Sa
     watch.until(f"{move.group} runs on {move.node}",
                 lambda: cluster.all_run(move.node, of=move.resource))
     served = time.time()
+    _hang_up(reader)
     watch.until("mail is accepted", lambda: _is_accepted(postmen, served))
     fault.ended = time.time()
     lab.execute(witness, ["crm_resource", "--clear", "--resource", move.group], timeout=60)
@@ -95,7 +100,8 @@ def resource_failure(cluster: Cluster, postmen: Sequence[Postman], service: str,
 
     Passed if it is another process than before, and mail is accepted. Where others need it,
     Pacemaker has to notice by itself and to recover the resource where it was. Else nothing but the
-    service may have stopped, and whoever delivers or reads through the others goes on.
+    service may have stopped, and whoever delivers or reads through the others goes on. A mail
+    client is connected in both cases.
     Raises NotInTime and NotPassed.
     """
     product, resource = cluster.product, cluster.product.resource_of(service)
@@ -104,7 +110,7 @@ def resource_failure(cluster: Cluster, postmen: Sequence[Postman], service: str,
     if not before:
         raise NotPassed(f"{service} does not run on {node}, although the cluster says so")
     is_alone = product.is_alone(service)
-    reader = _log_in(cluster) if is_alone else None
+    reader = _log_in(cluster)
     fault = Fault(f"{product.resource_failure}: kill -9 {service}", f"{service} was killed",
                   time.time())
     say(fault.title)
@@ -127,24 +133,34 @@ def resource_failure(cluster: Cluster, postmen: Sequence[Postman], service: str,
                             f"{sorted(before)} and are no others")
     served = fault.ended = time.time()
     watch.until("mail is accepted", lambda: _is_accepted(postmen, served))
-    if reader is None:
-        cluster.clean_up()
-    else:
+    if is_alone:
         _went_on(product, service, fault, postmen, reader)
+    else:
+        _hang_up(reader)
+        cluster.clean_up()
     return fault
 
 
 def _log_in(cluster: Cluster) -> Reader:
     """Return a mail client that has logged in; what a login needs may have been killed just now."""
-    def attempt() -> Optional[Reader]:
-        try:
-            return cluster.product.read(cluster.connect)
-        except (OSError, imaplib.IMAP4.error):
-            return None
-
-    reader = cluster.wait_until("a mail client can log in", attempt)
+    reader = cluster.wait_until("a mail client can log in", lambda: _try_to_log_in(cluster))
     assert reader is not None
     return reader
+
+
+def _try_to_log_in(cluster: Cluster) -> Optional[Reader]:
+    """Return a mail client that has logged in, None if it cannot."""
+    try:
+        return cluster.product.read(cluster.connect)
+    except (OSError, imaplib.IMAP4.error):
+        return None
+
+
+def _hang_up(reader: Optional[Reader]) -> None:
+    """Close the connection of a client whose server may have been stopped."""
+    if reader is not None:
+        with contextlib.suppress(OSError):
+            reader.shutdown()
 
 
 def _went_on(product: Product, service: str, fault: Fault, postmen: Sequence[Postman],

@@ -33,6 +33,9 @@ class Reader(Protocol):
     def logout(self) -> object:
         """Leave."""
 
+    def shutdown(self) -> None:
+        """Close the connection without a word."""
+
 
 class CannotLook(Exception):
     """What is there at the end cannot be looked for; the text says why."""
@@ -154,12 +157,12 @@ class Product(ABC):
         """Say whether systemd restarts it alone, and the cluster nothing."""
         return False
 
+    @abstractmethod
     def read(self, connect: Connect) -> Reader:
-        """Return a mail client that has logged in and stays connected; for who has such services.
+        """Return a mail client that has logged in and stays connected.
 
         Raises OSError and imaplib.IMAP4.error.
         """
-        raise NotImplementedError
 
     def kill(self, lab: Lab, node: str, service: str) -> None:
         """Kill a service's main process with signal 9, and that only."""

@@ -15,7 +15,7 @@ from typing import Callable, Dict, List, Mapping, NamedTuple, Set
 
 from failover import mailboxes
 from failover.mail import Postman
-from failover.product import EXAMPLES, CannotLook, Connect, Move, Product
+from failover.product import EXAMPLES, CannotLook, Connect, Move, Product, Reader
 from mailserver.recipe import MAIL
 from twonode.lab import Lab, LabError
 from twonode.plan import Plan
@@ -132,6 +132,11 @@ are Debian's own. server1 is at home on alice, server2 on bob.
     def postmen(self, connect: Connect) -> List[Postman]:
         """Return one for each instance, who delivers by LMTP to its address."""
         return [_postman(server, connect) for server in SERVERS]
+
+    def read(self, connect: Connect) -> Reader:
+        """Return an IMAP client of the first user."""
+        return mailboxes.log_in(lambda timeout: connect(SERVERS[0].address, IMAP_PORT, timeout),
+                                SERVERS[0].users[0], PASSWORD)
 
     def look_for(self, wanted: Set[str], lab: Lab, places: Mapping[str, str], connect: Connect,
                  say: Callable[[str], None]) -> Set[str]:

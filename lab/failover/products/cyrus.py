@@ -15,7 +15,7 @@ from failover import mailboxes
 from failover.behind_postfix import (ADDRESS, IMAP_PORT, POSTFIX, QUEUE_LIMIT, SMTP_PORT,
                                      BehindPostfix)
 from failover.mail import Postman, Smtp
-from failover.product import EXAMPLES, Connect, Move, once_delivered
+from failover.product import EXAMPLES, Connect, Move, Reader, once_delivered
 from mailserver.recipe import MAIL
 from twonode.lab import Lab
 from twonode.plan import Plan
@@ -129,6 +129,11 @@ anna@example.com has a mailbox. Letters come in from outside by SMTP, and users 
                 Postman(lambda timeout: connect(ADDRESS, IMAP_PORT, timeout), USERS,
                         LOGINS_PER_SECOND,
                         protocol=lambda dial: mailboxes.Sent(dial, PASSWORD))]
+
+    def read(self, connect: Connect) -> Reader:
+        """Return an IMAP client of the first user."""
+        return mailboxes.log_in(lambda timeout: connect(ADDRESS, IMAP_PORT, timeout),
+                                USERS[0], PASSWORD)
 
     def look_for(self, wanted: Set[str], lab: Lab, places: Mapping[str, str], connect: Connect,
                  say: Callable[[str], None]) -> Set[str]:

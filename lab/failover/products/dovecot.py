@@ -14,7 +14,7 @@ from failover import mail, mailboxes
 from failover.behind_postfix import (ADDRESS, IMAP_PORT, POSTFIX, QUEUE_LIMIT, SMTP_PORT,
                                      BehindPostfix)
 from failover.mail import Postman, Smtp, whole_letter
-from failover.product import Connect, Move, once_delivered
+from failover.product import Connect, Move, Reader, once_delivered
 from mailserver import dovecot
 from mailserver.dovecot import DIRECTORY, DOMAIN, PASSWORD
 from mailserver.recipe import DOVECOT
@@ -100,6 +100,11 @@ anna@example.com has a mailbox. Letters come in from outside by SMTP, and anna s
                         [f"{user}@{DOMAIN}" for user in USERS], LETTERS_PER_SECOND, protocol=Smtp),
                 Postman(lambda timeout: connect(ADDRESS, SUBMISSION_PORT, timeout), OTHERS,
                         SENT_PER_SECOND, protocol=Phone)]
+
+    def read(self, connect: Connect) -> Reader:
+        """Return an IMAP client of the first user."""
+        return mailboxes.log_in(lambda timeout: connect(ADDRESS, IMAP_PORT, timeout),
+                                f"{USERS[0]}@{DOMAIN}", PASSWORD)
 
     def look_for(self, wanted: Set[str], lab: Lab, places: Mapping[str, str], connect: Connect,
                  say: Callable[[str], None]) -> Set[str]:
