@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 import os
+import socket
 
 import pytest
 from cli_machine import call, widest
@@ -14,11 +15,11 @@ from test_check import COROSYNC, DEVICES, MAIL
 
 from mailha.cluster import pacemaker, stonith
 from mailha.cluster.cib import QUERY
-from mailha.node.commands import ChildTimedOut, Finished
+from mailha.node.commands import Children, ChildTimedOut, Finished
 from mailha.prove import proof
 from mailha.prove.proof import Proof, ProofFinding
 from mailha.setup.host import KEY
-from mailha.sync import peers
+from mailha.sync import peers, ssh
 from mailha.sync.peers import Peer
 
 CRM_MON = """<r><summary><current_dc with_quorum="true"/></summary>
@@ -218,7 +219,54 @@ def test_a_node_that_is_slow_is_not_taken_for_one_that_is_not_paired(node):
     said = call(node, "check")
     assert said.code == 3
     assert "what bob has: it did not answer within 15 s" in said.err
-    assert "not all could be looked at" in said.out and "paired" not in said.out
+    assert "Not all could be looked at" in said.out and "paired" not in said.out
+
+
+@pytest.mark.parametrize("listens, reason", [(True, "timed out"), (False, "Connection refused")],
+                         ids=["frozen", "stopped"])
+def test_a_paired_node_without_a_working_sshd_was_not_paired_and_no_danger(
+        node, monkeypatch, listens, reason):
+    """The real ssh gives up by itself, long before it would be killed."""
+    monkeypatch.setattr(ssh, "CONNECT_TIMEOUT", 1)
+    node.children.answer([ssh.PROGRAM], function=lambda ran: Children().run(
+        ran.argv, timeout=60, accept=range(256)))
+    node.children.answer(["ssh"], code=255, stderr=b"Host key verification failed.")
+    with socket.socket() as sshd:
+        sshd.bind(("127.0.0.1", 0))
+        if listens:
+            sshd.listen()
+        peers.write(node, Peer("bob", *sshd.getsockname()))
+        said = call(node, "check")
+    assert said.code == 3
+    assert "not found out: what bob has" in said.err and reason in " ".join(said.err.split())
+    assert "paired" not in said.out and "No danger" not in said.out
+
+
+def test_a_paired_node_whose_answer_cannot_be_read_was_not_paired(node):
+    peers.write(node, Peer("bob", "192.0.2.12"))
+    node.children.answer([ssh.PROGRAM], stdout=b"Welcome\xff\n")
+    node.children.answer(["ssh"], code=255, stderr=b"Permission denied (publickey).")
+    answer = json.loads(call(node, "check", "--json").out)
+    assert answer["unknown"][0].startswith("what bob has: this is not what 'mailha check --facts'")
+
+
+def test_what_the_other_node_could_not_find_out_was_no_danger(node):
+    answer_for_bob(node, unknown=["`master -V` did not end within 5 s"])
+    said = call(node, "check")
+    assert said.code == 3 and "not found out: on bob: `master -V` did not end" in said.err
+
+
+def test_a_key_of_root_is_enough_where_that_of_the_pairing_fails(node):
+    peers.write(node, Peer("bob", "192.0.2.12"))
+    node.children.answer([ssh.PROGRAM], code=255, stderr=b"Permission denied (publickey).")
+    assert call(node, "check").out == "No danger to the mail was found on alice and bob.\n"
+
+
+@pytest.mark.parametrize("words", [b"Connection refused", b"Connection timed out"])
+def test_a_cluster_that_was_never_paired_needs_no_ssh(node, words):
+    node.children.answer(["ssh"], code=255, stderr=b"ssh: connect to host bob port 22: " + words)
+    said = call(node, "check")
+    assert (said.code, said.err) == (0, "") and "[not-compared]" in said.out
 
 
 def test_a_node_that_lets_nobody_in_is_a_note_and_can_be_asked_by_hand(node, tmp_path):

@@ -22,17 +22,17 @@ class Situation:
     """All that the rules look at.
 
     here: the name of this node. facts: what the nodes say of themselves, by name; those that could
-    not be asked are missing. late: those that did not answer in time. links: what Corosync says of
-    its connections. fencing: what the guard would say of fencing, if it were asked now. strangers:
-    who else has a floating address of this node, by address. tried: see mailha.check.fencing.TRIED.
-    power: what the fencing devices say of the nodes.
+    not be asked are missing. silent: those that should have answered, and did not. links: what
+    Corosync says of its connections. fencing: what the guard would say of fencing, if it were asked
+    now. strangers: who else has a floating address of this node, by address. tried: see
+    mailha.check.fencing.TRIED. power: what the fencing devices say of the nodes.
     """
 
     here: str
     cib: Cib
     status: Status
     facts: dict[str, Facts]
-    late: list[str] = field(default_factory=list)
+    silent: list[str] = field(default_factory=list)
     links: str = ""
     corosync: str = ""
     fencing: stonith.FencingVerdict = field(default_factory=lambda: stonith.FencingVerdict([]))

@@ -16,9 +16,9 @@ from mailha.check.finding import CRITICAL, LEVELS, Finding
 from mailha.check.node import Facts, collect, content_of, parse
 from mailha.cluster import pacemaker, stonith
 from mailha.cluster.cib import CibUnreadable, read
-from mailha.node.commands import ChildTimedOut
+from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
-from mailha.sync import ssh
+from mailha.sync import link, peers, ssh
 
 QUESTION, HURRY = 5.0, 1.0
 """Seconds for one answer of Pacemaker or Corosync, and where Nagios waits. An idle node takes a few
@@ -80,7 +80,7 @@ def examine(machine: Machine, given: list[Facts], *, login: bool, play: bool = F
     found = Situation(here, cib, status, {here: collect(machine, cib, here, mailha.__version__)},
                       corosync=content_of(machine, stonith.COROSYNC),
                       tried=content_of(machine, fencing.TRIED))
-    report = SafetyReport(here, unknown=found.facts[here].unknown)
+    report = SafetyReport(here, unknown=list(found.facts[here].unknown))
     try:
         found.links = cluster.links(machine, question)
         found.fencing = stonith.examine(machine, cib, here, "", question)
@@ -99,10 +99,12 @@ def examine(machine: Machine, given: list[Facts], *, login: bool, play: bool = F
                 moments[facts.node] = machine.clock.wall()
             elif facts:
                 report.unknown.append(f"what {node} has: {facts}")
-                found.late.append(node)
+                found.silent.append(node)
     found.strangers = strangers.result()
     found.power = readings.result()
     report.compared = [each for each in found.facts if each != here]
+    report.unknown += [f"on {node}: {reason}" for node in report.compared
+                       for reason in found.facts[node].unknown]
     report.findings = [*fencing.examine(found), *disks.examine(found), *services.examine(found),
                        *nodes.examine(found, moments), *addresses.examine(found),
                        *power.examine(found.power, here, status),
@@ -116,22 +118,31 @@ def examine(machine: Machine, given: list[Facts], *, login: bool, play: bool = F
 
 
 def _ask(machine: Machine, others: list[str]) -> dict[str, Facts | str]:
-    """Return what other nodes say of themselves, or why one was late; "" if it lets nobody in."""
-    def facts(node: str) -> Facts | str:
-        try:
-            for said in ssh.ask(machine, node, ssh.FACTS, LOGIN):
-                try:
-                    return parse(said.decode())
-                except (errors.MailhaError, UnicodeDecodeError):
-                    pass
-        except ChildTimedOut:
-            return f"it did not answer within {LOGIN:g} s, so it may hang"
-        return ""
-
+    """Return what other nodes say of themselves, or why not; see _facts_of."""
     if not others:
         return {}
     with ThreadPoolExecutor(len(others)) as executor:
-        return dict(zip(others, executor.map(facts, others)))
+        return dict(zip(others, executor.map(lambda node: _facts_of(machine, node), others)))
+
+
+def _facts_of(machine: Machine, node: str) -> Facts | str:
+    """Return what another node says of itself, or why it does not.
+
+    That is "" for a node that is not paired and lets root in by no key: it is not meant to answer.
+    """
+    why = ""
+    try:
+        for said in ssh.ask(machine, node, ssh.FACTS, LOGIN):
+            try:
+                return parse(said.decode("utf-8", "replace"))
+            except errors.MailhaError as error:
+                why = str(error)
+    except ChildTimedOut:
+        return f"it did not answer within {LOGIN:g} s, so it may hang"
+    except ChildFailed as error:
+        return str(link.explain(peers.find(machine, node), error.stderr.decode("utf-8", "replace"))
+                   if error.stderr else error)
+    return why if node in machine.files.names(peers.PEERS) else ""
 
 
 def _without_cluster(machine: Machine, given: list[Facts], error: errors.MailhaError

@@ -42,10 +42,10 @@ def examine(found: Situation, moments: Mapping[str, float]) -> Iterator[Finding]
                           f"{apart:.0f} s apart", "Logins by Kerberos fail after a failover, and "
                           "mail carries wrong times.", "synchronise both, with chrony for example")
     yield from settings.examine({node: each.dangers for node, each in found.facts.items()})
-    missing = [each for each in found.status.online
-               if each not in found.facts and each not in found.late]
+    missing = [each for each in found.status.online if each not in found.facts]
     if missing:
-        yield not_compared(missing[0])
+        yield not_compared(missing[0], "it gave no answer" if missing[0] in found.silent
+                           else "it is not paired, and lets root in by no key")
 
 
 def _is_set_up(found: Situation) -> bool:
@@ -90,11 +90,10 @@ def differences(facts: Mapping[str, Facts]) -> Iterator[Finding]:
     yield from logins.examine({node: each.logins for node, each in facts.items()})
 
 
-def not_compared(node: str) -> Finding:
-    """Return the note that a node has not been asked."""
+def not_compared(node: str, why: str) -> Finding:
+    """Return the note that the answers of a node are missing."""
     return Finding(
-        NOT_COMPARED, NOTE,
-        f"what {node} has was not looked at: it is not paired, and lets root in by no key",
+        NOT_COMPARED, NOTE, f"what {node} has was not looked at: {why}",
         "Its versions, files, mounts and units may differ, and show when it takes over.",
         f"ssh {node} sudo mailha check --facts | mailha check --with -")
 

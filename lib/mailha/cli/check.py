@@ -124,10 +124,12 @@ def _print(terminal: Terminal, report: SafetyReport, ignored: Sequence[str]) -> 
     for reason in report.unknown:
         terminal.warn(f"not found out: {reason}")
     nodes = " and ".join([report.node, *report.compared])
-    if report.safe:
-        left_out = f", without {', '.join(ignored)}" if ignored else ""
-        terminal.say(f"No danger to the mail was found on {nodes}{left_out}"
-                     + (", and not all could be looked at." if report.unknown else "."))
+    left_out = f", without {', '.join(ignored)}" if ignored else ""
+    if report.safe and report.unknown:
+        terminal.say("Not all could be looked at, so it is not known whether the mail is safe. "
+                     f"The rest is in order on {nodes}{left_out}.")
+    elif report.safe:
+        terminal.say(f"No danger to the mail was found on {nodes}{left_out}.")
     else:
         terminal.say(f"{_count(report.findings)} on {nodes}. 'mailha why' says what happened.")
 

@@ -13,7 +13,7 @@ import os
 from typing import Iterator
 
 from mailha import errors
-from mailha.node.commands import ENVIRONMENT, ChildTimedOut
+from mailha.node.commands import ENVIRONMENT, ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
 from mailha.sync import peers
 from mailha.sync.peers import KEY, KNOWN_HOSTS, Peer
@@ -76,10 +76,11 @@ def ask(machine: Machine, node: str, question: str, timeout: float, stdin: bytes
         ) -> Iterator[bytes]:
     """Yield what a command of mailha prints on another node, for each way in by SSH.
 
-    That is the key of config-sync, and a key of root's. Raises ChildTimedOut after the last one if
-    that node was too slow to answer.
+    That is the key of config-sync, and a key of root's. After the last one it raises
+    ChildTimedOut if that node was too slow, and ChildFailed if the key of config-sync did not lead
+    to an answer. Root need not have a key, so the failure of that way is no error.
     """
-    late = None
+    failure = None
     environment = {**ENVIRONMENT, **{name: os.environ[name] for name in ("HOME", "SSH_AUTH_SOCK")
                                      if name in os.environ}}
     ways = [[*ASK, "--", node, question]]
@@ -91,9 +92,8 @@ def ask(machine: Machine, node: str, question: str, timeout: float, stdin: bytes
         try:
             yield machine.children.run(way, timeout=timeout, stdin=stdin,
                                        environment=environment).stdout
-        except ChildTimedOut as error:
-            late = error
-        except errors.MailhaError:
-            pass
-    if late:
-        raise late
+        except ChildFailed as error:
+            if way[0] == PROGRAM or isinstance(error, ChildTimedOut):
+                failure = failure or error
+    if failure:
+        raise failure
