@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from xml.etree import ElementTree
 
 import pytest
@@ -90,6 +91,19 @@ def status(*, active="bob", online=("alice", "bob"), more="", standby="", mainte
         f"<fence_history>{history}</fence_history></r>"))
 
 
+def recorded(name):
+    """Return what crm_mon 2.1.5 printed of the group MAIL on bob, read from a file (CIB_file).
+
+    "away": Pacemaker was stopped on bob. crm_mon then leaves out what it has left running there.
+    """
+    return Status(ElementTree.parse(Path(__file__).parent / f"data/crm_mon/{name}.xml").getroot())
+
+
+def meta(name, value):
+    return (f'<meta_attributes id="m"><nvpair id="m-1" name="{name}" value="{value}"/>'
+            "</meta_attributes>")
+
+
 def facts(name, **more):
     """Return a healthy node; only bob has the disk mounted."""
     given = {"disks": {"lib": Disk("/dev/san", mounted=["/var/lib/cyrus"] * (name == "bob"))},
@@ -159,8 +173,8 @@ def test_a_healthy_cluster_has_no_findings():
     (MAIL + group(disk("www", "/srv/www", "/dev/www"), primitive("apache", "systemd:apache2"),
                   name="web"), {}),
     # Somebody moves it just now.
-    (MAIL, {"seen": status(active="", others='<resource id="lib" pending="Starting"/>'
-                           '<resource id="imapd" pending="Starting"/>')}),
+    (MAIL, {"seen": status(active="", others='<resource id="lib" role="Stopping"/>'
+                           '<resource id="imapd" role="Starting"/>')}),
     # A move with a lifetime ends by itself.
     (MAIL, {"constraints": '<rsc_location id="cli-prefer-mail" rsc="mail" role="Started"><rule '
             'id="r"><date_expression id="d" operation="lt" end="2026-12-31"/></rule>'
@@ -313,6 +327,51 @@ def test_maintenance_does_not_end_before_the_node_with_the_mail_is_back():
                              options=properties(maintenance_mode="true")))
     assert answer["maintenance-mode"].remedy.startswith("start corosync and pacemaker on bob first")
     assert "not-running" not in answer
+
+
+MODE = {"options": properties(maintenance_mode="true")}
+IN_MAINTENANCE = {"resources": MAIL.replace(GUARD, meta("maintenance", "true") + GUARD)}
+UNMANAGED = {"resources": MAIL.replace(GUARD, meta("is-managed", "false") + GUARD)}
+LEFT_RUNNING = [("maintenance-mode-away", MODE), ("node-maintenance-away", {}),
+                ("group-unmanaged-away", IN_MAINTENANCE), ("group-unmanaged-away", UNMANAGED)]
+
+
+@pytest.mark.parametrize("shown, how", LEFT_RUNNING)
+def test_healthy_mail_was_to_be_stopped_while_pacemaker_was_updated_on_its_node(shown, how):
+    """bob's own answers say that the unit runs, the disk is mounted and the address is there."""
+    answer = found(situation(seen=recorded(shown), **how))
+    assert [each.found for each in answer.values() if each.level == "critical"] == []
+    assert "'imapd' may run on bob" in answer["not-seen"].found
+    assert all(each.remedy.startswith("start corosync and pacemaker on bob first")
+               for each in answer.values() if "--delete" in each.remedy)
+
+
+@pytest.mark.parametrize("shown, how", LEFT_RUNNING)
+def test_maintenance_is_no_excuse_for_a_disk_on_the_other_node(shown, how):
+    alice = facts("alice", disks={"lib": Disk("/dev/san", mounted=["/mnt"])})
+    answer = found(situation(seen=recorded(shown), alice=alice, **how))
+    assert answer["disk-mounted"].node == "alice"
+
+
+def test_an_unmanaged_group_does_not_run_on_a_node_that_was_fenced():
+    answer = found(situation(seen=recorded("group-unmanaged-fenced"), **UNMANAGED))
+    assert "not-running" in answer and "not-seen" not in answer
+
+
+@pytest.mark.parametrize("shown, how, remedy", [
+    ("maintenance-mode", MODE, "crm_attribute --name maintenance-mode --delete"),
+    ("node-maintenance", {}, "crm_attribute --node bob --name maintenance --delete"),
+    ("group-unmanaged", IN_MAINTENANCE,
+     "crm_resource -r mail --meta --delete-parameter maintenance"),
+    ("group-unmanaged", UNMANAGED, "crm_resource -r mail --meta --delete-parameter is-managed"),
+    ("group-unmanaged", {"resources": group(GUARD, disk("lib"), primitive(
+        "imapd", "systemd:cyrus-imapd", meta=meta("is-managed", "no")), IP)},
+     "crm_resource -r imapd --meta --delete-parameter is-managed"),
+    # Pacemaker has given it up, as after a stop that failed with on-fail=block.
+    ("group-unmanaged", {}, "when it is seen to: crm_resource --cleanup -r imapd")])
+def test_the_remedy_for_maintenance_changed_nothing(shown, how, remedy):
+    answer = found(situation(seen=recorded(shown), **how))
+    assert [each.remedy for each in answer.values() if each.level != "note"] == [remedy]
 
 
 @pytest.mark.parametrize("well_at, degraded", [

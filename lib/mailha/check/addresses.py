@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Iterator
 
 from mailha import errors
+from mailha.check import maintenance
 from mailha.check.cluster import Situation
 from mailha.check.finding import CRITICAL, WARNING, Finding
 from mailha.cluster.cib import every
@@ -61,7 +62,7 @@ def examine(found: Situation) -> Iterator[Finding]:
                 "Some clients reach that one, and get no mail.",
                 "find it, and take the address from it; if it is a router that answers for every "
                 "address (proxy ARP), call this with --ignore address-foreign")
-        for node in sorted(holders - places):
+        for node in sorted(holders - maintenance.places(found, name)):
             where = f"as well as {sorted(places)[0]}" if places else "without the cluster"
             yield Finding(
                 "address-twice", CRITICAL, f"{node} has the address {address} {where}",

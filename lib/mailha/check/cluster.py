@@ -10,7 +10,7 @@ from typing import Sequence
 from mailha.check.node import Facts
 from mailha.check.power import PowerReading
 from mailha.cluster import stonith
-from mailha.cluster.cib import Cib
+from mailha.cluster.cib import Cib, boolean, property_values
 from mailha.cluster.pacemaker import Status
 from mailha.node.machine import Machine
 
@@ -39,6 +39,11 @@ class Situation:
     strangers: dict[str, str] = field(default_factory=dict)
     tried: str = ""
     power: Sequence[PowerReading] = ()
+
+
+def is_on(cib: Cib, name: str) -> bool:
+    """Tell whether a property of the cluster is, or may be, true."""
+    return any(value and boolean(value) for value in property_values(cib, name))
 
 
 def links(machine: Machine, timeout: float) -> str:

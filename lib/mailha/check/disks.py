@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from typing import Iterable, Iterator
 
+from mailha.check import maintenance
 from mailha.check.cluster import Situation
 from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.check.node import local_disks
@@ -37,7 +38,7 @@ def _mounted_elsewhere(found: Situation) -> Iterator[Finding]:
         for name, disk in facts.disks.items():
             # Another resource may have the same disk there; that is a finding of its own.
             users = {name, *(each for each, device in devices.items() if device == disk.device)}
-            if not disk.mounted or any(node in found.status.places.get(each, ())
+            if not disk.mounted or any(node in maintenance.places(found, each)
                                        or each in found.status.changing for each in users):
                 continue
             active = sorted(found.status.places.get(name, ()))

@@ -7,18 +7,16 @@ import re
 from typing import Iterator
 from xml.etree.ElementTree import Element
 
-from mailha.check.cluster import Situation, broken_links
+from mailha.check import maintenance
+from mailha.check.cluster import Situation, broken_links, is_on
 from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
-from mailha.cluster.cib import boolean, every, property_values
+from mailha.cluster.cib import every, property_values
 from mailha.cluster.pacemaker import DEGRADED
 from mailha.products import in_cluster
 
 BOUNCES = "It has no mailboxes there, and returns all mail that reaches it."
 
 NO_TAKEOVER = "When the active node dies, nothing takes over."
-
-MAINTENANCE = "maintenance-mode"
-"""The property with which Pacemaker leaves all resources alone."""
 
 HARD = ("2", "3", "4", "5")
 """Exit codes after one of which Pacemaker starts a resource on that node no more."""
@@ -30,6 +28,7 @@ _BANNED, _BOUND = "cli-ban-", "cli-prefer-"
 def examine(found: Situation) -> Iterator[Finding]:
     """Yield what is wrong with resources, units, constraints and the cluster itself."""
     yield from _nodes(found)
+    yield from maintenance.examine(found)
     yield from _resources(found)
     yield from _units(found)
     yield from _constraints(found)
@@ -49,10 +48,6 @@ def _nodes(found: Situation) -> Iterator[Finding]:
         elif name in found.status.standby:
             yield Finding("node-standby", WARNING, f"{name} is in standby", NO_TAKEOVER,
                           f"crm_standby --node {name} --delete")
-        elif name not in found.status.watched:
-            yield Finding("node-standby", WARNING, f"{name} is in maintenance",
-                          "Pacemaker recovers nothing there.",
-                          f"crm_attribute --node {name} --name maintenance --delete")
     services = [each.identifier for each in every(found.cib)
                 if not each.agent.startswith("stonith:")]
     for name, node in found.status.worn_out:
@@ -68,41 +63,23 @@ def _nodes(found: Situation) -> Iterator[Finding]:
             yield Finding("failed-too-often", WARNING, f"'{each.resource}' may not start on "
                           f"{each.node} any more: {each.reason or 'it failed there'}", NO_TAKEOVER,
                           f"when it is seen to: crm_resource --cleanup -r {each.resource}")
-    away = [each for each in found.status.nodes if each not in found.status.online]
-    for name, words in ((MAINTENANCE, "recovers nothing"), ("stop-all-resources", "runs nothing")):
-        if _is_on(found, name):
-            # Ended while a node is away, Pacemaker takes that one for dead and switches it off.
-            first = f"start corosync and pacemaker on {away[0]} first, and then: " \
-                if away and name == MAINTENANCE else ""
-            yield Finding(name, WARNING, f"{name} is on, so Pacemaker {words}",
-                          "Whatever dies now stays dead.",
-                          f"{first}crm_attribute --name {name} --delete")
-
-
-def _is_on(found: Situation, name: str) -> bool:
-    """Tell whether a property of the cluster is, or may be, true."""
-    return any(value and boolean(value) for value in property_values(found.cib, name))
-
-
-def _out_of_sight(found: Situation) -> list[str]:
-    """Return the nodes that may run mail though Pacemaker does not see them.
-
-    Whoever updates the cluster's software stops it there, and lets the mail run (maintenance).
-    """
-    return [each for each in found.status.nodes if each not in found.status.online
-            and (_is_on(found, MAINTENANCE) or each not in found.status.watched)]
+    if is_on(found.cib, "stop-all-resources"):
+        yield Finding("stop-all-resources", WARNING,
+                      "stop-all-resources is on, so Pacemaker runs nothing",
+                      "Whatever dies now stays dead.",
+                      "crm_attribute --name stop-all-resources --delete")
 
 
 def _resources(found: Situation) -> Iterator[Finding]:
-    """Yield resources that do not run, run twice, are left alone, or say that they are degraded."""
+    """Yield resources that do not run, run twice, or say that they are degraded."""
     managed = in_cluster(found.cib)
-    hidden = _out_of_sight(found)
     for resource in every(found.cib):
         name = resource.identifier
         failures = [each for each in found.status.failures if each.resource == name]
         reasons = [each.reason for each in failures if each.reason]
         said = f": {reasons[-1]}" if reasons else ""
         places = sorted(found.status.places.get(name, ()))
+        hidden = maintenance.unseen(found, name)
         cleanup = f"when it is seen to: crm_resource --cleanup -r {name}"
         degraded = [each for each in failures if each.code in DEGRADED and each.node in places]
         if name in managed and len(places) > 1:
@@ -110,8 +87,7 @@ def _resources(found: Situation) -> Iterator[Finding]:
                           f"'{name}' is active on {' and '.join(places)}",
                           "Two servers write to the same data.",
                           f"systemctl stop pacemaker, on {places[-1]}")
-        elif name in managed and hidden and not set(places) & set(found.status.online) \
-                and not resource.is_stopped:
+        elif name in managed and hidden and not resource.is_stopped:
             yield Finding("not-seen", WARNING, f"'{name}' may run on {hidden[0]}, which is in "
                           "maintenance and out of sight", "Nobody watches it there, and nothing "
                           "takes over.", "when the work is done: systemctl start corosync "
@@ -133,10 +109,6 @@ def _resources(found: Situation) -> Iterator[Finding]:
             yield Finding("degraded", WARNING,
                           f"'{name}' on {degraded[-1].node} says that it is degraded{said}",
                           "It serves, and something about it needs you.", cleanup)
-        if name in managed and name in found.status.unmanaged:
-            yield Finding("unmanaged", WARNING, f"'{name}' is unmanaged",
-                          "Pacemaker does not recover it.", f"crm_resource -r {name} --meta "
-                          "--delete-parameter is-managed")
 
 
 def _units(found: Situation) -> Iterator[Finding]:
@@ -152,8 +124,7 @@ def _units(found: Situation) -> Iterator[Finding]:
                 yield Finding("masked", WARNING, f"{', '.join(masked)} is masked on {node}",
                               f"The cluster cannot start it there, so nothing moves to {node}.",
                               f"systemctl unmask {' '.join(masked)}", node)
-            active = found.status.places.get(name, set())
-            if node in active or name in found.status.changing:
+            if node in maintenance.places(found, name) or name in found.status.changing:
                 continue
             running = [each.name for each in units if each.active in ("active", "activating")]
             free = [each.name for each in units if each.load == "loaded" and not each.held]

@@ -65,6 +65,9 @@ def own_name(machine: Machine, timeout: float) -> str:
 DEGRADED = ("190", "191")
 """What a monitor says of a resource that runs, or is promoted, but not as it should."""
 
+_CHANGING = ("Starting", "Stopping", "Migrating", "Promoting", "Demoting")
+"""The roles of a resource while that action is under way."""
+
 
 class Failure(NamedTuple):
     """A failed action that nobody has cleaned up. code: the agent's exit code."""
@@ -80,12 +83,12 @@ class Status:
     """What crm_mon shows.
 
     nodes: all that the cluster knows. online, standby: the nodes that are. watched: those that are
-    not in maintenance. places: the nodes on
-    which each resource is active. failed: the resources that do not run because of a failure, with
-    its reason, which may be empty. changing: resources that start or stop at this moment.
-    unmanaged: resources that Pacemaker leaves alone. worn_out: resources that have failed on a node
-    as often as they may, and are not started there. fenced: the nodes that were switched off since
-    Pacemaker started, and when.
+    not in maintenance. occupied: those with resources; one that is not online has kept them.
+    places: the nodes on which each resource is active. failed: the resources that do not run
+    because of a failure, with its reason, which may be empty. changing: resources that start or
+    stop at this moment. unmanaged: resources that Pacemaker leaves alone. worn_out: resources that
+    have failed on a node as often as they may, and are not started there. fenced: the nodes that
+    were switched off since Pacemaker started, and when.
     """
 
     def __init__(self, answer: Element) -> None:
@@ -93,6 +96,7 @@ class Status:
         self.standby: list[str] = []
         self.nodes: list[str] = []
         self.watched: list[str] = []
+        self.occupied: list[str] = []
         for node in answer.findall("nodes/node"):
             name = node.get("name", "")
             self.nodes.append(name)
@@ -102,6 +106,8 @@ class Status:
                 self.standby.append(name)
             if not _is(node, "maintenance"):
                 self.watched.append(name)
+            if _number(node, "resources_running"):
+                self.occupied.append(name)
         self.failures = [found for each in answer.iter("failure") for found in [_failure(each)]
                          if not _is_over(found, each.get("call", ""), answer)]
         reasons = {each.resource: each.reason for each in self.failures}
@@ -116,8 +122,9 @@ class Status:
             # A failure that is over stays in the list until somebody cleans up.
             if name in reasons and (_is(resource, "failed") or not places):
                 self.failed[name] = reasons[name]
-            # Shown for an ordinary monitor, too.
-            if resource.get("pending", "") not in ("", "Monitoring", "Probing"):
+            # A start or a stop is shown as a role. "pending" has the rest, an ordinary monitor too.
+            if resource.get("role") in _CHANGING \
+                    or resource.get("pending", "") not in ("", "Monitoring", "Probing"):
                 self.changing.add(name)
             if resource.get("managed") == "false":
                 self.unmanaged.append(name)
