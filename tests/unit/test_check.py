@@ -388,6 +388,22 @@ def test_it_is_degraded_no_more_when_the_monitor_says_so(well_at, degraded):
     assert ("degraded" in answer) == degraded
 
 
+@pytest.mark.parametrize("name, may_be_off", [("imapd", True), ("guard", False)])
+def test_a_mail_server_that_served_nobody_was_said_to_serve(name, may_be_off):
+    why = found(situation(seen=status(
+        more=f'<failures><failure op_key="{name}_monitor_30000" node="bob" exitcode="190" '
+             'exitreason="Cyrus still prepares its start"/></failures>')))["degraded"].why
+    assert "It serves" not in why and ("may get no mail" in why) is may_be_off
+
+
+def test_a_start_that_had_lasted_for_minutes_was_no_danger():
+    seen = recorded("starting")
+    where = situation(seen=seen, bob=facts("bob", addresses=[]))
+    assert found(where)["starting"].found == "'imapd' has been starting on bob for 300 s"
+    seen.starting["imapd"] = 5.0
+    assert "starting" not in found(where)
+
+
 def test_a_node_that_the_mail_has_left_is_degraded_no_more():
     failure = ('<failures><failure op_key="imapd_monitor_30000" node="alice" exitcode="190" '
                'exitreason="its disk is full"/></failures>')

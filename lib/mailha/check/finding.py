@@ -9,7 +9,7 @@ CRITICAL = "critical"
 """Mail or its data are in danger now, or nobody gets mail."""
 
 WARNING = "warning"
-"""Mail runs, and the next failure will cost more than it should."""
+"""Mail may be disturbed, or the next failure will cost more than it should."""
 
 NOTE = "note"
 """Advice. It makes no cluster unsafe."""

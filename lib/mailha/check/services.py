@@ -21,6 +21,12 @@ NO_TAKEOVER = "When the active node dies, nothing takes over."
 HARD = ("2", "3", "4", "5")
 """Exit codes after one of which Pacemaker starts a resource on that node no more."""
 
+LONG_START = 60.0
+"""Seconds after which a start is worth a warning. A shorter one is part of an ordinary move."""
+
+_FOR_A_FAILOVER = ("ocf:mailha:fencing-guard", "ocf:mailha:config-sync")
+"""Agents that no user needs now. Any other one that is degraded may serve all users, or none."""
+
 _BANNED, _BOUND = "cli-ban-", "cli-prefer-"
 """How the ids of constraints begin that 'crm_resource --ban' and '--move' leave behind."""
 
@@ -105,10 +111,17 @@ def _resources(found: Situation) -> Iterator[Finding]:
             else:
                 yield Finding("not-running", CRITICAL, f"'{name}' runs on no node{said}",
                               "Nobody gets mail.", cleanup)
+        elif name in managed and places and found.status.starting.get(name, 0) >= LONG_START:
+            yield Finding("starting", WARNING, f"'{name}' has been starting on {places[0]} for "
+                          f"{found.status.starting[name]:.0f} s",
+                          "Users may get no mail until it has started.",
+                          "let it go on; 'journalctl -e' shows what it waits for", places[0])
         elif degraded:
             yield Finding("degraded", WARNING,
                           f"'{name}' on {degraded[-1].node} says that it is degraded{said}",
-                          "It serves, and something about it needs you.", cleanup)
+                          "The next failover may go wrong." if resource.agent in _FOR_A_FAILOVER
+                          else "Users may get no mail, and Pacemaker does nothing about it.",
+                          cleanup)
 
 
 def _units(found: Situation) -> Iterator[Finding]:

@@ -27,7 +27,7 @@ nothing. It asks the other nodes by SSH, if root may log in there with a key."""
 EPILOG = """\
 levels:
   CRITICAL    mail or its data are in danger now, or nobody gets mail
-  WARNING     mail runs; the next failure will cost more than it should
+  WARNING     mail may be disturbed, or the next failure will cost too much
   note        advice
 
 exit code:

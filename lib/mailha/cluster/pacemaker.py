@@ -86,9 +86,10 @@ class Status:
     not in maintenance. occupied: those with resources; one that is not online has kept them.
     places: the nodes on which each resource is active. failed: the resources that do not run
     because of a failure, with its reason, which may be empty. changing: resources that start or
-    stop at this moment. unmanaged: resources that Pacemaker leaves alone. worn_out: resources that
-    have failed on a node as often as they may, and are not started there. fenced: the nodes that
-    were switched off since Pacemaker started, and when.
+    stop at this moment. starting: for how many seconds a start has been under way, by resource.
+    unmanaged: resources that Pacemaker leaves alone. worn_out: resources that have failed on a node
+    as often as they may, and are not started there. fenced: the nodes that were switched off since
+    Pacemaker started, and when.
     """
 
     def __init__(self, answer: Element) -> None:
@@ -128,6 +129,7 @@ class Status:
                 self.changing.add(name)
             if resource.get("managed") == "false":
                 self.unmanaged.append(name)
+        self.starting = _starting(answer)
         self.worn_out = [
             (each.get("id", ""), node.get("name", ""))
             for node in answer.findall("node_history/node")
@@ -139,6 +141,16 @@ class Status:
                        for each in reversed(list(answer.iter("fence_event")))
                        if each.get("status") == "success"
                        and each.get("action") in ("off", "reboot")}
+
+
+def _starting(answer: Element) -> dict[str, float]:
+    """Return the seconds since each start began that has no result yet, by resource."""
+    update = answer.find("summary/last_update")
+    now = 0.0 if update is None else _moment(update.get("time", ""))
+    return {resource.get("id", ""): now - began
+            for resource in answer.findall("node_history/node/resource_history")
+            for each in resource.findall("operation_history[@task='start'][@call='-1']")
+            for began in [_moment(each.get("last-rc-change", ""))] if now and began}
 
 
 def _is_over(failure: Failure, call: str, answer: Element) -> bool:
