@@ -191,7 +191,8 @@ def test_a_healthy_cluster_has_no_findings():
                                  for node in ("alice", "bob"))})
       for agent, parameter in (
           ("fence_cisco_ucs", "plug"), ("fence_ilo_moonshot", "plug"), ("fence_drac5", "port"),
-          ("fence_drac5", "pcmk_host_map"), ("fence_redfish", "systems_uri"))],
+          ("fence_drac5", "pcmk_host_map"), ("fence_redfish", "systems_uri"),
+          ("fence_ipmilan", "target"))],
 ])
 def test_ordinary_clusters_are_left_alone(resources, more):
     assert found(situation(resources, **more)) == {}

@@ -106,8 +106,7 @@ def _shared_address(found: Situation) -> Iterator[Finding]:
 
 def _machine_behind(resource: Resource, device: Device) -> Iterator[str]:
     """Yield what chooses one machine behind the address of a device."""
-    yield resource.value("ipport")
-    for parameter in device.method.chosen_by:
+    for parameter in (*device.method.addressed_by, *device.method.chosen_by):
         yield resource.value(parameter)
     if set(PLUG) <= set(device.method.chosen_by):
         yield resource.value("pcmk_host_map")       # from which Pacemaker takes the plug

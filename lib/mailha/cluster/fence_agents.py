@@ -40,13 +40,15 @@ class FencingMethod(NamedTuple):
     kind: one of the constants above. unproven: why its success proves no power-off, as the end of a
     sentence; "" if it does. chosen_by: the parameters that choose one of several machines behind
     one address; empty if an address belongs to one machine. one_node: whether it refuses to act for
-    another node than the one in its parameter "node".
+    another node than the one in its parameter "node". addressed_by: the parameters that
+    belong to the address, such as a port or a controller to which the first one passes orders on.
     """
 
     kind: str
     unproven: str = ""
     chosen_by: tuple[str, ...] = ()
     one_node: bool = False
+    addressed_by: tuple[str, ...] = ("ipport",)
 
 
 PLUG = ("plug", "port")
@@ -62,7 +64,7 @@ _TABLE = (
     (FencingMethod(CONTROLLER, chosen_by=PLUG), "fence_drac5"),
     # These two are chassis, and would fit the patterns below.
     (FencingMethod(MANAGER, chosen_by=PLUG), "fence_ilo_moonshot external/dracmc-telnet"),
-    (FencingMethod(CONTROLLER),
+    (FencingMethod(CONTROLLER, addressed_by=("ipport", "target")),
      "fence_ipmilan* fence_idrac* fence_ilo* fence_imm fence_drac fence_rsa fence_rsb fence_amt* "
      "fence_alom ipmilan drac3 external/ipmi* external/drac* external/riloe external/ibmrsa*"),
     (FencingMethod(POWER, chosen_by=PLUG),
