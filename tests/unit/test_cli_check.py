@@ -198,6 +198,21 @@ def test_without_an_answer_of_pacemaker_nothing_is_called_safe(node, argv):
     assert said.code == 3 and "cannot read the local CIB" in said.out + said.err
 
 
+@pytest.mark.parametrize("argv", [[], ["--nagios"]])
+def test_a_busy_node_never_got_an_answer(node, argv):
+    shown = node.children.run(pacemaker.MONITOR, timeout=1).stdout
+    node.children.answer(pacemaker.MONITOR, stdout=shown, takes=3.0)
+    node.children.answer(pacemaker.OWN_NAME, stdout=b"alice\n", takes=3.0)
+    assert call(node, "check", *argv).code == 0
+
+
+@pytest.mark.parametrize("tool", [QUERY, pacemaker.MONITOR], ids=["cibadmin", "crm_mon"])
+def test_nagios_hears_of_a_hanging_pacemaker_before_it_gives_up(node, tool):
+    node.children.answer(tool, takes=1000)
+    said = call(node, "check", "--nagios")
+    assert said.out.startswith("MAILHA UNKNOWN") and node.clock.slept < 10
+
+
 def test_who_has_begun_a_setup_is_sent_back_to_it(node):
     node.files.put(KEY, b"key")
     assert "'mailha setup' goes on" in call(node, "check").out

@@ -20,9 +20,10 @@ from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
 from mailha.sync import link, peers, ssh
 
-QUESTION, HURRY = 5.0, 1.0
+QUESTION, HURRY = 5.0, 4.0
 """Seconds for one answer of Pacemaker or Corosync, and where Nagios waits. An idle node takes a few
-hundredths of one, a very busy one several."""
+hundredths of one, a very busy one several. The CIB has twice as long, and Nagios has to hear of a
+Pacemaker that hangs within ten seconds."""
 
 LOGIN = 15.0
 """Seconds for another node to say what it has; all are asked at once. An idle one takes one."""
