@@ -10,13 +10,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from fake_machine import FakeMachine, Program, Script
+from fake_machine import FakeMachine, Program, Ran, Script
 from hypothesis import given
 from hypothesis import strategies as st
 
 from mailha import errors
 from mailha.kopano import files, logs
+from mailha.node.commands import Finished
 from mailha.node.machine import Machine
+from mailha.services import managers
 from mailha.services.service import Service
 
 SOCKET = "/var/run/kopano/server.sock"
@@ -305,3 +307,15 @@ def test_the_journal_has_what_a_unit_prints() -> None:
     machine.children.answer(["journalctl"], takes=1000)
     assert ask(machine, 1000.7, log_file="", output="") == ""
     assert machine.clock.slept <= 5
+
+
+def test_the_reason_of_a_talkative_unit_was_one_of_its_first_lines() -> None:
+    def journalctl(ran: Ran) -> Finished:
+        """As systemd 252 with --since: --lines counts from the end only with --reverse."""
+        said = [f"line {number}" for number in range(1000)] + ["Config error: the last one"]
+        most = next(int(word.partition("=")[2]) for word in ran.argv if word.startswith("--lines="))
+        return Finished(0, "\n".join(said[::-1 if "--reverse" in ran.argv else 1][:most]).encode())
+
+    machine: Any = FakeMachine()
+    machine.children.answer(["journalctl"], function=journalctl)
+    assert managers.last_line(machine, "kopano-server.service", 0.0) == "Config error: the last one"
