@@ -13,7 +13,7 @@ import pytest
 from sync_pair_of_nodes import Nodes, SyncNode
 
 from mailha import errors
-from mailha.sync import link, peers, replica
+from mailha.sync import link, peers, replica, reporting
 from mailha.sync.generation import SyncState
 from mailha.sync.peers import Peer
 
@@ -93,6 +93,19 @@ def test_a_peer_that_is_away_holds_up_no_other(nodes: Nodes, monkeypatch: pytest
     nodes.reachable = True
     nodes.flush()
     assert nodes.bob.read("/etc/a") == "2" and nodes.verdict() == (0, "")
+
+
+def test_a_monitor_said_degraded_of_a_peer_that_was_back(
+        nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(replica, "RETRY", 3600.0)       # as after many attempts
+    for name in ("AGAIN", "CONNECTED"):
+        monkeypatch.setattr(reporting, name, 30.0)      # this machine may be busy
+    nodes.reachable = False
+    nodes.start()
+    nodes.until(lambda: nodes.peer()["state"] == "unreachable")
+    assert nodes.verdict()[0] == errors.DEGRADED
+    nodes.reachable = True
+    assert nodes.verdict() == (0, "")
 
 
 def test_what_changes_again_on_its_way_is_not_acknowledged_with_it(

@@ -6,6 +6,7 @@ The verdict names the gravest finding first, because Pacemaker shows 128 charact
 
 from __future__ import annotations
 
+import contextlib
 import os
 import time
 from typing import Any, Iterable, Mapping
@@ -13,7 +14,7 @@ from typing import Any, Iterable, Mapping
 from mailha import errors
 from mailha.sync.cluster import show
 from mailha.sync.control import Handler
-from mailha.sync.replica import IN_STEP, Replica
+from mailha.sync.replica import IN_STEP, UNREACHABLE, Replica
 from mailha.sync.source import SyncSource
 
 LAG = 5.0
@@ -21,6 +22,10 @@ LAG = 5.0
 
 CONNECTED = 5.0
 """Seconds that a monitor waits for the first connection to a peer, which is just being made."""
+
+AGAIN = 2.0
+"""Seconds that a monitor waits for a new attempt at a peer that could not be reached. A stop has to
+wait for a monitor, and a peer that is dead takes all of them."""
 
 SHOWN = 3
 MOST_LISTED = 1000
@@ -117,9 +122,18 @@ class SyncReport:
         return said
 
     def _monitor(self, request: Mapping[str, Any]) -> str:
-        """Answer from the last comparison, in plain text as release 0.1.0 does."""
+        """Answer from the last comparison, in plain text as release 0.1.0 does.
+
+        A peer that could not be reached is tried again first: it may be back.
+        """
+        end = time.monotonic() + min(CONNECTED, float(request.get("timeout", CONNECTED)))
         for replica in self.replicas:
-            replica.wait_begun(min(CONNECTED, float(request.get("timeout", CONNECTED))))
+            left = max(0.0, end - time.monotonic())
+            if replica.state == UNREACHABLE:
+                with contextlib.suppress(errors.Failed):        # the attempt goes on
+                    replica.compare(min(AGAIN, left))
+            else:
+                replica.wait_begun(left)
         code, reason = self.verdict()
         if self._source.settings.in_cluster:
             show(self._source.machine, self._source.places.resource, self._attributes(),
