@@ -50,7 +50,7 @@ def start_postfix(node: Machine) -> None:
 def fresh(node: Machine) -> Iterator[None]:
     node.reset()
     yield
-    node.run("postfix stop")
+    node.run("postsuper -d ALL; postfix stop")
 
 
 def send(node: Machine, name: str, recipient: str = "test1@example.com") -> None:
@@ -87,6 +87,20 @@ def test_accepted_mail_is_delivered_when_kopano_is_back(node: Machine) -> None:
     node.run("postfix reload; postqueue -f")
     wait_for("the letter", lambda: has(node, "two@test"))
     assert "status=bounced" not in log(node)
+
+
+@pytest.mark.parametrize("awaited", ["new@test", pytest.param("0@test", marks=pytest.mark.matrix)])
+def test_postfix_delivered_nothing_for_five_minutes_after_kopano_was_away(
+        node: Machine, awaited: str) -> None:
+    """With Postfix's defaults a few refused connections hold back all letters, new ones too."""
+    start_postfix(node)
+    for number in range(10):
+        send(node, f"{number}@test")
+    wait_for("the delays", lambda: log(node).count("status=deferred") >= 10)
+    assert "delivery temporarily suspended" not in log(node)
+    node.serve("server", "dagent")
+    send(node, "new@test")
+    wait_for("the letter, without 'postqueue -f'", lambda: has(node, awaited), timeout=150)
 
 
 def test_postfix_itself_refuses_users_who_do_not_exist(node: Machine) -> None:
