@@ -28,6 +28,23 @@ time.sleep(60)
 READER = """exec mariadb kopano -e "LOCK TABLES settings READ; SELECT SLEEP(600)" """
 
 
+@pytest.mark.matrix
+def test_a_start_behind_a_dead_directory_server_said_nothing(node: Node) -> None:
+    plugin = "/usr/lib/kopano/libkcserver-ldap.so"
+    node.write(plugin, "")
+    node.configure("server", user_plugin="ldap")
+    try:
+        answer = node.start(timeout=40, services="server dagent")
+    finally:
+        node.sh(f"rm {plugin}")
+    cause = "Failure connecting any of the LDAP servers"
+    assert answer.code == 1 and cause in answer.reasons[-1], str(answer)
+    assert any("waiting for server: " in line and cause in line
+               for line in answer.stderr.splitlines()), str(answer)
+    assert node.pids("dagent") == [], "it would return all mail"
+    node.stopped(services="server dagent")
+
+
 @pytest.mark.parametrize("manager", MANAGERS)
 def test_start_waits_until_an_upgraded_server_truly_serves(node: Node, manager: str) -> None:
     node.vices("server: slow_upgrade=8")

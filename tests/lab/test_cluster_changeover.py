@@ -5,6 +5,8 @@ from __future__ import annotations
 
 import pytest
 
+from failover import faults
+from failover.product import Move
 from serving_cluster import ServingCluster
 
 
@@ -23,6 +25,15 @@ def test_standby_moves_everything_and_nothing_moves_back_by_itself(
     cluster.play("maintenance.back.pcs", on=after, bob=before)
     cluster.all_run(on=after)
     assert cluster.happenings("failed", "found", "fenced") == []
+
+
+@pytest.mark.matrix
+def test_a_move_waited_for_the_gateway_when_a_client_was_connected(cluster: ServingCluster) -> None:
+    """The gateway cuts its clients off at once, and would then wait 10 s for nothing."""
+    node = cluster.active
+    faults.changeover(cluster.cluster, [cluster.postman],
+                      Move("kopano", "kopano_services", cluster.other(node)), print)
+    assert "gateway has not ended in time and is killed" in cluster.journal(node)
 
 
 @pytest.mark.matrix
