@@ -8,9 +8,12 @@ from typing import Dict, Generator
 
 import bluemind_nodes
 import pytest
-from bluemind_agent_node import AGENT, BlueMindNode
+import runbooks
+from bluemind_agent_node import AGENT, RESOURCE, BlueMindNode
+from cyrus_disk import TEAR
 from waiting import wait_for
 
+from bluemind.layout import USERS
 from bluemind.releases import SYSV, TARGET, UNITS
 
 CORE, CYRUS, TIKA = "bm-core.service", "bm-cyrus-imapd.service", "bm-tika.service"
@@ -115,6 +118,52 @@ def test_probes_leave_no_failed_login_in_any_log(serving: BlueMindNode) -> None:
                       " cat /var/log/postgresql/*.log || :")
     for word in ("FATAL", "authentication failed", "SASL", "lost connection"):
         assert word not in said, said
+
+
+# Delivers a letter to Cyrus itself, with which it makes the mailbox.
+DELIVER = """
+import smtplib, sys
+smtplib.LMTP("127.0.0.1", 24, "x").sendmail("a@example.com", sys.argv[1:], "Subject: x\\r\\n")
+"""
+
+# Flags the first letter if that is asked for; prints UIDVALIDITY and what is flagged, or a refusal.
+FLAGGED = """
+import imaplib, sys
+client = imaplib.IMAP4("127.0.0.1", 1143)
+client.login(*sys.argv[1:3])
+said = client.select("INBOX")
+if said[0] == "OK" and sys.argv[3:]:
+    client.store("1", "+FLAGS", "\\\\Flagged")
+if said[0] == "OK":
+    said = client.response("UIDVALIDITY"), client.search(None, "FLAGGED")
+print(said)
+"""
+
+
+def test_a_mailbox_that_a_power_cut_has_closed_opens_after_the_next_start(
+        serving: BlueMindNode) -> None:
+    def python(script: str, *arguments: str) -> str:
+        return serving.lab.execute("target", ["python3", "-", *arguments], input=script,
+                                   timeout=60).stdout
+
+    user, unit = USERS[0], f"mailha-mailboxes@{RESOURCE}.service"
+    python(DELIVER, user.email)
+    before = python(FLAGGED, *user, "flag it")
+    assert "[b'1']" in before
+    wait_for("the end of the first mending", lambda: serving.state(unit) == "inactive")
+    python(TEAR, serving.sh(f"/usr/lib/cyrus/bin/mbpath -m user/{user.email}").strip()
+           + "/cyrus.index")
+    assert "Mailbox has an invalid format" in python(FLAGGED, *user)
+    assert serving.sh(f"mailha mailboxes {RESOURCE}", check=False) == f"user/{user.email}\n"
+    serving.stopped()
+    serving.started()
+    wait_for("the mailbox, as it was", lambda: python(FLAGGED, *user) == before)
+    serving.sh(runbooks.script("power-cut.mend", "mailha-bluemind"))
+    assert serving.monitor(10).code == 0
+    # It stays, to remove its copy of the mailbox in 14 days.
+    assert serving.state(unit) == "active"
+    serving.stopped()
+    assert serving.state(unit) == "inactive"
 
 
 def test_a_stop_of_the_target_says_done_while_services_still_write(mail: BlueMindNode) -> None:

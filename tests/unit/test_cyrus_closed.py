@@ -6,11 +6,9 @@ That Cyrus opens them again is shown with a real one: tests/lab/test_cyrus_close
 
 from __future__ import annotations
 
-import struct
-import zlib
-
 import pytest
 from cyrus_instance import Node, prepare
+from cyrus_mailboxes import write
 from fake_machine import FakeUnit, Program
 
 from mailha.check import mailboxes as findings
@@ -29,17 +27,6 @@ def node(tmp_path, capfd, monkeypatch):
     prepare(monkeypatch, found)
     found.machine.systemd.add(MENDING, FakeUnit(program=Program("/usr/bin/python3")))
     return found
-
-
-def write(path, counted, present, *, version=17, size=112):
-    """Write an index whose head counts so many letters, and that has records of so many."""
-    start = index.HEADS.get(version, 160)
-    head = bytearray(struct.pack(">6I", 1, 0, version, start, size, counted).ljust(start, b"\1"))
-    head[-4:] = struct.pack(">I", zlib.crc32(head[:-4]))
-    records = b"".join(struct.pack(">I28xI", uid, 0).ljust(size, b"\2")
-                       for uid in range(1, present + 1))
-    path.write_bytes(head + records)
-    return str(path)
 
 
 def test_mailboxes_are_mended_while_cyrus_serves_and_not_beyond_its_stop(node):

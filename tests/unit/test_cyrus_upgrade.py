@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 from cyrus_instance import BIN, Node, prepare
-from test_cyrus_closed import write
+from cyrus_mailboxes import write
 
 from mailha.cyrus import index, upgrade
 from mailha.node.packages import Version

@@ -10,6 +10,7 @@ from mailha.agent.declaration import Call
 from mailha.bluemind import group as bluemind_group
 from mailha.bluemind import monitor, profile, state, units
 from mailha.bluemind.examination import BlueMindExamination
+from mailha.cyrus import closed
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.services import greetings, managers, updating
@@ -163,7 +164,11 @@ class BlueMind(MailServer):
         return message
 
     def end(self, group: Group) -> None:
-        """Warn of an administrative state, and of unknown members of bluemind.target."""
+        """Start the mending of Cyrus's mailboxes.
+
+        Warn of an administrative state, and of unknown members of bluemind.target.
+        """
+        closed.start_mending(self.call, self.machine, group)
         if self._state in state.ADMINISTRATIVE:
             self.call.log.warning(monitor.administrative(self._state).reason)
         if all(each.name != profile.CORE for each in group.services):
@@ -183,8 +188,9 @@ class BlueMind(MailServer):
         return monitor.check_state(self.call, self.machine, seen)
 
     def check_answers(self, group: Group, seen: list[Health]) -> None:
-        """Read greetings and the health of the index, and record which version runs."""
+        """Read greetings and the index's health, record the version, report closed mailboxes."""
         monitor.deep_check(self.call, self.machine, group, seen)
+        closed.require_open(self.machine, self.call.resource, disk_timeout(self.call))
 
     def excuse(self, group: Group, seen: list[Health]) -> errors.Degraded | None:
         """Return that an update of packages is under way, None if there is none.
@@ -202,3 +208,9 @@ class BlueMind(MailServer):
             return None
         missing = ", ".join(each.service.name for each in seen if not each.serves)
         return errors.Degraded(f"{missing} does not serve, while {why}")
+
+    # Its stop
+
+    def group_to_stop(self) -> Group:
+        """Return the group with the mending of mailboxes, which ends before Cyrus does."""
+        return closed.with_mending(self.bare_group())

@@ -7,11 +7,13 @@ from typing import Collection, Iterable, Sequence
 
 from mailha.bluemind import configuration, profile, units
 from mailha.bluemind.agent import AGENT
+from mailha.cluster.cib import Cib
+from mailha.cyrus import mending
 from mailha.cyrus.product import storage
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.node.systemd import Unit
-from mailha.product import ManagedResource, Move, Primitive, Product, Volume
+from mailha.product import MailboxState, ManagedResource, Move, Primitive, Product, Volume
 
 BM_INI = f"{profile.CONFIGURATION_DIRECTORY}/{configuration.NAME}"
 
@@ -33,6 +35,11 @@ class BluemindProduct(Product):
                    resource: ManagedResource) -> dict[str, Unit]:
         """Return the units, whose names depend on the release."""
         return units.find(machine, {name: self.services[name] for name in names}, timeout)
+
+    def mailboxes(self, machine: Machine, cib: Cib, unknown: list[str]
+                  ) -> dict[str, MailboxState]:
+        """Return the closed and the mended mailboxes of its Cyrus; BlueMind 5 has none."""
+        return mending.states(machine, cib, self.type, unknown)
 
     def move(self, machine: Machine) -> Move:
         """Return the directories that the installed release shares, and those with users' files.

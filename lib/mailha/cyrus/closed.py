@@ -2,7 +2,7 @@
 """Mailboxes that a power cut has closed: which of them there are, and what the agent does of it.
 
 A unit mends them (see mending): the agent starts it after Cyrus, ends it before, and says
-"degraded" as long as one stays closed.
+"degraded" as long as one stays closed. The agents of Cyrus and of BlueMind 3 and 4 share this.
 """
 
 from __future__ import annotations
@@ -12,10 +12,13 @@ import time
 from typing import Mapping, Sequence
 
 from mailha import errors
+from mailha.agent.declaration import Call
 from mailha.cyrus import index
+from mailha.cyrus.group import NAME
 from mailha.node import paths
 from mailha.node.files import of_resource, pack, unpack
 from mailha.node.machine import Machine
+from mailha.services.service import SYSTEMD, Group, Service
 
 DIRECTORY = "/run/mailha/closed"
 """Has a file for each resource with the mailboxes that could not be mended."""
@@ -30,6 +33,22 @@ MORE = 5.0
 def unit(resource: str) -> str:
     """Return the unit that mends the mailboxes of a resource."""
     return f"mailha-mailboxes@{resource}.service"
+
+
+def start_mending(call: Call, machine: Machine, group: Group) -> None:
+    """Start the unit that mends mailboxes, if the group has a Cyrus. Failures are only logged."""
+    if group.manager != SYSTEMD or all(each.name != NAME for each in group.services):
+        return
+    try:
+        machine.systemd.restart(unit(call.resource), timeout=max(1.0, call.left() / 4))
+    except errors.MailhaError as error:
+        call.log.warning(f"mailboxes that a power cut has closed stay closed: {error}")
+
+
+def with_mending(group: Group) -> Group:
+    """Return the group for a stop: with the unit that mends mailboxes, which ends before Cyrus."""
+    mending = Service("mending", unit(group.resource), needs=[NAME], stop_timeout=STOP_TIMEOUT)
+    return group._replace(services=[*group.services, mending])
 
 
 def look(machine: Machine, directories: Sequence[str], timeout: float) -> tuple[list[str], int]:

@@ -10,6 +10,7 @@ from typing import NamedTuple, Sequence
 
 from mailha import errors
 from mailha.cyrus import master, profile, reading
+from mailha.cyrus.group import NAME
 from mailha.cyrus.imapd import ARCHIVE, DATA, METADATA, Imapd
 from mailha.node.commands import ENVIRONMENT, ChildFailed
 from mailha.node.machine import Machine
@@ -113,8 +114,11 @@ class MailboxList:
     def _is_like_unix(self) -> bool:
         """Tell whether "/" separates the parts of a name. What is usual depends on the release."""
         if not self._separator:
-            said = self.run("cyr_info", "conf-all")
-            self._separator = "/" if "unixhierarchysep: yes" in said else "."
+            # The file first: Cyrus 2.4 has no cyr_info.
+            value = self.imapd.value("unixhierarchysep").lower()
+            is_set = value.startswith(("1", "y", "t", "on")) if value \
+                else "unixhierarchysep: yes" in self.run("cyr_info", "conf-all")
+            self._separator = "/" if is_set else "."
         return self._separator == "/"
 
     def run(self, name: str, *arguments: str, may_refuse: bool = False) -> str:
@@ -166,5 +170,11 @@ def running(machine: Machine, resource: str) -> Service | None:
     Raises errors.Failed.
     """
     record = records.read(machine, resource)
-    return next((each for each in record.services if master.is_program(each.program)), None) \
-        if record is not None else None
+    services = record.services if record is not None else ()
+    service = next((each for each in services if each.name == NAME), None)
+    if service is None or service.program:
+        return service
+    # BlueMind's is known by its unit alone.
+    process = master.find(machine, profile.CONFIGURATION, DISK_TIMEOUT)
+    return service._replace(configuration=profile.CONFIGURATION,
+                            program=process.executable if process is not None else "")

@@ -11,8 +11,7 @@ from mailha import errors
 from mailha.agent.declaration import Call
 from mailha.cyrus import closed, master, profile, reading, saslauthd, upgrade
 from mailha.cyrus.examination import CyrusExamination
-from mailha.cyrus.group import (NAME, PID_DIRECTORY, RUN_DIRECTORY, Configurations,
-                                Instance)
+from mailha.cyrus.group import PID_DIRECTORY, RUN_DIRECTORY, Configurations, Instance
 from mailha.cyrus.monitor import check_greetings
 from mailha.node.commands import ChildFailed
 from mailha.node.files import FileLock
@@ -96,20 +95,11 @@ class Cyrus(MailServer):
 
     def end(self, group: Group) -> None:
         """Let the mailboxes be opened that a power cut has closed, while all others are served."""
-        if group.manager != SYSTEMD:
-            return
-        try:
-            self.machine.systemd.restart(closed.unit(self.call.resource),
-                                         timeout=max(1.0, self.call.left() / 4))
-        except errors.MailhaError as error:
-            self.call.log.warning(f"mailboxes that a power cut has closed stay closed: {error}")
+        closed.start_mending(self.call, self.machine, group)
 
     def group_to_stop(self) -> Group:
         """Return the group with the mending of mailboxes, which ends before Cyrus does."""
-        group = self.bare_group()
-        mending = Service("mending", closed.unit(self.call.resource), needs=[NAME],
-                          stop_timeout=closed.STOP_TIMEOUT)
-        return group._replace(services=[*group.services, mending])
+        return closed.with_mending(self.bare_group())
 
     def tidy_up(self, group: Group) -> None:
         """Remove what a start has left in /run.

@@ -256,7 +256,25 @@ def _changed(directory: str) -> float:
         return 0.0
 
 
-def state(machine: Machine, resource: str) -> MailboxState | None:
+def states(machine: Machine, known: cib.Cib, agent: str, unknown: list[str]
+           ) -> dict[str, MailboxState]:
+    """Return the state of the mailboxes of each resource of an agent that runs a Cyrus here.
+
+    unknown: gets what could not be found out.
+    """
+    found: dict[str, MailboxState] = {}
+    for name in (each.identifier for each in cib.every(known) if each.agent == agent):
+        try:
+            its = _state(machine, name)
+        except errors.MailhaError as error:
+            unknown.append(f"whether mailboxes of '{name}' are closed: {error}")
+            continue
+        if its is not None:
+            found[name] = its
+    return found
+
+
+def _state(machine: Machine, resource: str) -> MailboxState | None:
     """Return which mailboxes are closed, and which were mended; None if none of them are here.
 
     Where there are too many to look at now, those of the last mending count for the rest. Raises

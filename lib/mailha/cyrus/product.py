@@ -8,7 +8,7 @@ import re
 from typing import Collection, Iterable, Sequence
 
 from mailha import errors
-from mailha.cluster.cib import Cib, every
+from mailha.cluster.cib import Cib
 from mailha.cyrus import (imapd, master, mending, reading, saslauthd, storage_agent,
                           upgrade)
 from mailha.cyrus.agent import AGENT
@@ -88,18 +88,7 @@ class CyrusProduct(Product):
     def mailboxes(self, machine: Machine, cib: Cib, unknown: list[str]
                   ) -> dict[str, MailboxState]:
         """Return the closed and the mended mailboxes of each Cyrus that runs on this node."""
-        found: dict[str, MailboxState] = {}
-        for resource in every(cib):
-            if resource.agent == self.type:
-                try:
-                    state = mending.state(machine, resource.identifier)
-                except errors.MailhaError as error:
-                    unknown.append(f"whether mailboxes of '{resource.identifier}' are closed: "
-                                   f"{error}")
-                    continue
-                if state is not None:
-                    found[resource.identifier] = state
-        return found
+        return mending.states(machine, cib, self.type, unknown)
 
     def move(self, machine: Machine) -> Move:
         """Return all that imapd.conf names and that has to last, as far up as it is Cyrus's own.

@@ -1,0 +1,87 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Mailboxes in real directories, and the commands of Cyrus that a fake machine has for them."""
+
+from __future__ import annotations
+
+import os
+import struct
+import zlib
+from pathlib import Path
+from typing import Any, List
+
+from cyrus_instance import BIN
+from fake_machine import FakeMachine, Ran
+
+from mailha.cyrus import index
+from mailha.node.commands import Finished
+
+HEADER = (b'\xa1\x02\x8b\rCyrus mailbox header\n"The best thing about this system was that it had '
+          b'lots of goals."\n\t--Jim Morris on Andrew\n\twlf7i5z9\n\nben\tlrs\t\n')
+"""cyrus.header as 3.2.6 writes it."""
+
+
+def write(path: Path, counted: int, present: int, *, version: int = 17, size: int = 112) -> str:
+    """Write an index whose head counts so many letters, and that has records of so many."""
+    start = index.HEADS.get(version, 160)
+    head = bytearray(struct.pack(">6I", 1, 0, version, start, size, counted).ljust(start, b"\1"))
+    head[-4:] = struct.pack(">I", zlib.crc32(head[:-4]))
+    records = b"".join(struct.pack(">I28xI", uid, 0).ljust(size, b"\2")
+                       for uid in range(1, present + 1))
+    path.write_bytes(head + records)
+    return str(path)
+
+
+class Mailboxes:
+    """The mailboxes of one partition.
+
+    listed: the names in Cyrus's list. reconstructed: those that reconstruct was called for.
+    """
+
+    def __init__(self, machine: FakeMachine, partition: Path) -> None:
+        self.partition = partition
+        self.listed: List[str] = []
+        self.reconstructed: List[str] = []
+        self._machine = machine
+        self.repair_commands()
+        # The copies of mended mailboxes are real, too.
+        fake = machine.files.names
+        files: Any = machine.files
+        files.names = lambda path: sorted(os.listdir(path)) \
+            if path.startswith(str(partition)) and os.path.isdir(path) else fake(path)
+
+    def repair_commands(self) -> None:
+        """Let all commands work."""
+        for name, function in (("ctl_mboxlist", self._list), ("mbpath", self._paths),
+                               ("reconstruct", self._reconstruct)):
+            self._machine.files.put(f"{BIN}/{name}", b"\x7fELF")
+            self._machine.children.answer([f"{BIN}/{name}"], function=function)
+
+    def place(self, name: str) -> Path:
+        """Return the directory of a mailbox."""
+        return self.partition / name.replace(".", "/")
+
+    def add(self, name: str, *, closed: bool = False) -> Path:
+        """Make a mailbox with two letters, and return its directory."""
+        place = self.place(name)
+        place.mkdir(parents=True, exist_ok=True)
+        for file, content in (("cyrus.header", HEADER), ("1.", b"one"), ("2.", b"two")):
+            (place / file).write_bytes(content)
+        write(place / index.NAME, 2 + closed, 2)
+        self.listed.append(name)
+        return place
+
+    def is_closed(self, name: str) -> bool:
+        """Tell whether Cyrus would refuse a mailbox."""
+        return index.is_closed(str(self.place(name) / index.NAME))
+
+    def _list(self, ran: Ran) -> Finished:
+        return Finished(0, "".join(f"{name}\t0 default\n" for name in self.listed).encode(), b"")
+
+    def _paths(self, ran: Ran) -> Finished:
+        asked = ran.argv[ran.argv.index("--") + 1:]
+        return Finished(0, "".join(f"{self.place(name)}\n" for name in asked
+                                   if name in self.listed).encode(), b"")
+
+    def _reconstruct(self, ran: Ran) -> Finished:
+        self.reconstructed.append(ran.argv[-1])
+        return Finished(0, b"", b"")
