@@ -42,6 +42,7 @@ class Mailboxes:
         self.listed: List[str] = []
         self.reconstructed: List[str] = []
         self._machine = machine
+        machine.files.put(f"{BIN}/cyr_info", b"\x7fELF")
         self.repair_commands()
         # The copies of mended mailboxes are real, too.
         fake = machine.files.names

@@ -44,6 +44,9 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     if service is None:
         raise errors.Failed(f"'{options.resource}' runs no Cyrus on this node",
                             remedy="call it on the node with the mail: 'mailha here' ends with 0")
+    if options.mend:
+        # The start of the resource does not wait for a START section that outlasts its timeout.
+        mailboxes.wait_until_started(machine, service)
     known = MailboxList(machine, service, LONGEST)
     if options.mend:
         left = len(mending.Mending(machine, options.resource, service, known,

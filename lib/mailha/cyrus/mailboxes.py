@@ -20,6 +20,9 @@ from mailha.services.service import Service
 DISK_TIMEOUT = 10.0
 """Seconds for the configuration."""
 
+PAUSE = 1.0
+"""Seconds between two looks at a Cyrus that prepares its start."""
+
 AT_ONCE = 2000
 """Mailboxes that one command is asked for. Their names have 490 bytes at most, and Linux takes a
 command line of 2 MB."""
@@ -36,10 +39,11 @@ class MailboxList:
     """The list of mailboxes of the Cyrus that a resource runs on this node.
 
     service: as the start of the resource has recorded it. seconds: for all questions together.
-    Raises errors.Failed where the configuration cannot be read.
+    Raises errors.Failed where the configuration cannot be read, and as require_started().
     """
 
     def __init__(self, machine: Machine, service: Service, seconds: float) -> None:
+        require_started(machine, service)
         self._machine = machine
         self._home = service.program.rpartition("/")[0]
         self.configuration = service.configuration
@@ -178,3 +182,29 @@ def running(machine: Machine, resource: str) -> Service | None:
     process = master.find(machine, profile.CONFIGURATION, DISK_TIMEOUT)
     return service._replace(configuration=profile.CONFIGURATION,
                             program=process.executable if process is not None else "")
+
+
+class Preparing(errors.Failed):
+    """Cyrus has not come to the end of START in cyrus.conf."""
+
+
+def require_started(machine: Machine, service: Service) -> None:
+    """Raise Preparing while Cyrus recovers or upgrades its list, errors.Failed if it does not run.
+
+    A list that is read meanwhile says nothing, and no mailbox may be changed.
+    """
+    process = master.find(machine, service.configuration, DISK_TIMEOUT)
+    if process is None:
+        raise errors.Failed(f"the Cyrus of {service.configuration} does not run",
+                            remedy="call this again when the cluster has started it")
+    if not master.listens(machine, process):
+        raise Preparing("Cyrus still prepares its start", remedy="call this again when it serves")
+
+
+def wait_until_started(machine: Machine, service: Service) -> None:
+    """Return when Cyrus has come to the end of START. Raises errors.Failed if it does not run."""
+    while True:
+        try:
+            return require_started(machine, service)
+        except Preparing:
+            machine.clock.sleep(PAUSE)

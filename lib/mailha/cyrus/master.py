@@ -151,14 +151,16 @@ def _reads(machine: Machine, process: Process, configuration: str, timeout: floa
         return False
 
 
-def preparing(machine: Machine, process: Process) -> str:
-    """Return the command of START in cyrus.conf that a master waits for, "" if it has come further.
-
-    It opens its sockets when the last one has ended.
-    """
+def listens(machine: Machine, process: Process) -> bool:
+    """Tell whether a master has opened its sockets, as it does after all of START in cyrus.conf."""
     sockets = {each.inode for each in machine.sockets.listeners()}.union(
         *machine.sockets.unix_listeners().values())
-    if machine.sockets.owned_inodes(process.pid, sockets):
+    return bool(machine.sockets.owned_inodes(process.pid, sockets))
+
+
+def preparing(machine: Machine, process: Process) -> str:
+    """Return the command of START that a master waits for, "" if it has come further."""
+    if listens(machine, process):
         return ""
     return next((" ".join(each.arguments) or each.command for each in machine.processes.all()
                  if each.parent == process.pid and each.alive), "")
