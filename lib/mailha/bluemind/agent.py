@@ -102,7 +102,8 @@ whole resource if bm-core or a database dies, or if another service has died fiv
 minutes.
 
 After each start of BlueMind 3 or 4 a separate unit repairs the mailboxes of its Cyrus that a power
-cut has closed, while all others are served. Depth 10 says "degraded" while one is closed.
+cut has closed, while all others are served. Depth 10 says "degraded" while one is closed, or if
+that unit has failed.
 
 stop succeeds when no process is left. PostgreSQL and bm-core are killed only at the end of the
 timeout, the others after 90 s, or after 30 s if they write no data.

@@ -190,7 +190,7 @@ class BlueMind(MailServer):
     def check_answers(self, group: Group, seen: list[Health]) -> None:
         """Read greetings and the index's health, record the version, report closed mailboxes."""
         monitor.deep_check(self.call, self.machine, group, seen)
-        closed.require_open(self.machine, self.call.resource, disk_timeout(self.call))
+        closed.require_open(self.machine, group, disk_timeout(self.call))
 
     def excuse(self, group: Group, seen: list[Health]) -> errors.Degraded | None:
         """Return that an update of packages is under way, None if there is none.

@@ -37,9 +37,14 @@ def unit(resource: str) -> str:
 
 def start_mending(call: Call, machine: Machine, group: Group) -> None:
     """Start the unit that mends mailboxes, if the group has a Cyrus. Failures are only logged."""
-    if group.manager != SYSTEMD or all(each.name != NAME for each in group.services):
+    if all(each.name != NAME for each in group.services):
         return
     try:
+        # What was found before this start says nothing of the mailboxes now.
+        machine.files.remove(of_resource(DIRECTORY, call.resource))
+        if group.manager != SYSTEMD:
+            raise errors.Failed("only systemd runs their mending", remedy="after a failover or an "
+                                f"upgrade call 'mailha mailboxes --mend {call.resource}'")
         machine.systemd.restart(unit(call.resource), timeout=max(1.0, call.left() / 4))
     except errors.MailhaError as error:
         call.log.warning(f"mailboxes that a power cut has closed stay closed: {error}")
@@ -85,7 +90,7 @@ def remember(machine: Machine, resource: str, refused: Mapping[str, str]) -> Non
 
 
 def remembered(machine: Machine, resource: str) -> dict[str, str] | None:
-    """Return what remember() was given last in this boot, None if nothing. Never raises."""
+    """Return what remember() was given last since the start, None if nothing. Never raises."""
     try:
         lines = unpack(machine.files.read(of_resource(DIRECTORY, resource)))
     except (OSError, ValueError, errors.MailhaError):
@@ -93,13 +98,22 @@ def remembered(machine: Machine, resource: str) -> dict[str, str] | None:
     return dict(line.split("\t", 1) for line in lines if "\t" in line)
 
 
-def require_open(machine: Machine, resource: str, timeout: float) -> None:
+def require_open(machine: Machine, group: Group, timeout: float) -> None:
     """Raise errors.Degraded if a mailbox that could not be mended is still closed.
 
     A mailbox that is closed bounces the letters of one user, while all else is green. Only what the
-    last mending has left is looked at, so it is silent as long as that has not come to its end.
+    last mending has left is looked at, so it is silent while that is at work. One that has failed
+    is reported, too.
     """
+    resource = group.resource
+    if all(each.name != NAME for each in group.services):
+        return
     left = remembered(machine, resource)
+    if left is None and group.manager == SYSTEMD and _has_failed(machine, resource, timeout):
+        raise errors.Degraded(
+            "the mending of mailboxes has failed, so some may be closed",
+            remedy=f"see 'journalctl -u {unit(resource)}'; then: mailha mailboxes --mend "
+                   f"{resource}")
     if not left:
         return
     try:
@@ -111,3 +125,12 @@ def require_open(machine: Machine, resource: str, timeout: float) -> None:
         more = f" ({len(still) - 1} more are closed)" if len(still) > 1 else ""
         raise errors.Degraded(f"nobody can open the mailbox {left[still[0]]}{more}",
                               remedy=f"then: mailha mailboxes --mend {resource}")
+
+
+def _has_failed(machine: Machine, resource: str, timeout: float) -> bool:
+    """Tell whether the unit that mends has ended with an error; False if that is not known."""
+    name = unit(resource)
+    try:
+        return machine.systemd.units([name], timeout=timeout)[name].active == "failed"
+    except errors.MailhaError:
+        return False

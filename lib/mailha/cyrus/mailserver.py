@@ -71,7 +71,7 @@ class Cyrus(MailServer):
         """Read every greeting, and see to the logins and to mailboxes that were closed."""
         check_greetings(self.call, self.machine, group, seen)
         self._provide_logins()
-        closed.require_open(self.machine, self.call.resource, disk_timeout(self.call))
+        closed.require_open(self.machine, group, disk_timeout(self.call))
 
     def still_prepares(self, group: Group) -> bool:
         """Return whether the master has not come to the end of START in cyrus.conf.

@@ -46,7 +46,8 @@ POP3, LMTP, sieve and HTTP (depth 10). If all maxchild processes of a service ar
 depth 10 start that daemon. If that fails, nobody can log in, and the resource is "degraded".
 
 After each start a separate unit repairs mailboxes that a power cut has closed ("Mailbox has an
-invalid format"), while all others are served. Depth 10 says "degraded" while one is closed.
+invalid format"), while all others are served. Depth 10 says "degraded" while one is closed, or if
+that unit has failed. With manager=direct you call 'mailha mailboxes --mend RESOURCE' yourself.
 
 stop succeeds when the master and all its processes have ended, also those that a crash has left. It
 touches no other server.
