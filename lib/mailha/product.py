@@ -82,10 +82,14 @@ class Accounts:
 
 @dataclass
 class MailboxState:
-    """Names of mailboxes that nobody can open, and of those that were mended in the last days."""
+    """Names of mailboxes that nobody can open, and of those that were mended in the last days.
+
+    dropped: of those that an upgrade has taken out of the server's list.
+    """
 
     closed: list[str] = field(default_factory=list)
     mended: list[str] = field(default_factory=list)
+    dropped: list[str] = field(default_factory=list)
 
 
 @dataclass(frozen=True, eq=False)

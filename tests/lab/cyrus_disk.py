@@ -121,6 +121,10 @@ class CyrusDisk(Sandbox):
                 "/run/cyrus /run/cyrus/lock /run/cyrus/proc; umount /mail")
         self.path(f"/run/mailha/active/{RESOURCE}").write_text(RECORD)
 
+    def mount(self) -> None:
+        """Mount the disk."""
+        self.sh(self._mount)
+
     def start(self) -> None:
         """Mount the disk and start Cyrus."""
         self.sh(f"{self._mount}; setsid /usr/lib/cyrus/bin/master -d -p /run/cyrus/pid "

@@ -3,17 +3,24 @@
 
 from __future__ import annotations
 
-import pytest
-from cyrus_instance import BIN, Node, prepare
-from cyrus_mailboxes import write
+import shutil
 
+import pytest
+from cli_machine import call, configuration
+from cyrus_instance import BIN, Node, prepare
+from cyrus_mailboxes import HEADER, Mailboxes, write
+
+from mailha.check import mailboxes as findings
+from mailha.cluster import cib
 from mailha.cyrus import index, upgrade
+from mailha.cyrus.product import PRODUCT
 from mailha.node.packages import Version
 from mailha.services import release
 
 OLD = ("user.anna\t%(A %(anna lrs) I uw9sb9 P default V 17 C 1 F 1 M 17)\n"
        "user.ben\t0 default ben\tlrs\t\nuser.carl\t0 default carl\tlrs\t\n"
-       "user.dora\t0 default dora\tlrs\t\nuser.gone\t16 default gone\tlrs\t\n$RACL$U$anna\t\n")
+       "user.dora\t0 default dora\tlrs\t\nuser.gone\t16 default gone\tlrs\t\n$RACL$U$anna\t\n"
+       "DELETED.user.emil.5F00\t0 default emil\tlrs\t\n")
 
 
 @pytest.fixture
@@ -23,35 +30,133 @@ def node(tmp_path, capfd, monkeypatch):
     prepare(monkeypatch, found)
     data = tmp_path / "cyrus-server1/data"
     (data / "conf/mailboxes.db").write_bytes(b"\xa1\x02\x8b\rtwoskip file\0")
-    found.places = [data / "partition1" / place for place in ("b/user/ben", "user/carl")]
+    found.places = [data / "partition1" / place for place in ("b/user/ben", "user/carl",
+                                                              "d/user/dora")]
     for place in found.places:
         place.mkdir(parents=True)
-        (place / upgrade.HEADER).write_bytes(b"x")
+        (place / upgrade.HEADER).write_bytes(HEADER)
         write(place / index.NAME, 1, 1)
     (tmp_path / "cyrus-server1" / release.NAME).write_bytes(release.Record(
         "cyrus", Version("3.2.6-Debian-3.2.6-2+deb11u2"), "bob", 1_700_000_000.0).content())
     found.machine.children.answer([f"{BIN}/cyr_dbtool"], stdout=OLD.encode())
     release.accept(found.machine, "server1", Version("3.6.1-Debian-3.6.1-4+deb12u5"))
+    found.mailboxes = Mailboxes(found.machine, data / "partition1")
+    found.mailboxes.listed = ["user.anna", "user.ben", "user.carl", "user.dora"]
     return found
 
 
-def test_the_upgrade_begins_where_every_mailbox_can_be_opened(node):
+def tool(node, *options):
+    """Call `mailha mailboxes`."""
+    return call(node.machine, "mailboxes", *options, "server1")
+
+
+def checked(node):
+    """Return the findings of `mailha check` about mailboxes."""
+    node.machine.children.answer(cib.QUERY, stdout=configuration(
+        '<primitive id="server1" class="ocf" provider="mailha" type="cyrus"/>'))
+    unknown = []
+    found = findings.collect(node.machine, cib.read(node.machine, 5.0), [PRODUCT], unknown)
+    node.answer_cib("crm_two_devices.xml")
+    assert not unknown
+    return list(findings.examine({"alice": found}))
+
+
+def drop_carl(node):
+    """Upgrade, and lose a mailbox that looked well."""
     assert node.start().code == 0
-    assert upgrade.dropped(node.machine, "server1", ["user.anna", "user.ben", "user.dora"]) == [
-        "user.carl"]
-    # One that a user deletes later is not missed.
-    assert upgrade.dropped(node.machine, "server1", ["user.anna", "user.carl"]) == []
-    assert upgrade.dropped(node.machine, "server1", []) == []
+    node.mailboxes.listed.remove("user.carl")
 
 
-@pytest.mark.parametrize("damage", [
-    lambda place: (place / upgrade.HEADER).unlink(),
-    lambda place: (place / index.NAME).unlink(),
-    lambda place: write(place / index.NAME, 2, 1)])
+def test_a_mailbox_that_its_user_deletes_after_the_upgrade_is_not_missed(node):
+    assert node.start().code == tool(node, "--mend").code == 0
+    node.mailboxes.listed.remove("user.carl")
+    assert tool(node, "--mend").code == node.monitor(level=10).code == 0 and not checked(node)
+
+
+def test_a_dropped_mailbox_is_named_by_the_tool_and_by_check(node):
+    drop_carl(node)
+    said = tool(node)
+    assert said.code == 1 and "user.carl: the upgrade has dropped it" in said.out
+    assert "--forget server1" in said.err
+    [finding] = checked(node)
+    assert (finding.check, finding.level) == ("dropped-mailbox", "critical")
+    assert "'user.carl'" in finding.found and "--forget server1" in finding.remedy
+
+
+def test_a_dropped_mailbox_is_not_green_again_after_a_reboot(node):
+    drop_carl(node)
+    assert tool(node, "--mend").code == 1 and node.monitor(level=10).code == 190
+    node.mailboxes.listed.remove("user.dora")       # by her own wish
+    node.machine.reboot()
+    node.machine.sockets.addresses.add(node.one.address)
+    node.machine.mount(node.one.root, "ext4", "/dev/server1")
+    assert node.start().code == tool(node, "--mend", "--stay").code == 0
+    answer = node.monitor(level=10)
+    assert answer.code == 190 and "user.carl: the upgrade has dropped it" in answer.reason
+    assert "dora" not in answer.reason + checked(node)[0].found
+
+
+def test_the_report_ends_when_the_mailbox_is_back(node):
+    drop_carl(node)
+    assert tool(node, "--mend").code == 1
+    node.mailboxes.listed.append("user.carl")
+    assert not checked(node)
+    assert tool(node, "--mend").code == node.monitor(level=10).code == 0
+
+
+def test_the_report_ends_when_the_administrator_gives_the_mailbox_up(node):
+    drop_carl(node)
+    assert tool(node, "--mend").code == 1
+    said = tool(node, "--forget")
+    assert said.code == 0 and "user.carl" in said.out
+    assert node.monitor(level=10).code == tool(node, "--mend").code == 0 and not checked(node)
+
+
+def test_a_dropped_mailbox_is_found_among_very_many(node):
+    """Their names are more than a small file has."""
+    many = [f"user.anna.{number:0400}" for number in range(3000)]
+    node.machine.children.answer([f"{BIN}/cyr_dbtool"], stdout=(
+        OLD + "".join(f"{name}\t%(I x{name[-4:]} P default)\n" for name in many)).encode())
+    node.mailboxes.listed += many
+    drop_carl(node)
+    assert "user.carl: the upgrade has dropped it" in tool(node, "--mend").out
+
+
+def cut_short(path, length):
+    """Leave so many bytes of a file."""
+    path.write_bytes(path.read_bytes()[:length])
+
+
+DAMAGES = {
+    "no header": lambda place: (place / upgrade.HEADER).unlink(),
+    "empty header": lambda place: cut_short(place / upgrade.HEADER, 0),
+    "header without its end": lambda place: cut_short(place / upgrade.HEADER, -1),
+    "no index": lambda place: (place / index.NAME).unlink(),
+    "empty index": lambda place: cut_short(place / index.NAME, 0),
+    "wrong checksum": lambda place: (place / index.NAME).write_bytes(
+        (place / index.NAME).read_bytes().replace(b"\1\1\1\1", b"\1\1\0\1", 1)),
+    "closed": lambda place: write(place / index.NAME, 2, 1),
+    "no directory": shutil.rmtree}
+
+
+@pytest.mark.parametrize("damage", DAMAGES)
 @pytest.mark.parametrize("number, name", [(0, "user.ben"), (1, "user.carl")])
 def test_a_mailbox_that_the_upgrade_would_drop_keeps_it_from_starting(node, damage, number, name):
-    damage(node.places[number])
+    """A real Cyrus drops them in tests/lab/test_cyrus_dropped_mailboxes.py."""
+    DAMAGES[damage](node.places[number])
     node.refuses(5, f"the upgrade would drop the mailbox {name}: Cyrus cannot open it")
+
+
+def test_mailboxes_that_lie_in_an_unknown_way_keep_no_mail_away(node):
+    for place in node.places:
+        shutil.rmtree(place)
+    assert node.start().code == 0
+
+
+def test_a_disk_that_is_too_slow_to_look_at_all_is_compared_afterwards(node):
+    node.machine.children.hanging.add("look_at_mailboxes")
+    drop_carl(node)
+    assert "user.carl" in tool(node).out
 
 
 def test_a_list_that_cannot_be_read_keeps_no_mail_away(node):

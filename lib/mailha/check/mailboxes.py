@@ -27,7 +27,7 @@ def collect(machine: Machine, cib: Cib, used: Iterable[Product], unknown: list[s
 
 
 def examine(found: Mapping[str, Mapping[str, MailboxState]]) -> Iterator[Finding]:
-    """Yield closed and mended mailboxes. found: by node, what it has collected."""
+    """Yield closed, dropped and mended mailboxes. found: by node, what it has collected."""
     for node, states in found.items():
         for resource, state in states.items():
             if state.closed:
@@ -35,6 +35,12 @@ def examine(found: Mapping[str, Mapping[str, MailboxState]]) -> Iterator[Finding
                               f"nobody can open {_names(state.closed)} of '{resource}'",
                               "Letters for them wait, and bounce after days.",
                               f"mailha mailboxes --mend {resource}", node)
+            if state.dropped:
+                yield Finding("dropped-mailbox", CRITICAL,
+                              f"an upgrade has dropped {_names(state.dropped)} of '{resource}'",
+                              "Letters for them bounce at once.",
+                              "bring them back as 'man mailha-cyrus' says, or give them up: "
+                              f"mailha mailboxes --forget {resource}", node)
             if state.mended:
                 yield Finding("mended-mailbox", NOTE,
                               f"a power cut had closed {_names(state.mended)} of '{resource}'",

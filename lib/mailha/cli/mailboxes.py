@@ -11,7 +11,7 @@ import argparse
 from mailha import errors
 from mailha.cli import target
 from mailha.cli.terminal import Negative, Terminal
-from mailha.cyrus import closed, mailboxes, mending
+from mailha.cyrus import closed, mailboxes, mending, upgrade
 from mailha.cyrus.mailboxes import MailboxList
 from mailha.node.machine import Machine
 
@@ -19,7 +19,10 @@ DESCRIPTION = """\
 Name the mailboxes of Cyrus that a power cut has closed: IMAP and LMTP answer "Mailbox has an
 invalid format", and letters for them bounce after days. --mend opens them, while all others are
 served. Flags and UIDs stay. Each start of RESOURCE does that by itself. Call it on the node with
-RESOURCE."""
+RESOURCE, which runs Cyrus, or BlueMind 3 or 4.
+
+It also names mailboxes that the upgrade to Cyrus 3.6 has dropped. They are reported until they are
+back, or until --forget."""
 
 LONGEST = 7 * 86400.0
 """Seconds for all of it. reconstruct reads each letter of a mailbox, with idle priority."""
@@ -29,6 +32,8 @@ def declare(parser: argparse.ArgumentParser) -> None:
     """Give the parser its arguments."""
     parser.add_argument("resource", metavar="RESOURCE", help="name of the resource in the cluster")
     parser.add_argument("--mend", action="store_true", help="open what is closed")
+    parser.add_argument("--forget", action="store_true",
+                        help="no longer report what an upgrade has dropped")
     parser.add_argument("--stay", action="store_true", help=argparse.SUPPRESS)
 
 
@@ -48,23 +53,45 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
         # The start of the resource does not wait for a START section that outlasts its timeout.
         mailboxes.wait_until_started(machine, service)
     known = MailboxList(machine, service, LONGEST)
+    if options.forget:
+        for name in mending.forget_dropped(machine, options.resource, known):
+            terminal.line(f"{name} was dropped by an upgrade, and is no longer reported")
     if options.mend:
-        left = len(mending.Mending(machine, options.resource, service, known,
-                                   terminal.line).run())
+        left = list(mending.Mending(machine, options.resource, service, known, terminal.line).run())
     else:
-        names = known.names()
-        found, _ = closed.look(machine, known.indexes(names), LONGEST)
-        left = len(found)
-        for directory in found:
-            mailbox = known.mailbox(directory, names)
-            terminal.line(mailbox.name if mailbox else directory)
+        left = _look(machine, terminal, known)
     if not left:
         terminal.say("No mailbox is closed.")
     if options.stay:
         _stay(machine, known)
     elif left:
-        raise Negative(f"{left} closed" + (
-            "" if options.mend else f"; to open: mailha mailboxes --mend {options.resource}"))
+        raise Negative(_summary(left, options))
+
+
+def _look(machine: Machine, terminal: Terminal, known: MailboxList) -> list[str]:
+    """Print what nobody can open. Return names of the dropped, and directories of the closed."""
+    listed = known.listed()
+    names = [known.external(each) for each in listed]
+    gone = upgrade.dropped(machine, known.imapd, listed)
+    for name in gone:
+        terminal.line(f"{known.external(name)}: {upgrade.DROPPED}")
+    found, _ = closed.look(machine, known.indexes(names), LONGEST)
+    for directory in found:
+        mailbox = known.mailbox(directory, names)
+        terminal.line(mailbox.name if mailbox else directory)
+    return gone + found
+
+
+def _summary(left: list[str], options: argparse.Namespace) -> str:
+    """Return how many mailboxes nobody can open, and what to do. left: as of _look()."""
+    number = sum(each.startswith("/") for each in left)
+    parts = [f"{number} closed"] if number else []
+    if number and not options.mend:
+        parts.append(f"to open: mailha mailboxes --mend {options.resource}")
+    if number < len(left):
+        parts.append(f"{len(left) - number} dropped; see 'man mailha-cyrus', or give up: mailha "
+                     f"mailboxes --forget {options.resource}")
+    return "; ".join(parts)
 
 
 def _stay(machine: Machine, known: MailboxList) -> None:

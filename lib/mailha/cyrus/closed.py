@@ -23,6 +23,9 @@ from mailha.services.service import SYSTEMD, Group, Service
 DIRECTORY = "/run/mailha/closed"
 """Has a file for each resource with the mailboxes that could not be mended."""
 
+LARGEST = 1 << 28
+"""Bytes of such a file. An upgrade may drop every mailbox."""
+
 STOP_TIMEOUT = 10.0
 """Seconds that a stop of the resource gives the unit. The next start goes on where it was."""
 
@@ -92,7 +95,7 @@ def remember(machine: Machine, resource: str, refused: Mapping[str, str]) -> Non
 def remembered(machine: Machine, resource: str) -> dict[str, str] | None:
     """Return what remember() was given last since the start, None if nothing. Never raises."""
     try:
-        lines = unpack(machine.files.read(of_resource(DIRECTORY, resource)))
+        lines = unpack(machine.files.read(of_resource(DIRECTORY, resource), LARGEST))
     except (OSError, ValueError, errors.MailhaError):
         return None
     return dict(line.split("\t", 1) for line in lines if "\t" in line)
@@ -123,8 +126,9 @@ def require_open(machine: Machine, group: Group, timeout: float) -> None:
         return              # whether the disk is well is judged elsewhere
     if still:
         more = f" ({len(still) - 1} more are closed)" if len(still) > 1 else ""
+        first = "" if still[0].startswith("/") else "bring it back as 'man mailha-cyrus' says; "
         raise errors.Degraded(f"nobody can open the mailbox {left[still[0]]}{more}",
-                              remedy=f"then: mailha mailboxes --mend {resource}")
+                              remedy=f"{first}then: mailha mailboxes --mend {resource}")
 
 
 def _has_failed(machine: Machine, resource: str, timeout: float) -> bool:

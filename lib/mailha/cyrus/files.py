@@ -116,7 +116,7 @@ def _unreadable(machine: Machine, wanted: Sequence[str], user: str, timeout: flo
 
     def look() -> bytes:
         found = {path: MISSING for path, place in places.items() if not os.path.exists(place)}
-        _become(user)
+        become(user)
         found.update((path, HIDDEN) for path, place in places.items()
                      if path not in found and not os.access(place, os.R_OK))
         return pickle.dumps(found)
@@ -125,7 +125,7 @@ def _unreadable(machine: Machine, wanted: Sequence[str], user: str, timeout: flo
     return answer
 
 
-def _become(user: str) -> None:
+def become(user: str) -> None:
     """Take the rights of a user, in a child. Nothing changes if we are not root."""
     try:
         entry = pwd.getpwnam(user)

@@ -85,6 +85,20 @@ def is_closed(path: str) -> bool:
     return found is not None and found.closed
 
 
+def opens(descriptor: int) -> bool:
+    """Tell whether Cyrus opens an index; one of an unknown version does. Raises OSError."""
+    found = count(descriptor)
+    return found is not None and not found.closed \
+        and (found.version not in HEADS or _has_whole_head(descriptor, found))
+
+
+def _has_whole_head(descriptor: int, found: Count) -> bool:
+    """Tell whether the head of an index of a known version is as Cyrus has written it."""
+    head = os.pread(descriptor, HEADS[found.version], 0)
+    return len(head) == HEADS[found.version] and found.start >= len(head) \
+        and found.size >= _RECORD.size and zlib.crc32(head[:-4]) == int.from_bytes(head[-4:], "big")
+
+
 class LockedIndex:
     """An index that no program of Cyrus can read or change meanwhile.
 
@@ -136,10 +150,7 @@ class LockedIndex:
         if found is None or found.version not in HEADS:
             raise IndexUnknown(f"its {NAME} has the version {found.version if found else 'none'}, "
                                "which mailha does not know", remedy="update mailha")
-        head = os.pread(self._descriptor, HEADS[found.version], 0)
-        if len(head) < HEADS[found.version] or found.start < len(head) \
-                or found.size < _RECORD.size \
-                or zlib.crc32(head[:-4]) != int.from_bytes(head[-4:], "big"):
+        if not _has_whole_head(self._descriptor, found):
             raise IndexUnknown(f"the head of its {NAME} is damaged",
                                remedy="restore this mailbox from a backup, or run reconstruct")
         return found

@@ -175,9 +175,8 @@ class Cyrus(MailServer):
                 and upgrade.concerns(before.version, self._installed):
             tool = f"{its.program.rpartition('/')[0]}/cyr_dbtool"
             try:
-                upgrade.examine(self.machine, self.call.resource, imapd,
-                                [tool, "-C", its.configuration], self.call.parameters["user"],
-                                self.call.left() / 4)
+                upgrade.examine(self.machine, imapd, [tool, "-C", its.configuration],
+                                self.call.parameters["user"], self.call.left() / 4)
             except errors.Failed as error:
                 self.call.log.warning(f"nobody knows whether the upgrade drops mailboxes: {error}")
 

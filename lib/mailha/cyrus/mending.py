@@ -95,11 +95,7 @@ class Mending:
         Raises errors.Failed if the list of mailboxes cannot be read.
         """
         listed = self._list.listed()
-        refused = {each: f"{self._list.external(each)}: the upgrade has dropped it from the list, "
-                         "so its letters bounce"
-                   for each in upgrade.dropped(self._machine, self._resource, listed)}
-        for why in refused.values():
-            self._tell(why)
+        refused = self._dropped(listed)
         names = [self._list.external(each) for each in listed]
         for copy in copies(self._machine, self._list.partitions()):
             if copy.begun:
@@ -112,6 +108,19 @@ class Mending:
                     self._try(found, refused)
         closed.remember(self._machine, self._resource, refused)
         return refused
+
+    def _dropped(self, listed: Sequence[str]) -> dict[str, str]:
+        """Return a sentence for each mailbox that an upgrade has dropped, by its name."""
+        gone = upgrade.dropped(self._machine, self._list.imapd, listed)
+        found = {each: f"{self._list.external(each)}: {upgrade.DROPPED}" for each in gone}
+        for why in found.values():
+            self._tell(why)
+        try:
+            # Only these are looked for the next time: users may delete the others.
+            upgrade.expect(self._machine, self._list.imapd, gone)
+        except errors.Failed as error:
+            self._tell(str(error))
+        return found
 
     def _in_order(self, directories: Sequence[str]) -> Iterator[str]:
         """Yield all directories: first what Cyrus has refused somebody, then what changed last."""
@@ -275,7 +284,7 @@ def states(machine: Machine, known: cib.Cib, agent: str, unknown: list[str]
 
 
 def _state(machine: Machine, resource: str) -> MailboxState | None:
-    """Return which mailboxes are closed, and which were mended; None if none of them are here.
+    """Return which mailboxes are closed, mended and dropped; None if none of them are here.
 
     Where there are too many to look at now, those of the last mending count for the rest. Raises
     errors.Failed, also if there was none.
@@ -286,7 +295,8 @@ def _state(machine: Machine, resource: str) -> MailboxState | None:
     end = machine.clock.monotonic() + CHECK_TIMEOUT
     known = MailboxList(machine, service, CHECK_TIMEOUT)
     left = closed.remembered(machine, resource)
-    names = known.names()
+    listed = known.listed()
+    names = [known.external(each) for each in listed]
     directories = known.indexes(names)
     found, number = closed.look(machine, [*filter(os.path.isabs, left or ()), *directories],
                                 max(1.0, end - machine.clock.monotonic()))
@@ -294,10 +304,24 @@ def _state(machine: Machine, resource: str) -> MailboxState | None:
         raise errors.Failed(f"there was time for {number} of {len(directories)}",
                             remedy=f"mailha mailboxes {resource}")
     kept = copies(machine, known.partitions())
-    gone = [known.external(each) for each in left or () if not os.path.isabs(each)]
-    return MailboxState(gone + [getattr(known.mailbox(each, names), "name", each)
-                                for each in dict.fromkeys(found)],
-                        list(dict.fromkeys(each.name for each in kept if not each.begun)))
+    return MailboxState(
+        [getattr(known.mailbox(each, names), "name", each) for each in dict.fromkeys(found)],
+        list(dict.fromkeys(each.name for each in kept if not each.begun)),
+        [known.external(each) for each in upgrade.dropped(machine, known.imapd, listed)])
+
+
+def forget_dropped(machine: Machine, resource: str, known: MailboxList) -> list[str]:
+    """End the report of mailboxes that an upgrade has dropped, and return their names.
+
+    Raises errors.Failed.
+    """
+    gone = upgrade.dropped(machine, known.imapd, known.listed())
+    upgrade.expect(machine, known.imapd, [])
+    left = closed.remembered(machine, resource)
+    if left:
+        closed.remember(machine, resource, {place: why for place, why in left.items()
+                                            if os.path.isabs(place)})
+    return [known.external(each) for each in gone]
 
 
 # The copies
