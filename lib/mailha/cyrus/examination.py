@@ -4,14 +4,14 @@
 from __future__ import annotations
 
 import os
-from typing import Iterator
+from typing import Iterable, Iterator
 
 from mailha import errors
 from mailha.agent.declaration import Call
 from mailha.cyrus import checks, files, master, reading
 from mailha.cyrus.checks import Claim
 from mailha.cyrus.group import NAME, Configurations, Instance
-from mailha.cyrus.imapd import TRANSIENT, ConfigurationUnusable, Hidden, Imapd
+from mailha.cyrus.imapd import TRANSIENT, ConfigurationUnusable, Hidden, Imapd, Missing
 from mailha.node import mounts
 from mailha.node.cgroups import usual
 from mailha.node.commands import ChildFailed
@@ -31,6 +31,27 @@ def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
                 yield finding
     except errors.MailhaError as error:
         yield error
+
+
+def refusal(call: Call, machine: Machine) -> ConfigurationUnusable | None:
+    """Return what the next start would have against the configuration, None if nothing is known.
+
+    On a standby node only the text counts, if it is there: all else may lie on the shared disk.
+    Raises errors.Failed.
+    """
+    examination = CyrusExamination(call, machine)
+    found: Iterable[errors.MailhaError]
+    if records.is_active(machine, call.resource):
+        found = examination.configuration()
+    else:
+        try:
+            found = examination.entries(examination.configurations.read())
+        except Missing:
+            return None
+        except ConfigurationUnusable as error:
+            found = [error]
+    return next((each for each in found
+                 if isinstance(each, ConfigurationUnusable) and not isinstance(each, Hidden)), None)
 
 
 class CyrusExamination(Examination):
@@ -131,10 +152,7 @@ class CyrusExamination(Examination):
         if refused:
             yield ConfigurationUnusable(f"Cyrus refuses {its.configuration}: {refused}",
                                         remedy="correct it")
-        yield from checks.findings(
-            self.configurations.entries, self.configurations.places, path=its.services,
-            configuration=its.configuration, address=call.parameters["ip"])
-        yield from checks.partitions(self.configurations.entries, imapd)
+        yield from self.entries(imapd)
         if its.data:
             yield from self._own_disks()
         else:
@@ -146,6 +164,14 @@ class CyrusExamination(Examination):
         except errors.MailhaError as error:
             yield error
         yield from self._named(imapd)
+
+    def entries(self, imapd: Imapd) -> Iterator[ConfigurationUnusable]:
+        """Find what is wrong with the two files that were read, by their text alone."""
+        read, its = self.configurations, self.instance
+        yield from checks.findings(read.entries, read.places, path=its.services,
+                                   configuration=its.configuration,
+                                   address=self._call.parameters["ip"])
+        yield from checks.partitions(read.entries, imapd)
 
     def _named(self, imapd: Imapd) -> Iterator[errors.MailhaError]:
         """Find programs, certificates and passwords that are named and not there."""

@@ -8,8 +8,10 @@ import re
 from typing import Collection, Iterable, Sequence
 
 from mailha import errors
-from mailha.cluster.cib import Cib
-from mailha.cyrus import (imapd, master, mending, reading, saslauthd, storage_agent,
+from mailha.agent.declaration import Call
+from mailha.agent.output import Output
+from mailha.cluster.cib import Cib, Resource, every
+from mailha.cyrus import (examination, imapd, master, mending, reading, saslauthd, storage_agent,
                           upgrade)
 from mailha.cyrus.agent import AGENT
 from mailha.cyrus.group import NAME
@@ -85,6 +87,23 @@ class CyrusProduct(Product):
         return Accounts(found.saslauthd, found.sasldb, found.value("servername"),
                         SASLDB if unread else "")
 
+    def dangers(self, machine: Machine, cib: Cib | None) -> Sequence[tuple[str, str, str]]:
+        """Return the first fault in the configuration of each instance that a start would refuse.
+
+        A Cyrus that runs does not notice it, and the other node has the same files.
+        """
+        found = []
+        for resource in every(cib) if cib is not None else ():
+            if resource.agent != self.type \
+                    or any(len(resource.values(each.name)) > 1 for each in AGENT.parameters):
+                continue        # where a rule decides, its files are not certain
+            fault = examination.refusal(_validation(machine, resource), machine)
+            if fault is not None:
+                found.append((f"a configuration that its next start refuses ({fault.reason})",
+                              f"after a restart or a failover '{resource.identifier}' does not "
+                              "start, and nobody gets mail", fault.remedy))
+        return found
+
     def mailboxes(self, machine: Machine, cib: Cib, unknown: list[str]
                   ) -> dict[str, MailboxState]:
         """Return the closed and the mended mailboxes of each Cyrus that runs on this node."""
@@ -118,6 +137,23 @@ class CyrusProduct(Product):
     def journals_data(self, directories: Collection[str]) -> bool:
         """Return True: a power cut can leave mailboxes that Cyrus does not open any more."""
         return True
+
+
+class _NoLog(Output):
+    """Drops the warnings of an examination that is not the agent's."""
+
+    def warning(self, text: str) -> None:
+        """Log nothing."""
+
+
+def _validation(machine: Machine, resource: Resource) -> Call:
+    """Return a call of validate-all with the parameters of a resource."""
+    environment = {f"OCF_RESKEY_{each.name}": resource.value(each.name)
+                   for each in AGENT.parameters}
+    call = Call(AGENT, "validate-all", {"OCF_RESOURCE_INSTANCE": resource.identifier,
+                                        **environment}, machine.clock.monotonic)
+    call.log = _NoLog(AGENT.name, {})
+    return call
 
 
 def passwords(now: Imapd, move: Move, text: str, realm: str, *, exists: bool) -> Move:

@@ -1,0 +1,64 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A configuration of Cyrus that was changed while it runs, and that the next start would refuse."""
+
+from __future__ import annotations
+
+import pytest
+from cli_machine import configuration
+from cyrus_instance import BIN, USER, Alone, Node, prepare
+
+from mailha.check import settings
+from mailha.cluster import cib
+from mailha.cyrus.product import PRODUCT
+
+
+@pytest.fixture(params=["alone", "one of several"])
+def node(tmp_path, capfd, monkeypatch, request):
+    """A node on which Cyrus does not run."""
+    found = Node(tmp_path, capfd)
+    prepare(monkeypatch, found)
+    if request.param == "alone":
+        found.one = Alone(tmp_path)
+        found.add(found.one, ["/usr/sbin/cyrmaster", "-C", "$CONF"])
+        found.machine.files.put("/usr/sbin/cyrmaster", b"\x7fELF")
+        found.machine.mount(f"{found.one.root}/data/conf")
+    return found
+
+
+def checked(node):
+    """Return what `mailha check` says of the settings."""
+    pairs = "".join(f'<nvpair id="{name}" name="{name}" value="{value}"/>'
+                    for name, value in {**node.one.parameters, "user": USER}.items())
+    node.machine.children.answer(cib.QUERY, stdout=configuration(
+        f'<primitive id="{node.one.resource}" class="ocf" provider="mailha" type="cyrus">'
+        f'<instance_attributes id="a">{pairs}</instance_attributes></primitive>'))
+    found = settings.collect(node.machine, cib.read(node.machine, 5.0), [PRODUCT])
+    return list(settings.examine({"alice": found}))
+
+
+@pytest.mark.parametrize("active", [True, False])
+def test_check_names_a_service_that_is_in_cyrus_conf_twice(node, active, capfd):
+    assert not active or node.start().code == 0
+    node.one.conf_text += "EVENT {\n}\n"        # the start only warns of it
+    node.write(node.one)
+    assert checked(node) == [] and capfd.readouterr() == ("", "")
+    node.one.conf_text = node.one.conf_text.replace("  pop3 cmd", "  imap cmd")
+    node.write(node.one)
+    [finding] = checked(node)
+    assert finding.level == "warning" and "next start refuses" in finding.found
+    assert f"{node.one.conf} line 6: imap: line 5 has a service of this name" in finding.found
+    assert "give it a name of its own" in finding.remedy
+
+
+def test_check_names_an_imapd_conf_that_cyrus_itself_refuses(node):
+    assert node.start().code == 0
+    node.machine.children.answer([f"{BIN}/cyr_info"], code=78,
+                                 stderr=b"fatal error: invalid value for allowplaintext\n")
+    assert "invalid value for allowplaintext" in checked(node)[0].found
+
+
+def test_files_on_the_shared_disk_are_only_missed_where_it_is_mounted(node):
+    assert node.start().code == 0
+    node.machine.files.remove(node.one.conf)
+    assert f"there is no {node.one.conf}" in checked(node)[0].found
+    assert node.stop().code == 0 and checked(node) == []
