@@ -14,7 +14,7 @@ from cyrus_instance import BIN, MASTER, VERSION, Node, prepare
 from fake_machine import Program, Script
 from fake_programs import KILL
 
-from mailha.cyrus import cyrusconf, monitor
+from mailha.cyrus import cyrusconf, monitor, profile
 from mailha.node.cgroups import usual
 from mailha.node.packages import Version
 from mailha.services import records, release
@@ -714,3 +714,19 @@ def test_a_cyrus_that_opens_no_socket_has_not_started(node: Node) -> None:
     assert unit.program is not None
     unit.program = replace(unit.program, listen_after=700, children=[])
     assert node.start(timeout=600).code == 1
+
+
+def test_a_missing_run_cyrus_is_as_open_as_debians(node: Node, tmp_path: Path,
+                                                   monkeypatch: pytest.MonkeyPatch) -> None:
+    """With 0750 a Postfix that is let into socket/ by a group of its own could not get there."""
+    run = tmp_path / "run"
+    run.mkdir()
+    monkeypatch.setattr(profile, "MEMORY", (f"{run}/",))
+    node.one.imapd_text += f"proc_path: {run}/cyrus/proc\n"
+    node.one.conf_text = node.one.conf_text.replace(node.one.socket, f"{run}/cyrus/socket/lmtp")
+    node.one.socket = f"{run}/cyrus/socket/lmtp"
+    node.add(node.one, ["/usr/bin/env", "${MASTER}"])
+    assert node.start().code == 0
+    assert [place.stat().st_mode & 0o777 for place in (
+        run / "cyrus", run / "cyrus/socket", Path(node.one.root, "data/conf/db"))] == [
+            0o755, 0o750, 0o750]

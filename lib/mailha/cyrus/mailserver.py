@@ -28,6 +28,9 @@ from mailha.services.start import SHARE_OF_LOCK
 SOCKETS_MODE = 0o750
 """Of a directory for sockets that has to be made: the user of Cyrus and its group, as in Debian."""
 
+WAY_MODE = 0o755
+"""Of one in /run that only leads to it, as Debian's /run/cyrus: Postfix has to pass."""
+
 
 class Cyrus(MailServer):
     """One call of ocf:mailha:cyrus."""
@@ -221,6 +224,7 @@ class Cyrus(MailServer):
         configurations = self._examination.configurations
         imapd = configurations.imapd
         wanted = {place.path.rpartition("/")[0] for place in configurations.places if place.path}
+        sockets = set(wanted)
         if imapd is not None:
             # Where its databases have their stamps, and idled and the others their sockets.
             wanted |= {imapd.directory + "/db", imapd.directory + "/socket"}
@@ -230,8 +234,11 @@ class Cyrus(MailServer):
 
         def make() -> bytes:
             entry = pwd.getpwnam(user)
-            for directory in sorted(wanted):
-                _make(machine.root + directory, entry.pw_uid, entry.pw_gid)
+            for directory in sorted({way for each in wanted for way in _ways(each)}):
+                leads_on = directory.startswith(profile.MEMORY) and directory not in sockets \
+                    and any(each.startswith(directory + "/") for each in wanted)
+                _make(machine.root + directory, WAY_MODE if leads_on else SOCKETS_MODE,
+                      entry.pw_uid, entry.pw_gid)
             return b""
 
         try:
@@ -242,16 +249,19 @@ class Cyrus(MailServer):
                                 "read-only") from None
 
 
-def _make(directory: str, user: int, group: int) -> None:
-    """Make a directory, and those above it, for the user; one that is there stays as it is."""
+def _ways(directory: str) -> list[str]:
+    """Return a directory and all above it, without the root."""
+    parts = directory.split("/")
+    return ["/".join(parts[:number + 1]) for number in range(1, len(parts))]
+
+
+def _make(directory: str, mode: int, user: int, group: int) -> None:
+    """Make a directory for the user; one that is there stays as it is."""
     if os.path.isdir(directory):
         return
-    above = directory.rpartition("/")[0]
-    if above and not os.path.isdir(above):
-        _make(above, user, group)
     os.mkdir(directory)
     # After it is made, because Pacemaker runs agents with umask 026.
-    os.chmod(directory, SOCKETS_MODE)
+    os.chmod(directory, mode)
     os.chown(directory, user, group)
 
 
