@@ -730,3 +730,23 @@ def test_a_missing_run_cyrus_is_as_open_as_debians(node: Node, tmp_path: Path,
     assert [place.stat().st_mode & 0o777 for place in (
         run / "cyrus", run / "cyrus/socket", Path(node.one.root, "data/conf/db"))] == [
             0o755, 0o750, 0o750]
+
+
+def test_validate_all_names_a_misspelt_option_and_no_other(node: Node) -> None:
+    """cyr_info also prints options that are right, one of Debian's own file among them."""
+    ordinary = (b"newsspool: /var/spool/news\nlmtp_admins: a\nmupdate1_password: secret\n"
+                b"a_tls_client_ca_file: /x\ntls_cert_file: /x\n")
+    known = (b"admins: \nallowplaintext: no\nldap_password: \nmupdate_password: \n"
+             b"tls_client_ca_file: \ntls_server_cert: \nnewsprefix: \n")
+
+    def finds(unknown: bytes) -> None:
+        command = [f"{BIN}/cyr_info", "-C", node.one.imapd]
+        node.machine.children.answer([*command, "conf-all"], stdout=known + unknown)
+        node.machine.children.answer([*command, "-M", node.one.conf, "conf-lint"], stdout=unknown)
+
+    finds(ordinary)
+    assert "knows no option" not in node.call("validate-all", level=10).log
+    finds(ordinary + b"allowplaintxt: yes\nldap_pasword: secret\n")
+    answer = node.call("validate-all", level=10)
+    assert answer.code == 0 and "ldap_pasword" in answer.log and "secret" not in answer.log
+    assert "Cyrus knows no option allowplaintxt, and ignores it; write allowplaintext" in answer.log

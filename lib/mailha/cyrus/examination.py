@@ -26,9 +26,11 @@ from mailha.services.service import SYSTEMD, Group, Listening, Service
 def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
     """Yield what validate-all finds, the gravest first; a user who is not root sees less."""
     try:
-        for finding in CyrusExamination(call, machine).findings():
+        examination = CyrusExamination(call, machine)
+        for finding in examination.findings():
             if not isinstance(finding, Hidden) or os.geteuid() == 0:
                 yield finding
+        examination.warn_of_spelling()
     except errors.MailhaError as error:
         yield error
 
@@ -164,6 +166,15 @@ class CyrusExamination(Examination):
         except errors.MailhaError as error:
             yield error
         yield from self._named(imapd)
+
+    def warn_of_spelling(self) -> None:
+        """Log the misspelt options of an imapd.conf that was read. No start is refused for one."""
+        its = self.instance
+        if its.program and self.configurations.imapd is not None:
+            for name, meant in master.misspelt(self._machine, its.program, its.configuration,
+                                               its.services, disk_timeout(self._call)).items():
+                self._call.log.warning(f"{its.configuration}: Cyrus knows no option {name}, and "
+                                       f"ignores it; write {meant} if you mean that")
 
     def entries(self, imapd: Imapd) -> Iterator[ConfigurationUnusable]:
         """Find what is wrong with the two files that were read, by their text alone."""

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import difflib
 import os
 import posixpath
 import re
@@ -21,6 +22,9 @@ PACKAGES = ("cyrus-common", "cyrus-imapd")
 
 REFUSED = 78
 """EX_CONFIG of <sysexits.h>, with which Cyrus ends for a configuration that it refuses."""
+
+SIMILAR = 0.9
+"""How much an unknown option must be like a known one to count as misspelt, from 0 to 1."""
 
 _PRINTED = re.compile(r"(?:cyrus-imapd |v)([0-9][0-9A-Za-z.+~^_-]*)")
 
@@ -92,6 +96,27 @@ def complaint(machine: Machine, program: str, configuration: str, timeout: float
         return ""
     said = finished.stderr.decode("utf-8", "replace")
     return said.partition("fatal error: ")[2].partition("\n")[0] if finished.code == REFUSED else ""
+
+
+def misspelt(machine: Machine, program: str, configuration: str, services: str, timeout: float
+             ) -> dict[str, str]:
+    """Return the options of an imapd.conf that Cyrus ignores, each with the one that is meant.
+
+    'cyr_info conf-lint' also prints options that are right: those for another server or service,
+    and newsspool of Debian's own file. So only a name counts that is nearly a known one. No value
+    is returned: it may be a password. services: the cyrus.conf.
+    """
+    def names(*arguments: str) -> list[str]:
+        command = [program.rpartition("/")[0] + "/cyr_info", "-C", configuration, *arguments]
+        return re.findall(r"^([\w-]+):", _ask(machine, command, timeout / 2), re.MULTILINE)
+
+    unknown = names("-M", services, "conf-lint")
+    # conf-all prints the unknown ones, too.
+    known = set(names("conf-all")) - set(unknown) if unknown else set()
+    # PREFIX_OPTION is for one service, and HOST_password or HOST_mechs for one server.
+    endings = ("_password", "_mechs", *(f"_{each}" for each in known))
+    return {name: meant for name in unknown if not name.endswith(endings)
+            for meant in difflib.get_close_matches(name, known, 1, SIMILAR)}
 
 
 def _ask(machine: Machine, command: Sequence[str], timeout: float) -> str:
