@@ -239,7 +239,7 @@ class Product:
         return Accounts()
 
     def dangers(self, machine: Machine, cib: Cib | None) -> Sequence[tuple[str, str, str]]:
-        """Return the settings on this node that lose mail: each with the damage and the remedy.
+        """Return settings on this node that lose or stop mail, each with the damage and the remedy.
 
         cib: None without a cluster.
         """

@@ -295,7 +295,7 @@ def test_ordinary_clusters_are_left_alone(resources, more):
         "alice": facts("alice", users={"cyrus": "112:8"})}),
     ("file-differs", "/etc/imapd.conf differs between bob and alice", {
         "alice": facts("alice", files={"/etc/imapd.conf": "b"})}),
-    ("loses-mail", "MariaDB has sync_binlog = 0 on bob and alice", {name: facts(name, dangers=[
+    ("setting", "MariaDB has sync_binlog = 0 on bob and alice", {name: facts(name, dangers=[
         ["MariaDB has sync_binlog = 0", "a power cut loses mail", "write another"]])
         for name in ("bob", "alice")}),
     ("passwords", "the passwords of 3 users are in /etc/sasldb2 of bob", {

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Settings of a database or mail server that lose acknowledged mail, on any node."""
+"""Settings of a database or mail server that lose mail or keep it from starting, on any node."""
 
 from __future__ import annotations
 
@@ -22,5 +22,5 @@ def examine(found: Mapping[str, Sequence[Sequence[str]]]) -> Iterator[Finding]:
     for setting, why, remedy in dict.fromkeys(tuple(each) for several in found.values()
                                               for each in several):
         nodes = [node for node, several in found.items() if [setting, why, remedy] in several]
-        yield Finding("loses-mail", WARNING, f"{setting} on {' and '.join(nodes)}",
+        yield Finding("setting", WARNING, f"{setting} on {' and '.join(nodes)}",
                       f"{why[:1].upper()}{why[1:]}.", remedy, nodes[0] if len(nodes) == 1 else "")
