@@ -126,6 +126,16 @@ import smtplib, sys
 smtplib.LMTP("127.0.0.1", 24, "x").sendmail("a@example.com", sys.argv[1:], "Subject: x\\r\\n")
 """
 
+
+@pytest.mark.parametrize("serving", ["five"], indirect=True)
+def test_letters_that_bluemind_5_does_not_sync_are_written_at_once(serving: BlueMindNode) -> None:
+    """What the flag does at a power cut shows test_kopano_attachments."""
+    serving.lab.execute("five", ["python3", "-", USERS[0].email], timeout=60,
+                        input=DELIVER.replace(", 24,", ", 2400,"))
+    flags = serving.sh("lsattr /var/spool/cyrus/data/by_hash | cut -d ' ' -f 1").split()
+    assert flags and all("S" in each for each in flags)
+
+
 # Flags the first letter if that is asked for; prints UIDVALIDITY and what is flagged, or a refusal.
 FLAGGED = """
 import imaplib, sys

@@ -134,10 +134,6 @@ class Core:
         with self._lock:
             self._letters += 1
             path = f"{BODIES}/{os.getpid()}-{time.time_ns()}-{self._letters}"
+        # Without fsync, as in BlueMind's source.
         with open(path, "wb") as file:
             file.write(text)
-            file.flush()
-            os.fsync(file.fileno())
-        folder = os.open(BODIES, os.O_RDONLY)
-        os.fsync(folder)
-        os.close(folder)

@@ -13,7 +13,7 @@ from mailha.bluemind.examination import BlueMindExamination
 from mailha.cyrus import closed
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
-from mailha.services import greetings, managers, updating
+from mailha.services import greetings, managers, synchronous, updating
 from mailha.services.evidence import Health
 from mailha.services.greetings import BadGreeting
 from mailha.services.mailserver import MailServer
@@ -29,6 +29,8 @@ _EVERYWHERE = ("bm-pimp.service", "bm-iptables.service")
 # Timeout of bm-pimp in seconds. It reads the size of the node's memory and writes a few files.
 _LONGEST_PIMP = 60.0
 _PAUSE = 0.1
+# Levels of directories down to a letter of BlueMind 5: by_hash/1/2/FILE.
+_LEVELS = 3
 # Seconds for which bm-core may be in the state NOT_INSTALLED while it starts.
 _LONGEST_NOT_INSTALLED = 10.0
 
@@ -74,12 +76,24 @@ class BlueMind(MailServer):
     # Its start
 
     def make_room(self, group: Group) -> None:
+        """Prepare the directories of letters and the memory of the Java machines for bm-core."""
+        if any(each.name == profile.CORE for each in group.services):
+            self._make_letters_synchronous()
+            self._divide_memory()
+
+    def _make_letters_synchronous(self) -> None:
+        """Keep a power cut from emptying the latest letters. A failure is only logged."""
+        for path in profile.of_release(self._version.release).unsynced if self._version else ():
+            try:
+                synchronous.write_at_once(self.machine, path, _LEVELS, disk_timeout(self.call))
+            except errors.MailhaError as error:
+                self.call.log.warning(str(error))
+
+    def _divide_memory(self) -> None:
         """Let bm-pimp divide the memory of this node among the Java machines.
 
         bluemind.target would have started it. A failure is only logged: there are default sizes.
         """
-        if all(each.name != profile.CORE for each in group.services):
-            return
         systemd, clock = self.machine.systemd, self.machine.clock
         timeout = disk_timeout(self.call)
         try:

@@ -165,7 +165,8 @@ class ReleaseProfile(NamedTuple):
     name: the releases as messages name them. first: the lowest release. directories: those that
     BlueMind's documents want on shared storage, each with the services that use it; it matters if
     one of them is in the group. parts: for a directory that need not be a mount itself, the
-    subdirectories that have to be mounts then.
+    subdirectories that have to be mounts then. unsynced: directories with letters that are written
+    without fsync, as by_hash/1/2/FILE.
     """
 
     name: str
@@ -173,6 +174,7 @@ class ReleaseProfile(NamedTuple):
     directories: Mapping[str, Sequence[str]]
     parts: Mapping[str, Sequence[str]] = {
         CYRUS_SPOOL: (f"{CYRUS_SPOOL}/meta", f"{CYRUS_SPOOL}/data")}
+    unsynced: Sequence[str] = ()
 
     @property
     def services(self) -> dict[str, Service]:
@@ -185,7 +187,8 @@ RELEASES = (
     ReleaseProfile("4.0 and 4.1", (4, 0), {**_SHARED, **_OF_CYRUS, **_SINCE_4}),
     ReleaseProfile("4.2 to 4.9", (4, 2), {**_SHARED, **_OF_CYRUS, **_SINCE_4}),
     ReleaseProfile("5.x", (5, 0), {**_SHARED, CYRUS_SPOOL: ("core",), **_SINCE_4},
-                   {CYRUS_SPOOL: (f"{CYRUS_SPOOL}/data",)}),
+                   {CYRUS_SPOOL: (f"{CYRUS_SPOOL}/data",)},
+                   unsynced=(f"{CYRUS_SPOOL}/data", "/var/spool/bm-hsm/data")),
 )
 """The oldest first."""
 

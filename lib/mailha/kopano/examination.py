@@ -7,11 +7,11 @@ from typing import Iterator
 
 from mailha import errors
 from mailha.agent.declaration import Call
-from mailha.kopano import files
 from mailha.kopano.configuration import ServiceConfiguration
 from mailha.kopano.group import configurations, installed_version, service
 from mailha.node import mounts
 from mailha.node.machine import Machine
+from mailha.services import synchronous
 from mailha.services.examination import Examination
 from mailha.services.parameters import disk_timeout
 from mailha.services.service import Service
@@ -32,7 +32,7 @@ def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
         yield from examination.findings()
         read = examination.configurations
         for path in read["server"].data_paths if "server" in read else ():
-            if not files.are_written_at_once(machine, path, disk_timeout(call)):
+            if not synchronous.are_written_at_once(machine, path, disk_timeout(call)):
                 call.log.warning(f"a power loss can empty the latest letters: {path} is not "
                                  "written at once; the next start of the resource sees to that")
     except errors.MailhaError as error:

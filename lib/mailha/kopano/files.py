@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The files of Kopano outside its configuration: what a dead service leaves behind, what a new one
-expects to find, and the directories of attachments.
+"""The files of Kopano outside its configuration: what a dead service leaves behind, and what a new
+one expects to find.
 """
 
 from __future__ import annotations
@@ -11,7 +11,6 @@ from typing import Iterable
 
 from mailha import errors
 from mailha.kopano.configuration import run_path
-from mailha.node import mounts
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 from mailha.node.processes import Process
@@ -22,11 +21,9 @@ UPGRADE_LOCK = "/tmp/kopano-upgrade-lock"
 _DEFAULTS_FILES = ("/etc/default/kopano", "/etc/sysconfig/kopano")
 """The file of defaults on Debian, and on Red Hat and SUSE."""
 
-# Where files inherit the flag S of their directory. On btrfs and tmpfs they do not (measured).
-_INHERITING_FILE_SYSTEMS = ("ext2", "ext3", "ext4", "xfs")
-# Levels of directories that get the flag: "files" makes 1/2/FILE, "files_v2" makes 1f/2e/NEW/FILE
-# (ECAttachmentStorage.cpp).
-_LEVELS = "2"
+ATTACHMENT_LEVELS = 2
+"""Of directories below attachment_path: "files" makes 1/2/FILE, "files_v2" makes 1f/2e/NEW/FILE
+(ECAttachmentStorage.cpp)."""
 
 _TIMEOUT = 10.0
 _LONGEST_PID = 32
@@ -150,73 +147,3 @@ def _read_small_file(machine: Machine, path: str, limit: int, deadline: float) -
         except ChildFailed:
             return None
     return found[1:] if found[:1] == b"+" else None
-
-
-# Attachments
-
-def write_at_once(machine: Machine, path: str, timeout: float) -> bool:
-    """Make Kopano's attachments reach the disk before a message is acknowledged.
-
-    Kopano keeps the text of every message and all attachments in files that it does not sync,
-    whatever attachment_files_fsync says, while its database commits. After a power loss the
-    messages of the last half minute are listed and empty (measured: 1,295 of 1,295). So their
-    directories get the flag S of chattr(1): new files inherit it on ext4 and XFS and are written
-    synchronously (measured: 100 of 100 were whole).
-
-    path: attachment_path. Return False if there is no such directory yet. timeout: seconds for the
-    disk. Raises errors.Failed where it cannot be done.
-    """
-    mount = mounts.mount_of(machine, path)
-    if _is_synchronous_mount(mount):
-        return True
-    if mount.fstype not in _INHERITING_FILE_SYSTEMS:
-        raise _not_synchronous(path, f"{mount.fstype} cannot write single files at once")
-    try:
-        flags = _flags(machine, path, timeout / 4)
-        if flags is None:
-            return False
-        if "S" not in flags:
-            # "/." because chattr does not follow links.
-            machine.children.run(["find", f"{path}/.", "-mindepth", "1", "-maxdepth", _LEVELS,
-                                  "-type", "d", "-exec", "chattr", "+S", "{}", "+"],
-                                 timeout=timeout / 2)
-            # The top directory comes last: its flag says that all the others have theirs, so an
-            # interrupted run is repeated.
-            machine.children.run(["chattr", "+S", f"{path}/."], timeout=timeout / 4)
-    except ChildFailed as error:
-        raise _not_synchronous(path, error.reason) from None
-    return True
-
-
-def are_written_at_once(machine: Machine, path: str, timeout: float) -> bool:
-    """Tell whether new attachments are written synchronously; True also where that is unknown."""
-    if _is_synchronous_mount(mounts.mount_of(machine, path)):
-        return True
-    try:
-        return "S" in (_flags(machine, path, timeout) or "S")
-    except ChildFailed:
-        return True
-
-
-def _is_synchronous_mount(mount: mounts.Mount) -> bool:
-    """Tell whether a mount writes all files at the latest when they are closed, as NFS does."""
-    return "sync" in f"{mount.options},{mount.super_options}".split(",") \
-        or mount.fstype.startswith("nfs")
-
-
-def _flags(machine: Machine, path: str, timeout: float) -> str | None:
-    """Return what lsattr(1) shows of a directory, None if it is not there."""
-    try:
-        finished = machine.children.run(["lsattr", "-d", f"{path}/."], timeout=timeout)
-    except ChildFailed as error:
-        if b"No such file or directory" in error.stderr:
-            return None
-        raise
-    return finished.stdout.decode("utf-8", "replace").partition(" ")[0]
-
-
-def _not_synchronous(path: str, why: str) -> errors.Failed:
-    return errors.Failed(
-        f"a power loss can empty the latest letters: {path} is not written at once ({why})",
-        remedy="mount it with the option 'sync', or, on ext4 and XFS, run 'find "
-               f"{path}/. -maxdepth {_LEVELS} -type d -exec chattr +S {{}} +'")

@@ -15,7 +15,7 @@ from mailha.kopano.examination import KopanoExamination
 from mailha.kopano.group import configurations, installed_version, manager, service
 from mailha.mariadb import database
 from mailha.node.machine import Machine
-from mailha.services import records
+from mailha.services import records, synchronous
 from mailha.services.evidence import Health
 from mailha.services.mailserver import MailServer
 from mailha.services.managers import output_path
@@ -119,8 +119,8 @@ class Kopano(MailServer):
         if "server" not in self._configurations:
             return True
         try:
-            return all([files.write_at_once(self.machine, path,
-                                            self.call.left() * SHARE_OF_ATTACHMENTS)
+            return all([synchronous.write_at_once(self.machine, path, files.ATTACHMENT_LEVELS,
+                                                  self.call.left() * SHARE_OF_ATTACHMENTS)
                         for path in self._configurations["server"].data_paths])
         except errors.MailhaError as error:
             self.call.log.warning(str(error))

@@ -9,11 +9,13 @@ in which points one mail server differs from another    mailserver
 whether this node is fit for a start                    examination; data and release for its disk
 when a start is done or has failed                      start
 when a stop kills                                       stop, Stop._kill_time()
+when a disk counts as dead                              hanging
 what a monitor and a probe answer                       monitor
 whether a service lives, and whether it serves          evidence, greetings (by protocol)
 how long it may take to answer                          greetings.greet()
 what keeps units from running outside the cluster       guards
 what is kept in /run                                    records, lasting
 who runs the processes: systemd or the agent            managers
+what makes unsynced letters reach the disk              synchronous
 what an update of packages excuses                      updating
 """

@@ -115,7 +115,7 @@ def find(machine: Machine, where: Iterable[str], timeout: float) -> errors.Degra
 
 def directories(call: Call, group: Group) -> list[str]:
     """Return a directory on each disk with data of the group."""
-    return list(filter(None, group.mount_points or [call.parameters.get("data_dir")]))
+    return [*group.mount_points] or [each for each in [call.parameters.get("data_dir")] if each]
 
 
 def full_disk(call: Call, machine: Machine, places: Iterable[str]) -> errors.Degraded | None:
