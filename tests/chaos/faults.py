@@ -371,8 +371,9 @@ PACKAGES = {"kopano": "mariadb-server", "cyrus": "cyrus-common postfix", "buddie
 
 DATABASES = ("mariadb", "postgresql")
 
-DATABASE_AWAY = 420.0
-"""A database that hangs may be recovering: it is left alone for 5 minutes."""
+DATABASE_AWAY = 480.0
+"""A database that hangs may be recovering: it is left alone for 5 minutes. Its monitor, the stop of
+the mail server and its own stop take up to three more."""
 
 
 def of(product: str) -> Dict[str, Fault]:

@@ -76,6 +76,14 @@ def test_a_server_that_found_its_database_again_is_not_asked_any_more(node: Node
     assert node.monitor().code == 0 and node.machine.sockets.connected == []
 
 
+def test_spooler_and_server_do_not_wait_for_a_hung_database_one_after_the_other(node: Node) -> None:
+    node.started()
+    for name in ("spooler", "server"):
+        node.main(name).program.ignores_term = True
+    answer = node.stop()
+    assert answer.code == 0 and 85.0 <= answer.seconds < 95.0
+
+
 def test_a_server_whose_database_hangs_is_killed_after_a_minute(node: Node) -> None:
     node.started()
     node.main("server").program.ignores_term = True

@@ -21,7 +21,7 @@ _SERVER = ("server",)
 _CORE = (
     # Its own unit gives it 60 s. It cannot end while its database hangs. While it upgrades the
     # database it has all the time of the stop (Kopano.must_go_on).
-    Service("server", "kopano-server.service", touches_data=True, stop_timeout=65),
+    Service("server", "kopano-server.service", touches_data=True, stop_timeout=65, holds_up=True),
     # The index lies on the data's disk, and two writers ruin it. With "--reindex" it asks the one
     # that runs.
     Service("search", "kopano-search.service", _SERVER, touches_data=True,

@@ -84,6 +84,8 @@ class Service(NamedTuple):
     stop_timeout: float | None = None
     """Seconds from SIGTERM until a stop kills it. 0 gives it all the time that the stop has, for
     what upgrades or recovers a database. None: the usual time, see time_to_end()."""
+    holds_up: bool = False
+    """Whether the others cannot end while it hangs. Then its time runs together with theirs."""
     optional: bool = False
     """Whether mail goes on without it: for the default of the parameter optional_services."""
     environment: str = ""

@@ -46,6 +46,8 @@ KILL_SHARE, KILL_LEAST, KILL_MOST = 0.15, 1.0, 15.0
 # was stopped with clients that come and go burns a core for ever then, and writes nothing
 # (github.com/cyrusimap/cyrus-imapd/issues/5309).
 MASTER_TIMEOUT = 5.0
+# Seconds that a service has at least when its own time has passed while others ended.
+LEAST_TIME = 10.0
 # Seconds between two looks for what hangs on a disk. A usual stop is over before the first one.
 DISK_PAUSE = 4.0
 # Seconds that systemd may leave a stop in its queue before the processes get their SIGTERM from us.
@@ -125,7 +127,7 @@ def _group_to_stop(server: MailServer, record: Group | None) -> Group:
         # recorded.
         services[service.name] = its._replace(
             search=service.search, stop_timeout=service.stop_timeout, masters=service.masters,
-            after=service.after)
+            after=service.after, holds_up=service.holds_up)
     # Without systemd there are processes only, whatever start has found.
     manager = named.manager if not server.machine.systemd.running() else record.manager
     return record._replace(manager=manager, services=list(services.values()))
@@ -154,7 +156,8 @@ class Stop:
         self._killed: dict[str, float] = {}
         self._systemd_is_silent = False
         self._disks = hanging.DiskWatch(machine)
-        self._next_look_at_disks = machine.clock.monotonic() + DISK_PAUSE
+        self._begin = machine.clock.monotonic()
+        self._next_look_at_disks = self._begin + DISK_PAUSE
         self._hanging: set[str] = set()
 
     def run(self) -> None:
@@ -230,13 +233,15 @@ class Stop:
 
         That is at the end of its wave (see run()), or before that when its own time is over, or
         when it has nothing left to do: a master without workers. Of Kopano, with 600 s for a stop,
-        the spooler after 75 s, the server after 65 s, and after 525 s while it upgrades its
-        database.
+        the spooler after 75 s, the server 65 s after the beginning of the stop or 10 s after the
+        spooler, and after 525 s while it upgrades its database.
         """
         service = state.service
         own = service.time_to_end()
         if own and not self._must_go_on(state):
-            end = min(end, self._ending_since[service.name] + own)
+            told = self._ending_since[service.name]
+            end = min(end, max(self._begin + own, told + LEAST_TIME) if service.holds_up
+                      else told + own)
         programs = [process.executable.rpartition("/")[2] for process in state.processes]
         if len(programs) == 1 and programs[0] in service.masters:
             return min(end, self._alone_since.setdefault(service.name, now) + MASTER_TIMEOUT)
