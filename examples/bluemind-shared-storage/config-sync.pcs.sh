@@ -18,7 +18,7 @@ cluster resource create --no-default-ops bluemind_config ocf:mailha:config-sync 
     profile=bluemind generation_dir=/var/spool/bm-docs \
     op start interval=0s timeout=60s stop interval=0s timeout=40s on-fail=ignore \
        monitor interval=30s timeout=60s \
-    meta critical=false migration-threshold=INFINITY
+    meta critical=false migration-threshold=INFINITY failure-timeout=2min
 cluster constraint colocation add bluemind_config with bluemind INFINITY \
     id=bluemind_config_with_bluemind
 cluster constraint order start bluemind then start bluemind_config kind=Mandatory \

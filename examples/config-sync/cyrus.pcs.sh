@@ -17,7 +17,7 @@ cluster resource create --no-default-ops cyrus_config ocf:mailha:config-sync \
     profile=cyrus generation_dir=/var/spool/cyrus \
     op start interval=0s timeout=60s stop interval=0s timeout=40s on-fail=ignore \
        monitor interval=30s timeout=60s \
-    meta critical=false migration-threshold=INFINITY
+    meta critical=false migration-threshold=INFINITY failure-timeout=2min
 cluster constraint colocation add cyrus_config with cyrus INFINITY \
     id=cyrus_config_with_cyrus
 cluster constraint order start cyrus then start cyrus_config kind=Mandatory \

@@ -77,7 +77,8 @@ class MailGroup:
              "monitor interval=30s timeout=60s"),
             {"profile": self.name, "generation_dir": volumes[0].place,
              **({"include": include} if include else {})},
-            {**({} if critical else {"critical": "false"}), "migration-threshold": "INFINITY"})
+            {**({} if critical else {"critical": "false"}), "migration-threshold": "INFINITY",
+             "failure-timeout": "2min"})
 
 
 def topmost(paths: Iterable[str]) -> list[str]:
