@@ -54,6 +54,17 @@ def test_a_question_is_answered(scene: Scene) -> None:
     assert scene.ask(do="status") == {"files": 7, "done": True}
 
 
+def test_a_sender_that_could_start_no_thread_for_a_moment_is_not_silent_for_ever(
+        scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(self: object) -> None:
+        raise RuntimeError("can't start new thread")
+
+    with monkeypatch.context() as short:
+        short.setattr("threading.Thread.start", refuse)
+        assert scene.ask(do="status")["done"]
+    assert scene.ask(do="status")["done"]
+
+
 def test_a_failure_comes_with_its_remedy(scene: Scene) -> None:
     with pytest.raises(errors.Failed) as caught:
         scene.ask(do="fail")

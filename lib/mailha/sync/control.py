@@ -69,7 +69,10 @@ class Server:
                 connection = self._listener.accept()[0]
             except OSError:
                 return
-            threading.Thread(target=self._talk, args=(connection,), daemon=True).start()
+            try:
+                threading.Thread(target=self._talk, args=(connection,), daemon=True).start()
+            except RuntimeError:        # the node can start no more processes at the moment
+                self._talk(connection)
 
     def _talk(self, connection: socket.socket) -> None:
         """Answer one request."""
