@@ -342,9 +342,10 @@ FAULTS: Dict[str, Fault] = {
     "upgrade-cluster": Fault("has Corosync and Pacemaker upgraded",
                              "dpkg-reconfigure --frontend=noninteractive corosync pacemaker"),
     "reload-and-move": Fault("hands its mail over while systemd reads its units anew",
-                             "move & for n in $(seq 15); do systemctl daemon-reload; done; wait"),
+                             "mail_is_here; move & "
+                             "for n in $(seq 15); do systemctl daemon-reload; done; wait"),
     "reexec-and-move": Fault("hands its mail over while systemd starts anew",
-                             "move & sleep 1; systemctl daemon-reexec; sleep 1; "
+                             "mail_is_here; move & sleep 1; systemctl daemon-reexec; sleep 1; "
                              "systemctl daemon-reexec; wait"),
     "restart-all": Fault("has all its services restarted, as after an upgrade of the C library",
                          RESTART_ALL),

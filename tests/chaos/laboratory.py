@@ -176,12 +176,13 @@ class Laboratory:
     def tracebacks(self, since: float) -> List[str]:
         """Return the lines that say in a node's journal that a program has ended by an error.
 
-        Java has its own way to say so: these are the stand-ins for BlueMind's programs.
+        The stand-ins for BlueMind's and Kopano's programs do not count: they may die of a fault.
         """
         return [f"{node}: {line}" for node in NODES for line in self.lab.execute(
             node, ["journalctl", "--quiet", "--no-pager", "--output=short", f"--since=@{since:.0f}",
                    "--grep=Traceback .most recent call last"],
-            timeout=60, check=False).stdout.splitlines() if " java[" not in line]
+            timeout=60, check=False).stdout.splitlines()
+            if not re.search(r" (java|kopano-\w+)\[", line)]
 
     def lost(self, say: Callable[[str], None]) -> Set[str]:
         """Return the letters that were acknowledged and are not there as they were sent; each once.
