@@ -18,6 +18,7 @@ from mailha.cyrus import probe_file, reading
 from mailha.cyrus.probe_file import DiskFailed
 from mailha.cyrus.storage_agent import AGENT
 from mailha.node.paths import DiskSilent
+from mailha.services import hanging
 
 
 @pytest.fixture
@@ -694,6 +695,9 @@ def test_a_disk_that_does_not_answer_fails_inside_the_budget(
 
     serving(node)
     monkeypatch.setattr(probe_file, "try_out", hang)
+    assert node.monitor(level=10).code == 190, "a snapshot of a minute restarted the mail"
+    assert node.monitor().code == 190
+    monkeypatch.setattr(hanging, "DISK_TIMEOUT", 0.0)
     assert node.monitor(level=10).code == 1
     assert node.start().code == 1
     assert all(25 < seconds <= 30 for seconds in waited), "a busy disk is not dead"

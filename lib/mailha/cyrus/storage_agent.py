@@ -24,7 +24,8 @@ from mailha.cyrus.verdict import Survey, Verdict
 from mailha.node.disks import REPAIR
 from mailha.node.files import pack, unpack
 from mailha.node.machine import Machine
-from mailha.services import data
+from mailha.node.paths import DiskSilent
+from mailha.services import data, hanging
 
 PARAMETERS = (
     Parameter("policy", Choice(STRICT, SPLIT), default=STRICT, reloadable=True,
@@ -241,6 +242,21 @@ def _raise_errors(verdicts: Iterable[Verdict]) -> None:
 # monitor
 
 def monitor(call: Call, machine: Machine) -> None:
+    """Return if the storage is still fit. Raises as _require_still_fit().
+
+    A disk that does not answer is "degraded" for as long as storage may take to come back.
+    """
+    begin = machine.clock.monotonic()
+    try:
+        _require_still_fit(call, machine)
+    except DiskSilent as error:
+        if not call.is_recurring:
+            raise
+        raise hanging.no_answer(call, machine, error.reason,
+                                machine.clock.monotonic() - begin) from None
+
+
+def _require_still_fit(call: Call, machine: Machine) -> None:
     """Return if start has left its marker in this boot and every path is still fit.
 
     The marker first: without it nothing else is looked at. Then the verdict of start again, by the
@@ -275,9 +291,11 @@ def monitor(call: Call, machine: Machine) -> None:
     if reason:
         raise errors.Failed(reason, remedy=remedy)
     _require_fit_for_cyrus(call, survey, requirements, old)
-    if call.check_level >= TRIAL_LEVEL:
+    silence = hanging.silence(call, machine)
+    if call.check_level >= TRIAL_LEVEL or silence.is_known():
         for warning in _try_disks(call, machine, old, errors.Failed):
             call.log.warning(warning)
+        silence.end()
         _report_full_disks(call, machine, old)
     reason, remedy = verdict.unfit(verdicts)
     damaged = next((each.damage for each in verdicts if each.damage), "")
@@ -394,6 +412,7 @@ def _try_disks(call: Call, machine: Machine, verdicts: Iterable[Verdict],
 
 def _stop(call: Call, machine: Machine) -> None:
     """Take the marker away and touch nothing else. Never fails."""
+    hanging.silence(call, machine).end()
     warning = Marker(machine, call.resource).clear()
     if warning:
         call.log.warning(warning)
@@ -427,7 +446,8 @@ answer.
 monitor gives the same verdicts (depth 0), also for the mounts that the running Cyrus sees. It fails
 if a path that was fit at the start is not any more. A new path that would refuse the next start is
 "degraded", and so are errors that ext4 has recorded. Depth 10 writes a probe file to each disk; a
-full disk is "degraded". Without a start in this boot monitor says "not running", whatever is
+full disk is "degraded". So is one that does not answer, until it fails after two minutes; iSCSI and
+multipath may have longer. Without a start in this boot monitor says "not running", whatever is
 mounted. start also refuses a server with mail whose list of mailboxes is missing, because Cyrus
 would create an empty one. stop touches nothing and always succeeds.
 

@@ -43,6 +43,8 @@ FORGOTTEN_AFTER = 1800.0
 ISCSI = "/sys/class/iscsi_session"
 BLOCK = "/sys/block"
 
+_REMEDY = "see the kernel's log, and the storage"
+
 
 def storage_timeout(machine: Machine) -> float:
     """Return the seconds within which the storage of this node comes back or reports an error."""
@@ -59,29 +61,35 @@ def silence(call: Call, machine: Machine) -> lasting.Lasting:
     return lasting.Lasting(call, machine, SILENCE_DIRECTORY, call.resource, FORGOTTEN_AFTER)
 
 
+def no_answer(call: Call, machine: Machine, where: str, waited: float) -> errors.MailhaError:
+    """Return what a recurring monitor says of a disk that has not answered for so many seconds.
+
+    That is errors.Degraded, and errors.Failed when it has lasted for as long as storage may take.
+    """
+    lasted, limit = silence(call, machine).seconds(at_first=waited), storage_timeout(machine)
+    what = f"a disk does not answer, for {lasted:.0f} s now: {where}"
+    if lasted >= limit:
+        return errors.Failed(what, remedy=_REMEDY)
+    return errors.Degraded(what, remedy=f"{_REMEDY}; mail waits, and fails after {limit:.0f} s")
+
+
 def check(call: Call, machine: Machine, directories: list[str]) -> errors.Degraded | None:
     """Write to the disks, within half of the time that is left; return that one is full, or None.
 
-    Raises errors.Degraded while one does not answer. Raises errors.Failed when that has lasted for
-    longer than the storage may take, and for a disk that answers with an I/O error.
+    Raises what no_answer() returns, and errors.Failed for a disk that answers with an I/O error.
     """
-    state, patience = silence(call, machine), round(call.left() / 2)
+    patience = call.left() / 2
     try:
         full = data.find(machine, directories, patience)
     except DiskSilent:
-        lasted, limit = state.seconds(at_first=patience), storage_timeout(machine)
-        what = f"a disk does not answer, for {lasted:.0f} s now: {errors.listed(directories)}"
-        if lasted >= limit:
-            raise errors.Failed(what, remedy="see the kernel's log, and the storage") from None
-        raise errors.Degraded(what, remedy="mail waits; see the kernel's log, and the storage. The "
-                                           f"resource fails after {limit:.0f} s") from None
+        raise no_answer(call, machine, errors.listed(directories), patience) from None
     except ChildFailed as error:
         if error.errno == errno.EIO:
             raise errors.Failed(f"a disk has I/O errors: {errors.listed(directories)}",
-                                remedy="see the kernel's log, and the storage") from None
+                                remedy=_REMEDY) from None
         call.log.warning(error.reason)
         full = None
-    state.end()
+    silence(call, machine).end()
     return full
 
 

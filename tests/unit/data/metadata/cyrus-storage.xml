@@ -40,7 +40,8 @@ answer.
 monitor gives the same verdicts (depth 0), also for the mounts that the running Cyrus sees. It fails
 if a path that was fit at the start is not any more. A new path that would refuse the next start is
 "degraded", and so are errors that ext4 has recorded. Depth 10 writes a probe file to each disk; a
-full disk is "degraded". Without a start in this boot monitor says "not running", whatever is
+full disk is "degraded". So is one that does not answer, until it fails after two minutes; iSCSI and
+multipath may have longer. Without a start in this boot monitor says "not running", whatever is
 mounted. start also refuses a server with mail whose list of mailboxes is missing, because Cyrus
 would create an empty one. stop touches nothing and always succeeds.
 
