@@ -10,6 +10,7 @@ from cyrus_instance import BIN, USER, Alone, Node, prepare
 from mailha.check import settings
 from mailha.cluster import cib
 from mailha.cyrus.product import PRODUCT
+from mailha.node.commands import Finished
 
 
 @pytest.fixture(params=["alone", "one of several"])
@@ -55,6 +56,17 @@ def test_check_names_an_imapd_conf_that_cyrus_itself_refuses(node):
     node.machine.children.answer([f"{BIN}/cyr_info"], code=78,
                                  stderr=b"fatal error: invalid value for allowplaintext\n")
     assert "invalid value for allowplaintext" in checked(node)[0].found
+
+
+def test_check_names_a_misspelt_option_that_switches_tls_off(node):
+    def cyr_info(ran):
+        known = b"tls_server_cert: x\n" if "conf-all" in ran.argv else b""
+        return Finished(0, known + b"tls_sever_cert: /etc/ssl/mail.pem\n")
+
+    assert node.start().code == 0
+    node.machine.children.answer([f"{BIN}/cyr_info"], function=cyr_info)
+    [finding] = checked(node)
+    assert "unknown option tls_sever_cert" in finding.found and "tls_server_cert" in finding.remedy
 
 
 def test_files_on_the_shared_disk_are_only_missed_where_it_is_mounted(node):

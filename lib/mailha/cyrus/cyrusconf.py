@@ -190,7 +190,7 @@ def _doubled(entries: Iterable[MasterEntry]) -> list[ConfigurationUnusable]:
     """Return what is wrong with services that have the name of another one."""
     first: dict[str, MasterEntry] = {}
     return [entry.wrong(f"line {first[entry.name].line} has a service of this name already",
-                        "give it a name of its own; Cyrus ends when it reads it")
+                        "give it a name of its own; Cyrus ends at a double name")
             for entry in entries if entry.section == SERVICES
             and first.setdefault(entry.name, entry) is not entry]
 

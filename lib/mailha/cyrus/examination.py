@@ -30,20 +30,36 @@ def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
         for finding in examination.findings():
             if not isinstance(finding, Hidden) or os.geteuid() == 0:
                 yield finding
-        examination.warn_of_spelling()
+        for name, meant in examination.misspelt().items():
+            call.log.warning(f"{examination.instance.configuration}: Cyrus knows no option {name}, "
+                             f"and ignores it; write {meant} if you mean that")
     except errors.MailhaError as error:
         yield error
 
 
-def refusal(call: Call, machine: Machine) -> ConfigurationUnusable | None:
-    """Return what the next start would have against the configuration, None if nothing is known.
+def dangers(call: Call, machine: Machine) -> list[tuple[str, str, str]]:
+    """Return what the next start would refuse, or else ignore: each with damage and remedy.
 
-    On a standby node only the text counts, if it is there: all else may lie on the shared disk.
     Raises errors.Failed.
     """
     examination = CyrusExamination(call, machine)
+    fault = _refusal(examination, is_active=records.is_active(machine, call.resource))
+    if fault is not None:
+        return [(f"a configuration that its next start refuses ({fault.reason})",
+                 f"after a restart or a failover '{call.resource}' does not start, and nobody gets "
+                 "mail", fault.remedy)]
+    return [(f"an unknown option {name} in {examination.instance.configuration}",
+             "it is ignored", f"write {meant} if you mean that")
+            for name, meant in examination.misspelt().items()]
+
+
+def _refusal(examination: CyrusExamination, *, is_active: bool) -> ConfigurationUnusable | None:
+    """Return what the next start would have against the configuration, None if nothing is known.
+
+    On a standby node only the text counts, if it is there: all else may lie on the shared disk.
+    """
     found: Iterable[errors.MailhaError]
-    if records.is_active(machine, call.resource):
+    if is_active:
         found = examination.configuration()
     else:
         try:
@@ -167,14 +183,16 @@ class CyrusExamination(Examination):
             yield error
         yield from self._named(imapd)
 
-    def warn_of_spelling(self) -> None:
-        """Log the misspelt options of an imapd.conf that was read. No start is refused for one."""
+    def misspelt(self) -> dict[str, str]:
+        """Return the misspelt options of an imapd.conf that was read, with those that are meant.
+
+        No start is refused for one.
+        """
         its = self.instance
-        if its.program and self.configurations.imapd is not None:
-            for name, meant in master.misspelt(self._machine, its.program, its.configuration,
-                                               its.services, disk_timeout(self._call)).items():
-                self._call.log.warning(f"{its.configuration}: Cyrus knows no option {name}, and "
-                                       f"ignores it; write {meant} if you mean that")
+        if not its.program or self.configurations.imapd is None:
+            return {}
+        return master.misspelt(self._machine, its.program, its.configuration, its.services,
+                               disk_timeout(self._call))
 
     def entries(self, imapd: Imapd) -> Iterator[ConfigurationUnusable]:
         """Find what is wrong with the two files that were read, by their text alone."""

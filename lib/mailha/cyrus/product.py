@@ -88,7 +88,7 @@ class CyrusProduct(Product):
                         SASLDB if unread else "")
 
     def dangers(self, machine: Machine, cib: Cib | None) -> Sequence[tuple[str, str, str]]:
-        """Return the first fault in the configuration of each instance that a start would refuse.
+        """Return what a start would refuse or ignore in the configuration of each instance.
 
         A Cyrus that runs does not notice it, and the other node has the same files.
         """
@@ -97,11 +97,7 @@ class CyrusProduct(Product):
             if resource.agent != self.type \
                     or any(len(resource.values(each.name)) > 1 for each in AGENT.parameters):
                 continue        # where a rule decides, its files are not certain
-            fault = examination.refusal(_validation(machine, resource), machine)
-            if fault is not None:
-                found.append((f"a configuration that its next start refuses ({fault.reason})",
-                              f"after a restart or a failover '{resource.identifier}' does not "
-                              "start, and nobody gets mail", fault.remedy))
+            found += examination.dangers(_validation(machine, resource), machine)
         return found
 
     def mailboxes(self, machine: Machine, cib: Cib, unknown: list[str]
