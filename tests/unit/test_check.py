@@ -354,6 +354,15 @@ def test_maintenance_is_no_excuse_for_a_disk_on_the_other_node(shown, how):
     assert answer["disk-mounted"].node == "alice"
 
 
+def test_a_node_on_which_only_pacemaker_was_stopped_is_not_in_standby():
+    """crm_mon 2.1.5 shows it so. The remedy for standby did nothing."""
+    answer = ElementTree.parse(Path(__file__).parent / "data/crm_mon/maintenance-mode.xml")
+    answer.find("nodes/node[@name='bob']").attrib.update(standby="true", pending="true")
+    said = found(situation(seen=Status(answer.getroot()), **MODE))
+    assert "node-standby" not in said and "'imapd' may run on bob" in said["not-seen"].found
+    assert said["maintenance-mode"].remedy.startswith("start corosync and pacemaker on bob first")
+
+
 def test_an_unmanaged_group_does_not_run_on_a_node_that_was_fenced():
     answer = found(situation(seen=recorded("group-unmanaged-fenced"), **UNMANAGED))
     assert "not-running" in answer and "not-seen" not in answer
@@ -369,7 +378,7 @@ def test_an_unmanaged_group_does_not_run_on_a_node_that_was_fenced():
         "imapd", "systemd:cyrus-imapd", meta=meta("is-managed", "no")), IP)},
      "crm_resource -r imapd --meta --delete-parameter is-managed"),
     # Pacemaker has given it up, as after a stop that failed with on-fail=block.
-    ("group-unmanaged", {}, "when it is seen to: crm_resource --cleanup -r imapd")])
+    ("group-unmanaged", {}, "when the cause is removed: crm_resource --cleanup -r imapd")])
 def test_the_remedy_for_maintenance_changed_nothing(shown, how, remedy):
     answer = found(situation(seen=recorded(shown), **how))
     assert [each.remedy for each in answer.values() if each.level != "note"] == [remedy]

@@ -45,7 +45,7 @@ def examine(found: Situation) -> Iterator[Finding]:
         elif name in status.unmanaged and not everything \
                 and status.places[name] <= set(status.watched):
             # Pacemaker has given it up by itself, as after a stop that failed.
-            remedy = f"when it is seen to: crm_resource --cleanup -r {name}"
+            remedy = f"when the cause is removed: crm_resource --cleanup -r {name}"
         else:
             continue
         yield Finding("unmanaged", WARNING, f"'{name}' is unmanaged",

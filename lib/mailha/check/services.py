@@ -61,14 +61,14 @@ def _nodes(found: Situation) -> Iterator[Finding]:
             yield Finding("failed-too-often", WARNING,
                           f"'{name}' has failed on {node} as often as it may, and is not started "
                           "there", NO_TAKEOVER,
-                          f"when it is seen to: crm_resource --cleanup -r {name}")
+                          f"when the cause is removed: crm_resource --cleanup -r {name}")
     for each in found.status.failures:
         if each.code in HARD and each.resource in services \
                 and (each.resource, each.node) not in found.status.worn_out \
                 and each.node not in found.status.places.get(each.resource, ()):
             yield Finding("failed-too-often", WARNING, f"'{each.resource}' may not start on "
                           f"{each.node} any more: {each.reason or 'it failed there'}", NO_TAKEOVER,
-                          f"when it is seen to: crm_resource --cleanup -r {each.resource}")
+                          f"when the cause is removed: crm_resource --cleanup -r {each.resource}")
     if is_on(found.cib, "stop-all-resources"):
         yield Finding("stop-all-resources", WARNING,
                       "stop-all-resources is on, so Pacemaker runs nothing",
@@ -86,7 +86,7 @@ def _resources(found: Situation) -> Iterator[Finding]:
         said = f": {reasons[-1]}" if reasons else ""
         places = sorted(found.status.places.get(name, ()))
         hidden = maintenance.unseen(found, name)
-        cleanup = f"when it is seen to: crm_resource --cleanup -r {name}"
+        cleanup = f"when the cause is removed: crm_resource --cleanup -r {name}"
         degraded = [each for each in failures if each.code in DEGRADED and each.node in places]
         if name in managed and len(places) > 1:
             yield Finding("active-twice", CRITICAL,

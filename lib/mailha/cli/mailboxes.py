@@ -12,8 +12,10 @@ from mailha import errors
 from mailha.cli import target
 from mailha.cli.terminal import Negative, Terminal
 from mailha.cyrus import closed, mailboxes, mending, upgrade
+from mailha.cyrus.group import NAME
 from mailha.cyrus.mailboxes import MailboxList
 from mailha.node.machine import Machine
+from mailha.services import records
 
 DESCRIPTION = """\
 Name the mailboxes of Cyrus that a power cut has closed: IMAP and LMTP answer "Mailbox has an
@@ -47,8 +49,11 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     target.check_name(options.resource)
     service = mailboxes.running(machine, options.resource)
     if service is None:
+        here = [resource for resource, each in records.services_of_others(machine, options.resource)
+                if each.name == NAME]
         raise errors.Failed(f"'{options.resource}' runs no Cyrus on this node",
-                            remedy="call it on the node with the mail: 'mailha here' ends with 0")
+                            remedy=f"name {' or '.join(here)}" if here else
+                            "call it on the node with the mail: 'mailha here' ends with 0")
     if options.mend:
         # The start of the resource does not wait for a START section that outlasts its timeout.
         mailboxes.wait_until_started(machine, service)

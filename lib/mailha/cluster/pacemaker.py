@@ -101,9 +101,10 @@ class Status:
         for node in answer.findall("nodes/node"):
             name = node.get("name", "")
             self.nodes.append(name)
-            if _is(node, "online") and not _is(node, "unclean"):
+            # A node with Corosync and without Pacemaker is "pending", "online" and in "standby".
+            if _is(node, "online") and not _is(node, "unclean") and not _is(node, "pending"):
                 self.online.append(name)
-            if _is(node, "standby"):
+            if _is(node, "standby") and not _is(node, "pending"):
                 self.standby.append(name)
             if not _is(node, "maintenance"):
                 self.watched.append(name)
