@@ -339,8 +339,10 @@ FAULTS: Dict[str, Fault] = {
                      away=HARDLY),
     "half-upgrade": Fault("has an upgrade of mailha killed in the middle", harm.upgrade_halfway,
                           harm.reinstall, 40, HARDLY),
-    "upgrade-cluster": Fault("has Corosync and Pacemaker upgraded",
-                             "dpkg-reconfigure --frontend=noninteractive corosync pacemaker"),
+    "upgrade-cluster": Fault("has Corosync and Pacemaker upgraded, by somebody who starts them "
+                             "again if another fault kept them down",
+                             "dpkg-reconfigure --frontend=noninteractive corosync pacemaker",
+                             "systemctl start corosync pacemaker", 60),
     "reload-and-move": Fault("hands its mail over while systemd reads its units anew",
                              "mail_is_here; move & "
                              "for n in $(seq 15); do systemctl daemon-reload; done; wait"),
