@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 import socket
 import subprocess
@@ -178,7 +179,9 @@ class Cluster:
         """Forgive all failures, as the administrator does after having seen to them."""
         # Forgiven while its first monitor is under way, a resource is taken off the executor, whose
         # answer the transition then awaits in vain for two minutes.
-        self.wait_until("nothing is under way", self.is_idle)
+        # But a first monitor that has failed is shown as under way until this very cleanup.
+        with contextlib.suppress(NotInTime):
+            self.wait_until("nothing is under way", self.is_idle, timeout=PATIENCE / 3)
         node = self.running_nodes()[0]
         self.lab.execute(node, ["crm_resource", "--wait", "--timeout", "60s"], timeout=90,
                          check=False)
