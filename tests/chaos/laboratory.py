@@ -33,6 +33,9 @@ MENDED_WITHIN = 240.0
 OVER = {"kopano": ("../config-sync/kopano.crm",)}
 """What is loaded over an example, so that its agents are hurt as well."""
 
+BOOTED = time.time() - time.monotonic()
+"""When the monotonic clock began. The nodes share it with us, whatever their time of day is."""
+
 TROUBLE = (LabError, NotInTime, NotPassed, subprocess.SubprocessError)
 
 # Says several times a second, from when to when it has looked, and what it has seen: which shared
@@ -40,7 +43,7 @@ TROUBLE = (LabError, NotInTime, NotPassed, subprocess.SubprocessError)
 WITNESS = r"""
 import json, os, re, time
 while True:
-    before, held, seen = time.time(), set(), set()
+    before, held, seen = time.monotonic(), set(), set()
     for process in filter(str.isdigit, os.listdir("/proc")):
         try:
             namespace = os.readlink(f"/proc/{process}/ns/mnt")
@@ -56,7 +59,7 @@ while True:
             pass
     with open("/proc/net/fib_trie") as routes:
         held.update(re.findall(r"\|-- (?!127\.)([\d.]+)\n\s+/32 host LOCAL", routes.read()))
-    print(json.dumps([before, time.time(), sorted(held)]), flush=True)
+    print(json.dumps([before, time.monotonic(), sorted(held)]), flush=True)
     time.sleep(0.3)
 """
 
@@ -89,6 +92,7 @@ class Witness(threading.Thread):
             if not line.endswith(b"\n"):
                 return      # the node died while it spoke
             before, after, held = json.loads(line)
+            before, after = before + BOOTED, after + BOOTED
             now = {thing: now.get(thing) or Spell(self._node, thing, after) for thing in held}
             for spell in now.values():
                 if not spell.until:
