@@ -147,6 +147,17 @@ def test_a_stop_does_not_wait_again_for_a_disk_that_the_monitor_has_given_up(nod
     assert answer.code == 1 and "state D" in answer.reason and answer.seconds < 25.0
 
 
+def test_what_waits_for_a_server_on_a_dead_disk_does_not_get_all_its_time(node: Node) -> None:
+    """The spooler sleeps until its database answers, and held the failover up for 75 s."""
+    node.started()
+    node.machine.children.hanging.add("look")
+    while node.monitor(level=10).code == 190:
+        pass
+    node.main("spooler").program.ignores_term = True
+    answer = node.stop()
+    assert answer.code == 0 and answer.seconds < 15.0
+
+
 def test_an_upgrade_on_a_slow_disk_is_not_taken_for_one_that_hangs(node: Node) -> None:
     node.started()
     server = node.main("server")

@@ -94,9 +94,13 @@ def check(call: Call, machine: Machine, directories: list[str]) -> errors.Degrad
 
 
 class DiskWatch:
-    """Notes since when each thread of some services waits in the kernel (state D)."""
+    """Notes since when each thread of some services waits in the kernel (state D).
+
+    is_given_up: whether at the last look a monitor had waited for a disk for as long as it may.
+    """
 
     def __init__(self, machine: Machine) -> None:
+        self.is_given_up = False
         self._machine = machine
         # Also those that were killed: the first thread of a process ends before one that hangs.
         self._processes: dict[tuple[int, int], tuple[Process, str]] = {}
@@ -114,11 +118,12 @@ class DiskWatch:
             self._since = {wait: self._since.get(wait, now) for wait in self._waits()}
             limit = storage_timeout(self._machine)
             # What the monitor of any resource has waited counts: the node is fenced as a whole.
-            before = lasting.longest(self._machine, SILENCE_DIRECTORY, FORGOTTEN_AFTER)
+            self.is_given_up = lasting.longest(self._machine, SILENCE_DIRECTORY,
+                                               FORGOTTEN_AFTER) >= limit
         except errors.Failed:
             return set()
         return {service for (service, _, _), since in self._since.items()
-                if now - since >= LEAST_WAIT and max(now - since, before) >= limit}
+                if now - since >= (LEAST_WAIT if self.is_given_up else limit)}
 
     def _waits(self) -> Iterator[tuple[str, str, str]]:
         """Yield service, thread, and how often the thread has run, for each one that waits."""

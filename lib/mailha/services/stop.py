@@ -46,7 +46,7 @@ KILL_SHARE, KILL_LEAST, KILL_MOST = 0.15, 1.0, 15.0
 # was stopped with clients that come and go burns a core for ever then, and writes nothing
 # (github.com/cyrusimap/cyrus-imapd/issues/5309).
 MASTER_TIMEOUT = 5.0
-# Seconds that a service has at least when its own time has passed while others ended.
+# Seconds that a service has when its own time has passed while others ended, or a disk is dead.
 LEAST_TIME = 10.0
 # Seconds between two looks for what hangs on a disk. A usual stop is over before the first one.
 DISK_PAUSE = 4.0
@@ -238,6 +238,8 @@ class Stop:
         """
         service = state.service
         own = service.time_to_end()
+        if self._disks.is_given_up:
+            own = min(own, LEAST_TIME)
         if own and not self._must_go_on(state):
             told = self._ending_since[service.name]
             end = min(end, max(self._begin + own, told + LEAST_TIME) if service.holds_up
