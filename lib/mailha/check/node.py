@@ -22,7 +22,7 @@ from mailha.cluster import disks, mirrors, stonith
 from mailha.cluster.cib import Cib, Resource, every
 from mailha.node import drbd, systemd
 from mailha.node.commands import ChildMissing
-from mailha.node.disks import EXT4, NUMBERS, text
+from mailha.node.disks import EXT4, name_of, text
 from mailha.node.machine import Machine
 from mailha.product import MailboxState, ManagedResource, Product
 from mailha.products import PRODUCTS, in_cluster
@@ -218,7 +218,7 @@ def _disks(machine: Machine, cib: Cib, facts: Facts) -> None:
                 disk.mounted.append(f"{each.mount.mount_point}{seen}")
         disk.at_boot = next((line for device, line in table if device == disk.device
                              or disks.device_number(machine, device) == number), "")
-        kernel = machine.files.link(f"{NUMBERS}/{number}").rpartition("/")[2]
+        kernel = name_of(machine, number)
         disk.errors = int(text(machine, f"{EXT4}/{kernel}/errors_count") or 0) if kernel else 0
 
 

@@ -66,7 +66,9 @@ def damage(machine: Machine, cib: Cib, guard: str) -> errors.Degraded | None:
     for each in _filesystems_after(cib, guard):
         place = mounts.lexical(each.value("directory") or "/")
         mount = table.find(place)
-        reason = mount.mount_point == place and disks.damage(machine, _name(machine, mount.device))
+        if mount.mount_point != place:
+            continue
+        reason = disks.damage(machine, disks.name_of(machine, mount.device))
         if reason:
             return errors.Degraded(reason, remedy=disks.REPAIR)
     return None
@@ -159,14 +161,9 @@ def _is_open(machine: Machine, number: str) -> bool:
 
     A process can hold it that had a file open when it was unmounted lazily (umount -l).
     """
-    name = _name(machine, number)
+    name = disks.name_of(machine, number)
     return bool(name) and any(machine.files.exists(f"/sys/fs/{kind}/{name}")
                               for kind in ("ext4", "xfs", "f2fs"))
-
-
-def _name(machine: Machine, number: str) -> str:
-    """Return the kernel's name of a device ("sdb1"), "" if there is none of that number."""
-    return machine.files.link(f"{disks.NUMBERS}/{number}").rpartition("/")[2]
 
 
 def _description(machine: Machine, found: list[Held], hidden: list[str]) -> str:

@@ -236,7 +236,7 @@ class _Walk:
 
 def _members(machine: Machine, number: str) -> list[str]:
     """Return the numbers of all devices of the btrfs of which one device has this number."""
-    name = machine.files.link(f"{NUMBERS}/{number}").rpartition("/")[2]
+    name = name_of(machine, number)
     for identity in machine.files.names("/sys/fs/btrfs"):
         directory = f"/sys/fs/btrfs/{identity}/devices"
         members = machine.files.names(directory)
@@ -337,6 +337,11 @@ def _kind(machine: Machine, base: str, link: str, name: str) -> str:
         if part in link:
             return words
     return ""
+
+
+def name_of(machine: Machine, number: str) -> str:
+    """Return the kernel's name of a device ("sdb1"), "" if there is none of that number."""
+    return machine.files.link(f"{NUMBERS}/{number}").rpartition("/")[2]
 
 
 def damage(machine: Machine, name: str) -> str:
