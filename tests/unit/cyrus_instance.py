@@ -116,6 +116,13 @@ class Node:
             self.add(its, ["/usr/bin/env", "${MASTER}"])
         machine.files.put("/usr/bin/env", b"\x7fELF")
 
+    def install_alone(self, trees: Path) -> None:
+        """Let the first instance be the distribution's Cyrus."""
+        self.one = Alone(trees)
+        self.add(self.one, ["/usr/sbin/cyrmaster", "-C", "$CONF"])
+        self.machine.files.put("/usr/sbin/cyrmaster", b"\x7fELF")
+        self.machine.mount(f"{self.one.root}/data/conf")
+
     def add(self, its: Instance, command: List[str]) -> None:
         """Mount the disk of an instance, and write its configuration and its unit."""
         self.machine.mount(its.root, "ext4", f"/dev/{its.resource}")

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import pytest
-from cyrus_instance import Alone, Node, prepare
+from cyrus_instance import Node, prepare
 
 from mailha.cyrus.product import PRODUCT
 from mailha.product import ManagedResource
@@ -16,10 +16,7 @@ def node(tmp_path, capfd, monkeypatch):
     """A node with one Cyrus, which does not run."""
     found = Node(tmp_path, capfd)
     prepare(monkeypatch, found)
-    found.one = Alone(tmp_path)
-    found.add(found.one, ["/usr/sbin/cyrmaster", "-C", "$CONF"])
-    found.machine.files.put("/usr/sbin/cyrmaster", b"\x7fELF")
-    found.machine.mount(f"{found.one.root}/data/conf")
+    found.install_alone(tmp_path)
     return found
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 from cli_machine import configuration
-from cyrus_instance import BIN, USER, Alone, Node, prepare
+from cyrus_instance import BIN, USER, Node, prepare
 
 from mailha.check import settings
 from mailha.cluster import cib
@@ -19,10 +19,7 @@ def node(tmp_path, capfd, monkeypatch, request):
     found = Node(tmp_path, capfd)
     prepare(monkeypatch, found)
     if request.param == "alone":
-        found.one = Alone(tmp_path)
-        found.add(found.one, ["/usr/sbin/cyrmaster", "-C", "$CONF"])
-        found.machine.files.put("/usr/sbin/cyrmaster", b"\x7fELF")
-        found.machine.mount(f"{found.one.root}/data/conf")
+        found.install_alone(tmp_path)
     return found
 
 

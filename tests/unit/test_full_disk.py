@@ -114,12 +114,17 @@ def test_a_disk_with_room_is_no_finding(server: Any, monkeypatch: pytest.MonkeyP
         assert server.monitor(level=10).code == 0
 
 
-def test_a_quota_that_is_used_up(server: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def refuse_writes(monkeypatch: pytest.MonkeyPatch, number: int) -> None:
+    """Let the monitor's write to a disk fail with this error."""
     def refuse(*arguments: object) -> None:
-        raise OSError(errno.EDQUOT, os.strerror(errno.EDQUOT))
+        raise OSError(number, os.strerror(number))
 
-    assert server.start().code == 0
     monkeypatch.setattr(os, "posix_fallocate", refuse)
+
+
+def test_a_quota_that_is_used_up(server: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert server.start().code == 0
+    refuse_writes(monkeypatch, errno.EDQUOT)
     answer = server.monitor(level=10)
     assert answer.code == 190 and "quota of user" in answer.reason
 
@@ -147,11 +152,8 @@ def test_a_disk_that_is_slow_now_and_then_restarts_nothing(node: Node) -> None:
 
 def test_a_disk_that_answers_with_errors_is_a_failure(server: Any,
                                                       monkeypatch: pytest.MonkeyPatch) -> None:
-    def refuse(*arguments: object) -> None:
-        raise OSError(errno.EIO, os.strerror(errno.EIO))
-
     assert server.start().code == 0
-    monkeypatch.setattr(os, "posix_fallocate", refuse)
+    refuse_writes(monkeypatch, errno.EIO)
     answer = server.monitor(level=10)
     assert answer.code == 1 and "I/O errors" in answer.reason
 
