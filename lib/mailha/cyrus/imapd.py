@@ -404,9 +404,14 @@ def _path(option: Option, value: str) -> str:
     return "/" + "/".join(part for part in parts if part not in ("", "."))
 
 
+def means_on(value: str) -> bool:
+    """Tell whether a value is one of Cyrus's words for "on" (config_parse_switch)."""
+    return value.startswith(("1", "y", "t", "on"))
+
+
 def _is_on(option: Option | None) -> bool:
-    """Tell whether a switch is on, in the words that Cyrus takes (config_parse_switch)."""
-    return option is not None and option.value.startswith(("1", "y", "t", "on"))
+    """Tell whether a switch is there and on."""
+    return option is not None and means_on(option.value)
 
 
 def _is_one_of(key: str, names: tuple[str, ...]) -> bool:

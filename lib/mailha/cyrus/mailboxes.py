@@ -11,7 +11,7 @@ from typing import NamedTuple, Sequence
 from mailha import errors
 from mailha.cyrus import master, profile, reading
 from mailha.cyrus.group import NAME
-from mailha.cyrus.imapd import ARCHIVE, DATA, METADATA, Imapd
+from mailha.cyrus.imapd import ARCHIVE, DATA, METADATA, Imapd, means_on
 from mailha.node.commands import ENVIRONMENT, ChildFailed
 from mailha.node.machine import Machine
 from mailha.services import records
@@ -120,7 +120,7 @@ class MailboxList:
         if not self._separator:
             # The file first: Cyrus 2.4 has no cyr_info.
             value = self.imapd.value("unixhierarchysep").lower()
-            is_set = value.startswith(("1", "y", "t", "on")) if value \
+            is_set = means_on(value) if value \
                 else "unixhierarchysep: yes" in self.run("cyr_info", "conf-all")
             self._separator = "/" if is_set else "."
         return self._separator == "/"
