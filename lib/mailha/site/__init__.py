@@ -1,0 +1,18 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The mail site and the pair of nodes that runs it.
+
+One rule decides what the site is: what is not the operating system moves with the mail.
+
+packages            which packages are the operating system
+units, places       the services and the files of the site, found by looking at the machine
+inventory           both together, and what is new since the last setup
+programs            the table of what single programs need beyond the rule
+contents            the list of what moves, as the agents read it on each node
+mounts_agent        ocf:mailha:site-mounts
+services_agent      ocf:mailha:site-services
+accounts            users, passwords and lines of /etc/hosts, which follow the active node
+model               the pair, as the questions describe it and as it is read from the cluster
+render              the cluster's configuration for it, as XML
+observation         what a running site shows; messages has the part about mail
+node                commands on either node
+"""

@@ -1,0 +1,202 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The installed packages: which are the operating system, and which files they own.
+
+Priority and section do not tell a mail site from its machine: slapd, sshd and chrony all have
+"net/optional". So the operating system is two lists, and every other package is the site's.
+"""
+
+from __future__ import annotations
+
+import fnmatch
+import hashlib
+import os
+import re
+import stat
+from collections import defaultdict
+from typing import Callable, Iterable, NamedTuple
+
+from mailha import errors
+from mailha.node.machine import Machine
+
+MACHINE, BASE, SITE = "machine", "base", "site"
+"""The kinds of packages. MACHINE: its units, data and configuration stay on each node. BASE: its
+units and data stay, and its configuration is copied. SITE: everything of it moves."""
+
+_MACHINE = """
+    linux linux-* kernel* grub* shim* efibootmgr mokutil os-prober initramfs-tools* dracut* kmod
+    *firmware* *microcode* fwupd* kdump* kexec* makedumpfile plymouth* dkms udev systemd-boot*
+    base-files *-release* lsb-release console-setup* kbd keyboard-configuration installation-report
+    acpi* irqbalance haveged rng-tools* thermald tuned bolt upower udisks2 modemmanager bluez* alsa*
+    lm-sensors smartmontools sysstat watchdog mcelog rasdaemon edac-utils powermgmt-base discover*
+    ifupdown* isc-dhcp* dhcpcd* dhcp-client network-manager* networkmanager* netplan* wicked*
+    networkd-dispatcher systemd-resolved resolvconf openresolv wpa wpa_supplicant avahi* lldpd
+    nftables iptables* netfilter-persistent ufw firewalld shorewall* ferm
+    wireguard* openvpn strongswan* tailscale* zerotier* frr bird* keepalived
+    chrony ntp* openntpd systemd-timesyncd openssh* dropbear* sudo* cockpit* webmin
+    lvm2 mdadm cryptsetup* multipath-tools device-mapper* open-iscsi iscsi-* nvme-cli nfs-utils
+    rpcbind autofs cifs-utils gssproxy zfs* btrfs* xfsprogs
+    qemu* open-vm-tools* hyperv* xe-guest* virtualbox* spice-vdagent cloud-* walinuxagent waagent
+    amazon-* google-guest* google-compute* google-osconfig* hc-utils ec2-* pollinate
+    docker* containerd* podman* runc crun lxc* lxd* incus* libvirt* snapd
+    zabbix* nagios-nrpe* nrpe icinga2* check-mk* prometheus-node-exporter* munin* net-snmp* monit
+    collectd* telegraf netdata* filebeat wazuh* ossec* rkhunter chkrootkit aide* etckeeper
+    puppet* salt* chef* cfengine* landscape* subscription-manager* insights-client
+    unattended-upgrades needrestart popularity-contest apt-listchanges packagekit* apport*
+    ubuntu-* update-notifier* update-manager* command-not-found software-properties* tasksel*
+    corosync* pacemaker* pcs crmsh sbd booth* dlm* drbd* csync2 resource-agents* fence-agents*
+    cluster-glue* openipmi ipmitool freeipmi* openhpi* srvadmin* hp-health mailha
+""".split()
+"""Patterns for the name of a package or of its source. An agent of a monitoring system is here,
+because the standby needs it, too. A backup agent is not: it must follow the data."""
+
+_BASE = """
+    systemd* dbus* init-system-helpers sysvinit* insserv glibc util-linux* shadow* pam e2fsprogs
+    policykit* polkit* apparmor audit* selinux* policycoreutils* filesystem setup initscripts
+    apt dpkg ucf debconf aptitude dnf* yum* rpm* zypper libzypp alternatives chkconfig authselect*
+    rsyslog* syslog-ng* logrotate man-db anacron rsync plocate mlocate procps* usb* pciutils
+    python3-defaults python3.* sgml-base xml-core vim* dictionaries-common ispell emacsen-common
+    git ieee-data shared-mime-info fontconfig locales
+""".split()
+"""The same for the rest of the operating system, in addition to what dpkg calls essential."""
+
+DPKG = "/var/lib/dpkg"
+TIMEOUT = 60.0
+LARGEST = 64 << 20
+
+_MERGED = re.compile(r"/(s?bin|lib(32|64|x32)?)(/|$)")
+_DPKG_FORMAT = ("${db:Status-Status}\\t${binary:Package}\\t${source:Package}\\t${Version}\\t"
+                "${Priority}${Essential}\f")
+_RPM_FORMAT = ("%{NAME}\\t%{SOURCERPM}\\t%{EPOCHNUM}:%{VERSION}-%{RELEASE}\\t%{INSTALLTIME}\\n"
+               "[%{FILENAMES}\\n]\f")
+
+
+def matcher(patterns: Iterable[str]) -> Callable[[str], object]:
+    """Return a function that says whether a text fits one of these patterns of fnmatch(3)."""
+    return re.compile("|".join(map(fnmatch.translate, patterns)) or "(?!)").match
+
+
+_is_machine, _is_base = matcher(_MACHINE), matcher(_BASE)
+
+
+class Package(NamedTuple):
+    """An installed package. kind: MACHINE, BASE or SITE. installed: seconds since 1970."""
+
+    name: str
+    source: str
+    version: str
+    kind: str
+    installed: float
+
+
+def kind_of(name: str, source: str, *, essential: bool = False) -> str:
+    """Return whether a package is of the MACHINE, the BASE system or the SITE."""
+    plain = name.partition(":")[0].lower()
+    if _is_machine(plain) or _is_machine(source.lower()):
+        return MACHINE
+    return BASE if essential or _is_base(plain) or _is_base(source.lower()) else SITE
+
+
+class PackageDatabase:
+    """What dpkg or rpm knows. Raises errors.Failed on a machine with neither.
+
+    packages: by name. owners: for each path, the names of the packages that own it.
+    """
+
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+        self._is_merged = os.path.islink(f"{machine.root}/lib")
+        self._checksums: dict[str, dict[str, str]] = {}
+        self.packages: dict[str, Package] = {}
+        self.owners: dict[str, list[str]] = defaultdict(list)
+        if machine.files.exists(f"{DPKG}/status"):
+            self._read_dpkg()
+        else:
+            self._read_rpm()
+        self.owners = dict(self.owners)
+
+    def canonical(self, path: str) -> str:
+        """Return a path as it is on the disk: packages still name /lib where it is /usr/lib."""
+        return f"/usr{path}" if self._is_merged and _MERGED.match(path) else path
+
+    def kinds(self, path: str) -> set[str]:
+        """Return the kinds of the packages that own a path; none if no package does."""
+        return {self.packages[name].kind for name in self.owners.get(path, ())}
+
+    def owner(self, path: str) -> Package | None:
+        """Return the first package that owns a path."""
+        names = self.owners.get(self.canonical(path))
+        return self.packages[names[0]] if names else None
+
+    def reassign(self, sources: Iterable[str]) -> None:
+        """Treat the packages that are built from these sources as the machine's."""
+        chosen = set(sources)
+        self.packages = {name: package._replace(kind=MACHINE) if package.source in chosen
+                         else package for name, package in self.packages.items()}
+
+    def is_modified(self, path: str, status: os.stat_result) -> bool:
+        """Return whether a program or library differs from what its package installed.
+
+        Only a file that changed after the installation is read.
+        """
+        package = self.packages[self.owners[path][0]]
+        if not stat.S_ISREG(status.st_mode) or status.st_ctime <= package.installed + 5:
+            return False
+        if not self._machine.files.exists(f"{DPKG}/status"):
+            return status.st_mtime > package.installed
+        if package.name not in self._checksums:
+            lines = self._text(f"{DPKG}/info/{package.name}.md5sums").splitlines()
+            self._checksums[package.name] = {self.canonical(f"/{line[34:]}"): line[:32]
+                                             for line in lines}
+        packaged = self._checksums[package.name].get(path)
+        if packaged is None or len(self.owners[path]) > 1:
+            return False
+        digest = hashlib.md5(usedforsecurity=False)
+        with open(self._machine.root + path, "rb") as file:
+            for block in iter(lambda: file.read(1 << 20), b""):
+                digest.update(block)
+        return digest.hexdigest() != packaged
+
+    def _read_dpkg(self) -> None:
+        for record in self._records("dpkg-query", "--show", "--showformat", _DPKG_FORMAT):
+            status, name, source, version, rank = record.partition("\n")[0].split("\t")
+            if status in ("not-installed", "config-files"):
+                continue
+            listing = f"{DPKG}/info/{name}.list"
+            essential = rank.startswith("required") or rank.endswith("yes")
+            self._add(Package(name, source, version, kind_of(name, source, essential=essential),
+                              os.stat(self._machine.root + listing).st_ctime),
+                      self._text(listing).splitlines())
+        # Three lines for each diversion: the path, where the packaged file is now, and who did it.
+        lines = self._text(f"{DPKG}/diversions").splitlines()
+        for path, diverted in zip(map(self.canonical, lines[::3]), lines[1::3]):
+            if path in self.owners:
+                self.owners[self.canonical(diverted)] = self.owners[path]
+                self.owners[path] = self.owners[path] * 2
+
+    def _read_rpm(self) -> None:
+        for record in self._records("rpm", "--query", "--all", "--queryformat", _RPM_FORMAT):
+            head, *paths = record.splitlines()
+            name, source, version, installed = head.split("\t")
+            source = source.rsplit("-", 2)[0]
+            if name != "gpg-pubkey":
+                self._add(Package(name, source, version, kind_of(name, source), float(installed)),
+                          paths)
+
+    def _add(self, package: Package, paths: Iterable[str]) -> None:
+        self.packages[package.name] = package
+        for path in paths:
+            self.owners[self.canonical(path)].append(package.name)
+
+    def _records(self, *argv: str) -> list[str]:
+        try:
+            said = self._machine.children.run(argv, timeout=TIMEOUT).stdout
+        except errors.Failed as error:
+            raise errors.Failed(f"cannot list the installed packages: {error.reason}",
+                                remedy="mailha setup needs dpkg or rpm") from None
+        return [record for record in os.fsdecode(said).split("\f") if record.strip()]
+
+    def _text(self, path: str) -> str:
+        try:
+            return os.fsdecode(self._machine.files.read(path, LARGEST))
+        except FileNotFoundError:
+            return ""

@@ -1,0 +1,34 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A step: one change on one node, which can say whether it is already done."""
+
+from __future__ import annotations
+
+from mailha.site.node import SiteNode
+
+
+class Step:
+    """One change.
+
+    node: where it takes effect. title: what it does, as an imperative without the node's name.
+
+    Both methods raise errors.Failed, and mailha.site.node.Unreachable if a node does not answer.
+    """
+
+    title = ""
+
+    interruptible = True
+    """False if Ctrl-C must wait for the end of apply(), because a service is stopped meanwhile."""
+
+    def __init__(self, node: SiteNode) -> None:
+        self.node = node
+
+    def done(self) -> bool:
+        """Return whether the node is already as apply() leaves it. Changes nothing."""
+        raise NotImplementedError
+
+    def apply(self) -> str | None:
+        """Make the change; an earlier call may have been cut short at any point.
+
+        Returns a remark for the administrator, if there is one.
+        """
+        raise NotImplementedError
