@@ -1,0 +1,263 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Users, passwords, /etc/hosts and SSH keys follow the active node."""
+
+from __future__ import annotations
+
+import errno
+import os
+from pathlib import Path
+
+import pytest
+from sync_node import SyncNode
+
+from mailha import errors
+from mailha.site import accounts
+from mailha.site.contents import Contents
+
+CONTENTS = Contents(address="198.51.100.10", nodes=("alice", "bob"),
+                    mounts={"/home": "/srv/disk/home"})
+ROOT_DISK = "1 0 8:1 / / rw - ext4 /dev/sda1 rw\n"
+MAIL_DISK = ("2 1 8:17 / /srv/disk rw - ext4 /dev/sdb1 rw\n"
+             "3 1 8:17 /home /home rw - ext4 /dev/sdb1 rw\n")
+KEYS = "/home/anna/.ssh/authorized_keys"
+
+
+class Node(SyncNode):
+    """A node with the account files of a new installation."""
+
+    def __init__(self, root: Path, address: str) -> None:
+        super().__init__(root)
+        self.write("/etc/hostname", root.name)
+        self.write("/etc/passwd", "root:x:0:0::/root:/bin/sh\ncyrus:x:110:8::/:/bin/sh\n")
+        self.write("/etc/shadow", f"root:$6$root-of-{root.name}:1::::::\ncyrus:*:1::::::\n")
+        self.write("/etc/group", "root:x:0:\nsudo:x:27:\n")
+        self.write("/etc/gshadow", "root:*::\nsudo:*::\n")
+        self.write("/etc/hosts", f"127.0.0.1 localhost\n127.0.1.1 {root.name}\n")
+        self.write("/proc/self/mountinfo", ROOT_DISK)
+        self.path("/home").mkdir()
+        vars(self.machine.sockets)["local_addresses"] = lambda: {"127.0.0.1", address}
+
+    def append(self, path: str, line: str) -> None:
+        self.write(path, f"{self.read(path)}{line}\n")
+
+    def change(self, path: str, old: str, new: str) -> None:
+        assert old in self.read(path)
+        self.write(path, self.read(path).replace(old, new))
+
+    def useradd(self, name: str, uid: int, *, sudo: bool = False) -> None:
+        self.append("/etc/passwd", f"{name}:x:{uid}:{uid}::/home/{name}:/bin/sh")
+        self.append("/etc/shadow", f"{name}:$6$first:1::::::")
+        self.append("/etc/group", f"{name}:x:{uid}:")
+        self.append("/etc/gshadow", f"{name}:!::")
+        if sudo:
+            self.change("/etc/group", "sudo:x:27:", f"sudo:x:27:{name}")
+
+    def userdel(self, name: str) -> None:
+        for path in accounts.SOURCES[:4]:
+            self.write(path, "".join(line.replace(name, "") for line in self.read(path).splitlines(
+                True) if not line.startswith(f"{name}:")))
+
+    def files(self) -> list[str]:
+        return [self.read(path) for path in accounts.SOURCES]
+
+
+def follow(active: Node, standby: Node) -> list[str]:
+    accounts.merge(active.machine, CONTENTS)
+    accounts.export(active.machine, CONTENTS, accounts.current_keys(active.machine, CONTENTS))
+    return accounts.receive(standby.machine, CONTENTS, active.read(accounts.FILE))
+
+
+@pytest.fixture
+def alice(tmp_path: Path) -> Node:
+    return Node(tmp_path / "alice", "198.51.100.11")
+
+
+@pytest.fixture
+def bob(tmp_path: Path) -> Node:
+    return Node(tmp_path / "bob", "198.51.100.12")
+
+
+@pytest.fixture(autouse=True)
+def no_chown(monkeypatch: pytest.MonkeyPatch) -> None:
+    if os.getuid():
+        monkeypatch.setattr(os, "fchown", lambda *_: None)
+
+
+def test_user_is_added_changed_and_deleted(alice: Node, bob: Node) -> None:
+    before = bob.files()
+    bob.path("/etc/shadow").chmod(0o640)
+    alice.useradd("anna", 1001, sudo=True)
+    assert follow(alice, bob) == []
+    assert bob.read("/etc/group") == alice.read("/etc/group")
+    assert "sudo:*::anna" in bob.read("/etc/gshadow")
+    alice.change("/etc/shadow", "$6$first", "$6$second")
+    follow(alice, bob)
+    assert "anna:$6$second:" in bob.read("/etc/shadow")
+    assert bob.path("/etc/shadow").stat().st_mode & 0o777 == 0o640
+    assert alice.path(accounts.FILE).stat().st_mode & 0o777 == 0o600
+    alice.userdel("anna")
+    follow(alice, bob)
+    assert bob.files() == before
+
+
+def test_renamed_user_keeps_the_uid(alice: Node, bob: Node) -> None:
+    alice.useradd("anna", 1001)
+    follow(alice, bob)
+    for path in accounts.SOURCES[:4]:
+        alice.change(path, "anna", "hanna")
+    assert follow(alice, bob) == []
+    assert bob.read("/etc/passwd") == alice.read("/etc/passwd")
+
+
+def test_system_password_follows_but_not_that_of_root(alice: Node, bob: Node) -> None:
+    alice.change("/etc/shadow", "cyrus:*", "cyrus:$6$salt$hash-of-cyrus")
+    follow(alice, bob)
+    assert "cyrus:$6$salt$hash-of-cyrus:" in bob.read("/etc/shadow")
+    assert "root-of-bob" in bob.read("/etc/shadow") and "root" not in bob.read(accounts.FILE)
+
+
+def test_own_accounts_of_the_standby_stay(alice: Node, bob: Node) -> None:
+    for node in (alice, bob):
+        node.useradd("admin", 1000, sudo=True)
+    bob.useradd("guest", 1005)
+    before = bob.read("/etc/passwd"), bob.read("/etc/group")
+    follow(alice, bob)
+    alice.userdel("admin")
+    assert follow(alice, bob) == []
+    assert (bob.read("/etc/passwd"), bob.read("/etc/group")) == before
+
+
+def test_taken_uid_is_reported_and_no_failover_deletes_the_user(alice: Node, bob: Node) -> None:
+    alice.useradd("anna", 1001)
+    bob.useradd("bert", 1001)
+    before = alice.files(), bob.files()
+    assert "uid 1001 belongs to bert" in follow(alice, bob)[1]
+    follow(bob, alice)
+    follow(alice, bob)
+    assert (alice.files(), bob.files()) == before
+    for path in ("/etc/passwd", "/etc/group"):
+        bob.change(path, "1001", "1002")
+    assert accounts.merge(bob.machine, CONTENTS) == []
+    assert "anna:x:1001:" in bob.read("/etc/passwd")
+
+
+def test_membership_in_a_group_of_one_node_survives_a_failover(alice: Node, bob: Node) -> None:
+    alice.useradd("anna", 1001)
+    alice.append("/etc/group", "docker:x:120:anna")
+    assert follow(alice, bob) == follow(bob, alice) == []
+    assert "docker:x:120:anna" in alice.read("/etc/group")
+    assert "docker" not in bob.read("/etc/group")
+
+
+def test_nothing_is_exported_before_the_merge(alice: Node, bob: Node) -> None:
+    alice.useradd("anna", 1001)
+    bob.write(accounts.FILE, accounts.snapshot(alice.machine, CONTENTS))
+    assert not alice.path("/var/lib/mailha").exists()
+    with pytest.raises(errors.Failed, match="from alice are not merged"):
+        accounts.export(bob.machine, CONTENTS)
+    follow(bob, alice)
+    assert "anna" in bob.read("/etc/passwd")
+
+
+def test_merge_on_the_active_node_keeps_a_new_password(alice: Node, bob: Node) -> None:
+    assert accounts.merge(alice.machine, CONTENTS) == []
+    alice.useradd("anna", 1001)
+    follow(alice, bob)
+    for node in (alice, bob):
+        node.change("/etc/shadow", "$6$first", "$6$second")
+        accounts.merge(node.machine, CONTENTS)
+        assert "$6$second" in node.read("/etc/shadow")
+
+
+@pytest.mark.parametrize("failing", ["group", "gshadow", "shadow", "passwd"])
+def test_interrupted_merge_is_completed(alice: Node, bob: Node, failing: str) -> None:
+    alice.useradd("anna", 1001, sudo=True)
+    bob.path(f"/etc/{failing}+").mkdir()
+    with pytest.raises(errors.Failed):
+        follow(alice, bob)
+    assert "anna" not in bob.read("/etc/passwd")
+    bob.path(f"/etc/{failing}+").rmdir()
+    assert accounts.merge(bob.machine, CONTENTS) == []
+    assert all("anna" in text for text in bob.files()[:4])
+
+
+def test_damaged_export_changes_nothing(alice: Node, bob: Node) -> None:
+    alice.useradd("anna", 1001)
+    text = accounts.snapshot(alice.machine, CONTENTS)
+    for damaged in (text[:50], text.replace("x:1001:1001", "x:0:0")):
+        with pytest.raises(errors.Failed, match="damaged"):
+            accounts.receive(bob.machine, CONTENTS, damaged)
+    assert "anna" not in bob.read("/etc/passwd")
+
+
+def test_hosts_lines_follow_except_those_of_a_node(alice: Node, bob: Node) -> None:
+    own = bob.read("/etc/hosts")
+    for line in ("198.51.100.11\tmail.example.org # us", "10.0.0.1 alice-bmc", "10.0.0.5 ldap"):
+        alice.append("/etc/hosts", line)
+    bob.append("/etc/hosts", "198.51.100.12 mail.example.org")
+    before = alice.read("/etc/hosts")
+    follow(alice, bob)
+    assert bob.read("/etc/hosts") == own + "198.51.100.10 mail.example.org\n10.0.0.5 ldap\n"
+    bob.change("/etc/hosts", "10.0.0.5 ldap\n", "")
+    follow(bob, alice)
+    assert alice.read("/etc/hosts") == before.replace("10.0.0.5 ldap\n", "")
+
+
+def test_hosts_that_is_a_bind_mount_is_written_in_place(
+        alice: Node, bob: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    rename = os.rename
+
+    def busy(source: str, target: str) -> None:
+        if target.endswith("/etc/hosts"):
+            raise OSError(errno.EBUSY, "busy")
+        rename(source, target)
+
+    monkeypatch.setattr(os, "rename", busy)
+    alice.append("/etc/hosts", "10.0.0.5 ldap")
+    follow(alice, bob)
+    assert "ldap" in bob.read("/etc/hosts") and not bob.path("/etc/hosts+").exists()
+
+
+@pytest.mark.parametrize("local_home", ["", "2 1 8:2 / /home rw - ext4 /dev/sda2 rw\n"])
+def test_current_keys_work_on_the_standby(alice: Node, bob: Node, local_home: str) -> None:
+    alice.write("/proc/self/mountinfo", ROOT_DISK + MAIL_DISK)
+    bob.write("/proc/self/mountinfo", ROOT_DISK + local_home)
+    alice.useradd("anna", 1001, sudo=True)
+    alice.write(KEYS, "old key\n")
+    follow(alice, bob)
+    assert bob.path(KEYS).stat().st_uid == (os.getuid() or 1001)
+    assert bob.path(KEYS).parent.stat().st_mode & 0o777 == 0o700
+    bob.append(KEYS, "own key")
+    alice.write(KEYS, "new key\n")
+    follow(alice, bob)
+    assert bob.read(KEYS) == "own key\nnew key\n"
+
+
+def test_keys_on_the_mail_disk_are_not_overwritten(alice: Node, bob: Node) -> None:
+    for node in (alice, bob):
+        node.write("/proc/self/mountinfo", ROOT_DISK + MAIL_DISK)
+        node.write(KEYS, f"key of {node.root.name}\n")
+    alice.useradd("anna", 1001)
+    follow(alice, bob)
+    assert bob.read(KEYS) == "key of bob\n"
+
+
+def test_symbolic_links_in_a_home_are_not_followed(alice: Node, bob: Node) -> None:
+    alice.useradd("anna", 1001, sudo=True)
+    alice.path(KEYS).parent.mkdir(parents=True)
+    alice.path(KEYS).symlink_to(alice.path("/etc/shadow"))
+    assert "root-of-alice" not in accounts.snapshot(alice.machine, CONTENTS)
+    alice.path(KEYS).unlink()
+    alice.write(KEYS, "key\n")
+    bob.path("/home/anna").mkdir()
+    bob.path("/home/anna/.ssh").symlink_to(bob.path("/etc"))
+    warnings = accounts.receive(bob.machine, CONTENTS, accounts.snapshot(alice.machine, CONTENTS))
+    assert "symbolic link" in warnings[0] and not bob.path("/etc/authorized_keys").exists()
+
+
+def test_administrators_are_found_in_groups_and_sudoers(alice: Node) -> None:
+    for uid, name in enumerate(("anna", "bert", "carl", "dora", "emil"), 1001):
+        alice.useradd(name, uid, sudo=name == "anna")
+    alice.write("/etc/sudoers", "# emil ALL=ALL\nUser_Alias OPS = carl\n%dora ALL=(emil) ALL\n")
+    alice.write("/etc/sudoers.d/local", "root, bert ALL=(ALL) NOPASSWD:ALL\n")
+    assert accounts.administrators(alice.machine) == ["anna", "bert", "carl", "dora"]
