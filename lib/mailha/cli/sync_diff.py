@@ -26,7 +26,7 @@ from mailha.sync import cluster, never, peers, settings
 from mailha.sync.cluster import NONE
 from mailha.sync.comparing import FOREIGN, ONLY_HERE, ONLY_THERE
 from mailha.sync.link import Order, PeerLink
-from mailha.sync.profiles import PROFILES
+from mailha.sync.profiles import PROFILES, SITE
 from mailha.sync.scanning import DIRECTORY, EVERYTHING, FILE, SyncEntry, Scan, Scanner
 from mailha.sync.selection import NOT_SELECTED, select
 from mailha.sync.settings import Places, SyncSettings
@@ -58,7 +58,7 @@ def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
     before = parser.add_argument_group(
         "before the first start", "Show what a resource with these parameters would send and "
         "what not, and why, although there is none yet. Nothing is changed.")
-    before.add_argument("--profile", choices=[*sorted(PROFILES), NONE], metavar="PROFILE",
+    before.add_argument("--profile", choices=[*sorted(PROFILES), SITE, NONE], metavar="PROFILE",
                         help="one of %(choices)s")
     before.add_argument("--include", metavar="PATHS", default="", help="as the parameter")
     before.add_argument("--exclude", metavar="PATTERNS", default="", help="as the parameter")
@@ -74,7 +74,8 @@ def _act(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> N
         machine, sync_resource.chosen(machine, options).resource)
     selection = select(machine, orders)
     path = os.path.abspath(options.path) if options.path else EVERYTHING
-    scan = Scanner(machine, selection, never.gather(machine, orders.floating)).scan([path])
+    identity = None if selection.site else never.gather(machine, orders.floating)
+    scan = Scanner(machine, selection, identity).scan([path])
     chosen = [name for name in orders.peers or [peer.node for peer in peers.peers(machine)]
               if name != orders.node and options.peer in (None, name)]
     if not chosen and (options.peer or not preview):

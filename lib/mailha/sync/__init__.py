@@ -13,6 +13,7 @@ who may send                            generation; peers lets a node in
 how the two nodes differ                comparing, by what they had agreed on (manifest)
 how a file gets to its place            receiving, installing; kept has what was there before
 what is run after a change              hooks
+profile=site                            exporting sends the accounts; ownership protects OS files
 what holds everything up                pause
 what a monitor and crm_mon show         reporting; control is the way to the sender
 """

@@ -23,18 +23,21 @@ from mailha.cluster.cib import Cib, read
 from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.node.systemd import Unit
+from mailha.site import accounts, contents
 from mailha.sync import control, hooks, selection, settings
 from mailha.sync.cluster import NONE, settings_of, withdraw
 from mailha.sync.generation import SyncState, raise_in_cluster, raise_in_file
-from mailha.sync.profiles import PROFILES
+from mailha.sync.profiles import PROFILES, SITE
 from mailha.sync.selection import Selection
 from mailha.sync.settings import STATE_DIRECTORY, Places, SyncSettings
 
 PARAMETERS = (
-    Parameter("profile", Choice(*PROFILES, NONE), required=True,
+    Parameter("profile", Choice(*PROFILES, SITE, NONE), required=True,
               reloadable=True,
               short="the product whose configuration is replicated",
               long="".join(f"{name}: {each.summary}.\n" for name, each in PROFILES.items())
+              + f"{SITE}: /etc, /usr/local, the accounts, and what {contents.FILE} lists; "
+              "'mailha setup' writes that file.\n"
               + f"{NONE}: nothing but what include names."),
     Parameter("include", Paths(slash=True), reloadable=True,
               short="further files and directories",
@@ -111,6 +114,9 @@ def start(call: Call, machine: Machine) -> None:
     wanted = settings_of(call, _configuration(call, machine), generation=0)
     selected = selection.select(machine, wanted)
     wanted.generation = next_generation(call, machine, wanted.node)
+    # For every profile, since a reload may change it: the unit can write only to what exists now.
+    machine.files.make_directory(accounts.DIRECTORY, 0o700)
+    _merge_accounts(call, machine, wanted)
     _run_what_is_due(call, machine, wanted, selected)
     wanted.write(machine)
     machine.files.remove(places.ended)
@@ -134,6 +140,7 @@ def reload(call: Call, machine: Machine) -> None:
     had = settings.read(machine, call.resource)
     wanted = settings_of(call, _configuration(call, machine), generation=had.generation)
     selection.select(machine, wanted)
+    _merge_accounts(call, machine, wanted)
     _hand_over(call, machine, had, wanted)
     call.log.info("the changed parameters are in force")
 
@@ -289,6 +296,17 @@ def _hand_over(call: Call, machine: Machine, had: SyncSettings, wanted: SyncSett
         raise
 
 
+def _merge_accounts(call: Call, machine: Machine, wanted: SyncSettings) -> None:
+    """Merge the other node's last export. The sender exports nothing before that is done."""
+    if wanted.profile != SITE:
+        return
+    try:
+        for warning in accounts.merge(machine, contents.read(machine)):
+            call.log.warning(warning)
+    except errors.MailhaError as error:
+        call.log.warning(str(error))
+
+
 def _run_what_is_due(call: Call, machine: Machine, wanted: SyncSettings, selected: Selection
                      ) -> None:
     """Run what was still to be done for the last changes that this node was sent."""
@@ -350,6 +368,10 @@ replicates what makes a node itself: host name, network, disks, cluster, boot, a
 SSH server, which services start at boot. A file that holds this node's full name or one of its
 fixed addresses is withheld, unless include names it. 'mailha sync diff' shows what differs and why
 it is not sent.
+
+The profile site replicates all of /etc and /usr/local except what belongs to a node, and withholds
+no file because of its content. It also merges users, passwords and lines of /etc/hosts into the
+standby's own files.
 
 Pair the nodes once: 'mailha sync pair --offer' prints on each of them a line that '--accept' takes
 on the other; where root may log in, 'mailha sync pair NODE' does it all. That gives each of them a

@@ -4,6 +4,10 @@
 A deletion is the one change that a mistake of the sender multiplies: an /etc that is not mounted
 looks like one from which everything was deleted. So only what was replicated is ever deleted, not
 too much at a time, and never all that a directory held, unless an administrator says so.
+
+profile=site copies all of /etc between nodes whose operating systems differ. Outside the site's own
+directories, these differences are normal and not reported: a path that only this node has, a file
+that this node's package manager has changed, and a file whose owner does not exist here.
 """
 
 from __future__ import annotations
@@ -11,18 +15,21 @@ from __future__ import annotations
 import os
 from collections import Counter
 from fnmatch import fnmatch
+from functools import cached_property
+from typing import Iterable
 
 from mailha import errors
 from mailha.node import files
 from mailha.node.machine import Machine
-from mailha.sync import settings
+from mailha.site import accounts
+from mailha.sync import ownership, settings
 from mailha.sync.generation import SyncState
 from mailha.sync.kept import CONFLICT, UNDELETED, UNSENT
-from mailha.sync.link import Order
+from mailha.sync.link import Order, within
 from mailha.sync.manifest import RECENT, Manifest
 from mailha.sync.never import TEMPORARY
-from mailha.sync.scanning import SYMLINK, SyncEntry, Scanner
-from mailha.sync.selection import Selection, select
+from mailha.sync.scanning import SYMLINK, SyncEntry, Scanner, account_names
+from mailha.sync.selection import CONFIGURATION, Selection, select
 from mailha.sync.settings import RUN_DIRECTORY, Places
 
 DIFFERS, ONLY_HERE, ONLY_THERE = "differs", "only here", "only there"
@@ -50,11 +57,13 @@ class Comparison:
     to be deleted, the deepest first. lost: those of them that do not come under another name.
     standing: of each of them, see above. foreign: paths that are only here and stay. equal:
     fingerprints of what is as it should be, None for what is absent on both nodes. leftovers: what
-    a receiver that was killed had begun. problems: (code, reason) by path.
+    a receiver that was killed had begun. problems: (code, reason) by path. skipped: paths of
+    the sender's operating system that this node does not take.
     """
 
     def __init__(self, machine: Machine, order: Order, state: SyncState, manifest: Manifest
                  ) -> None:
+        self._machine = machine
         self._order = order
         self._state = state
         self._manifest = manifest
@@ -74,7 +83,12 @@ class Comparison:
         self.leftovers = [path for path in scan.left_out
                           if fnmatch(os.path.basename(path), TEMPORARY)]
         here = _sent_here(machine, order.resource)
+        self.skipped = self._without_owner() if order.selection.site else set()
+        self._occupied: set[str] = set()
+        self._keep_directories_of(stays)
         for path, entry in order.entries.items():
+            if path in self.skipped:
+                continue
             reason = order.selection.why_not(path, link=entry.kind == SYMLINK)
             for name, theirs in here.items():
                 if not reason and not theirs.why_not(path):
@@ -102,6 +116,30 @@ class Comparison:
                           "known": self.standing.get(path, FOREIGN)})
         return sorted(found, key=lambda each: each["path"])
 
+    def _may_be_system(self, path: str) -> bool:
+        """Return True if a path may belong to a node's operating system and not to the site."""
+        return path.startswith(CONFIGURATION) and not self._order.selection.is_strict(path)
+
+    def _without_owner(self) -> set[str]:
+        """Return the paths of the sender's operating system whose owner does not exist here."""
+        users = set(account_names(self._machine, "/etc/passwd").values())
+        groups = set(account_names(self._machine, "/etc/group").values())
+        unowned = {path for path, entry in self._order.entries.items()
+                   if not ((entry.owner in users or entry.owner.startswith("#"))
+                           and (entry.group in groups or entry.group.startswith("#")))}
+        return {path for path in self._order.entries
+                if self._may_be_system(path) and within(unowned, path)}
+
+    def _keep_directories_of(self, paths: Iterable[str]) -> None:
+        """Note that some paths stay, so the directories above them cannot be deleted."""
+        for path in paths:
+            while path := path.rpartition("/")[0]:
+                self._occupied.add(path)
+
+    @cached_property
+    def _system_paths(self) -> set[str]:
+        return ownership.system_paths(self._machine, self._order.patterns)
+
     def _judge(self, path: str, entry: SyncEntry) -> None:
         present = self.present.get(path)
         if present is not None and present.fingerprint == entry.fingerprint:
@@ -120,7 +158,12 @@ class Comparison:
             self.equal[path] = None
             return
         standing = self._standing(path, present)
-        if standing == FOREIGN:
+        if not self._order.selection.is_strict(path) and (
+                path not in self._manifest or path in self._occupied
+                or path in self._system_paths):
+            self.equal[path] = None             # from now on it is this node's own
+            self._keep_directories_of([path])
+        elif standing == FOREIGN:
             self.foreign.append(path)
         else:
             self.standing[path] = standing
@@ -130,8 +173,12 @@ class Comparison:
         known = self._manifest.fingerprints(path)
         if present.fingerprint in known:
             return AGREED
+        if known and self._state.was_sender:
+            return UNSENT
+        if self._may_be_system(path) or (self._order.selection.site and path == accounts.FILE):
+            return AGREED if known else FOREIGN
         if known:
-            return UNSENT if self._state.was_sender else CONFLICT
+            return CONFLICT
         return UNSENT if self._state.was_sender and self._state.complete else FOREIGN
 
     def _limit_deletions(self) -> None:

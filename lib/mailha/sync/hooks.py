@@ -17,6 +17,7 @@ from typing import Collection, Iterable, NamedTuple, Sequence
 
 from mailha import errors
 from mailha.node.machine import Machine
+from mailha.site import accounts, contents
 from mailha.sync.generation import locked
 from mailha.sync.manifest import Manifest
 from mailha.sync.scanning import Scanner
@@ -27,6 +28,7 @@ TIMEOUT = 60.0
 """Seconds for one command."""
 
 DAEMON_RELOAD, SYSCTL, NEWALIASES = "daemon-reload", "sysctl", "newaliases"
+ACCOUNTS = "accounts"
 POSTMAP, RELOAD = "postmap ", "reload "
 
 _TYPES = (".db", ".lmdb", ".cdb", ".dbm")
@@ -80,6 +82,8 @@ class Hooks:
             elif path.startswith(_SYSCTL):
                 if self._sysctl:
                     found.add(SYSCTL)
+            elif path == accounts.FILE:
+                found.add(ACCOUNTS)
             elif path in _ALIASES:
                 found.add(NEWALIASES)
             elif path.startswith(_POSTFIX) and not path.endswith(_TYPES) \
@@ -113,6 +117,11 @@ class Hooks:
                 self._machine.systemd.reload(timeout=max(0.1, self._left()))
         elif name == SYSCTL:
             self._command("sysctl", "--system")
+        elif name == ACCOUNTS:
+            warnings = accounts.merge(self._machine, contents.read(self._machine))
+            if warnings:
+                more = f" (and {len(warnings) - 1} more)" if len(warnings) > 1 else ""
+                raise errors.Failed(warnings[0] + more)
         elif name == NEWALIASES:
             if any(self._makes(path) for path in _ALIASES):
                 self._command("newaliases")
@@ -209,6 +218,6 @@ def run_due(machine: Machine, resource: str, selection: Selection, services: Seq
 
 def _rank(name: str) -> tuple[int, str]:
     """Order: systemd and the kernel first, services last, when all that they read is there."""
-    if name in (DAEMON_RELOAD, SYSCTL):
+    if name in (ACCOUNTS, DAEMON_RELOAD, SYSCTL):
         return 0, name
     return (2 if name.startswith(RELOAD) else 1), name

@@ -143,6 +143,36 @@ EDITORS: tuple[NeverRule, ...] = _rules(
 
 NEVER: tuple[NeverRule, ...] = ABSOLUTE + NODE + BOOT + NETWORK + CLUSTER + PACKAGES + EDITORS
 
+USED_BY_SITE = frozenset((
+    "/etc/mailname", "/etc/ssl/private/ssl-cert-snakeoil.key",
+    "/etc/ssl/certs/ssl-cert-snakeoil.pem", "/etc/pki/tls/private/localhost.key",
+    "/etc/pki/tls/certs/localhost.crt"))
+"""Patterns of NEVER that profile=site copies, because the mail server uses these files."""
+
+NEVER_IN_SITE: tuple[NeverRule, ...] = (
+    *(rule for rule in NEVER if rule.pattern not in USED_BY_SITE),
+    *_rules("Python writes it on each node", "*/__pycache__"),
+    *_rules("it is a backup that 'mailha setup' made on this node", "*.before-mailha"),
+    *_rules("it is a temporary file or a lock", "/etc/hosts+", "*/.*.[0-9]*.new", *(
+        pattern for name in ("passwd", "shadow", "group", "gshadow", "subuid", "subgid")
+        for pattern in (f"/etc/{name}+", f"/etc/{name}.lock", f"/etc/{name}.edit",
+                        f"/etc/{name}.[0-9]*", f"/etc/n{name}"))),
+    *_rules("it decides who administers this node", "/etc/sudoers*", "/etc/sudo*.conf",
+            "/etc/ssh/"),
+    *_rules("it is the firewall of this node", "/etc/nftables*", "/etc/iptables/", "/etc/ufw/",
+            "/etc/default/ufw", "/etc/firewalld/", "/etc/sysconfig/ip*tables*",
+            "/etc/sysconfig/nftables.conf"),
+    *_rules("it describes the operating system of this node", "/etc/issue*", "/etc/motd",
+            "/etc/debian_version", "/etc/os-release", "/etc/lsb-release", "/etc/redhat-release",
+            "/etc/system-release*"),
+    *_rules("mailha or Pacemaker writes it on each node", "/etc/systemd/system/mailha-*",
+            "/etc/systemd/system/*.d/*-mailha-*.conf", "/etc/systemd/system/*.d/*pacemaker.conf",
+            "/etc/systemd/system/resource-agents-deps.target.d/",
+            "/etc/systemd/system/pacemaker.service.d/", "/etc/systemd/system/corosync.service.d/",
+            "/etc/systemd/system/sbd.service.d/"),
+)
+"""What profile=site uses in place of NEVER."""
+
 LINKS_OF_UNITS = "/etc/systemd/system/"
 LINK_REASON = "a link among the units enables, renames or masks a unit on this node alone"
 """A mask that is copied masks the unit on the active node as well."""

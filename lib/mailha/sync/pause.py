@@ -101,8 +101,11 @@ def versions(machine: Machine, patterns: Sequence[str]) -> dict[str, str]:
             machine.files.write_atomic(LIST, json.dumps(kept).encode(), 0o600)
         except errors.MailhaError:
             pass                # it is only read again then
+    # profile=site has hundreds of exact names.
+    wildcards = [pattern for pattern in patterns if not set(pattern).isdisjoint("*?[")]
+    exact = set(patterns).difference(wildcards)
     return {name: version for name, version in kept["versions"].items()
-            if any(fnmatch.fnmatchcase(name, pattern) for pattern in patterns)}
+            if name in exact or any(fnmatch.fnmatchcase(name, pattern) for pattern in wildcards)}
 
 
 def _signature(machine: Machine) -> list[list[object]]:

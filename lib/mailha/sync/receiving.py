@@ -173,6 +173,8 @@ def apply(machine: Machine, order: Order, staging: str = "") -> dict[str, Any]:
                   "wanted": installation.wanted, "due": sorted(manifest.hooks),
                   "problems": [{"path": path, "code": code, "reason": reason}
                                for path, (code, reason) in installation.problems.items()]}
+        if found.skipped:
+            answer["skipped"] = sorted(found.skipped)
         if EVERYTHING in order.whole:
             if not installation.wanted and not installation.problems:
                 state.reconciled()

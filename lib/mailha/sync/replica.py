@@ -217,7 +217,8 @@ class Replica(threading.Thread):
         """Take in what the peer has answered to an order."""
         self._session, self._due = answer["session"], answer["due"]
         problems = {each["path"]: (each["code"], each["reason"]) for each in answer["problems"]}
-        self._source.agree(self.node, order, problems.keys() | answer["wanted"])
+        skipped = answer.get("skipped", ())
+        self._source.agree(self.node, order, {*problems, *answer["wanted"], *skipped}, skipped)
         self.problems = {**{path: problem for path, problem in self.problems.items()
                             if not order.covers(path)}, **problems}
         if EVERYTHING in order.whole:

@@ -2,7 +2,8 @@
 """What lies at the selected paths: files, directories and links, each with one fingerprint.
 
 The content is always read: two writes of the same length within a second leave a time and a size
-that tell nothing. Of a file that changes meanwhile nothing is said. Sockets, FIFOs and devices are
+that tell nothing. (profile=site has one exception, see mailha.sync.digests.)
+Of a file that changes meanwhile nothing is said. Sockets, FIFOs and devices are
 left out, and so is what is mounted below a directory: it is not this node's configuration, and may
 be a dead server's.
 
@@ -25,6 +26,7 @@ from mailha import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.sync.beneath import LABEL, OPEN_DIRECTORY, is_carried, parent
+from mailha.sync.digests import DigestCache
 from mailha.sync.never import Identity
 from mailha.sync.selection import Selection, check_path
 
@@ -120,6 +122,7 @@ class Scanner:
         self._machine = machine
         self._selection = selection
         self._identity = identity
+        self._digests: DigestCache | None = None
         self._sending = sending
         self._root = machine.root if below is None else below
         self._users: dict[int, str] = {}
@@ -128,9 +131,12 @@ class Scanner:
 
     def scan(self, paths: Iterable[str] = (EVERYTHING,), *, deep: bool = True) -> Scan:
         """Return what is at some paths and, if deep, below them. Raises errors.Failed."""
-        found = Scan()
-        self._users = _names(self._machine, "/etc/passwd")
-        self._groups = _names(self._machine, "/etc/group")
+        found, paths = Scan(), list(paths)
+        digests = self._digests = DigestCache(self._machine) if (
+            self._selection.site and self._identity is None and EVERYTHING in paths
+            and self._root == self._machine.root) else None
+        self._users = account_names(self._machine, "/etc/passwd")
+        self._groups = account_names(self._machine, "/etc/group")
         if self._root == self._machine.root:
             self._mounted = mounts.mounts(self._machine).points()
         for path in dict.fromkeys(each for path in paths for each in (
@@ -143,6 +149,8 @@ class Scanner:
                     found.homeless.add(path)
             except OSError as error:
                 self._through_a_link(found, path, error)
+        if digests is not None:
+            digests.save()
         return found
 
     def _through_a_link(self, found: Scan, path: str, error: OSError) -> None:
@@ -218,16 +226,22 @@ class Scanner:
         descriptor = os.open(name, _OPEN, dir_fd=directory)
         try:
             known = os.fstat(descriptor)
-            # One byte more, so that it is seen whether the file has grown.
-            content = os.read(descriptor, known.st_size + 1) if kind == FILE else b""
-            entry = self._entry(
-                path, kind, known, size=len(content), attributes=self._attributes(descriptor),
-                digest=hashlib.sha256(content).hexdigest() if kind == FILE else "")
+            content, digests = b"", self._digests
+            digest = digests.get(known) if digests and kind == FILE else ""
+            size = known.st_size if digest else 0
+            if kind == FILE and not digest:
+                # One byte more, so that it is seen whether the file has grown.
+                content = os.read(descriptor, known.st_size + 1)
+                digest, size = hashlib.sha256(content).hexdigest(), len(content)
+            entry = self._entry(path, kind, known, size=size, digest=digest,
+                                attributes=self._attributes(descriptor))
             after = os.fstat(descriptor)
         finally:
             os.close(descriptor)
         if kind == DIRECTORY or (known.st_size, known.st_mtime_ns, known.st_ctime_ns) == (
-                len(content), after.st_mtime_ns, after.st_ctime_ns):
+                size, after.st_mtime_ns, after.st_ctime_ns):
+            if digests and kind == FILE:
+                digests.put(known, digest)
             return entry, content
         return None, b""
 
@@ -284,7 +298,7 @@ def is_written(path: str) -> bool:
         os.close(descriptor)
 
 
-def _names(machine: Machine, path: str) -> dict[int, str]:
+def account_names(machine: Machine, path: str) -> dict[int, str]:
     """Return the names of users or groups by number, from this node's own files."""
     try:
         text = os.fsdecode(machine.files.read(path, 16 << 20))

@@ -24,9 +24,12 @@ from typing import Any, Iterable, Iterator, Mapping
 
 from mailha import errors
 from mailha.node.machine import Machine
-from mailha.sync.never import LINK_REASON, LINKS_OF_UNITS, NEVER, NeverRule
+from mailha.site import accounts
+from mailha.site import contents as site_contents
+from mailha.site.contents import Contents
+from mailha.sync.never import LINK_REASON, LINKS_OF_UNITS, NEVER, NEVER_IN_SITE, NeverRule
 from mailha.sync.profile import ConfigurationProfile
-from mailha.sync.profiles import PROFILES
+from mailha.sync.profiles import PROFILES, SITE
 from mailha.sync.settings import SyncSettings
 
 NOT_SELECTED = "it is in none of the directories that are replicated"
@@ -37,6 +40,9 @@ TOO_WIDE = frozenset((
     "/sys /tmp /usr /usr/bin /usr/lib /usr/lib64 /usr/libexec /usr/local /usr/sbin /usr/share "
     "/usr/src /var /var/cache /var/lib /var/log /var/opt /var/spool /var/tmp").split())
 """Directories that are a whole system, and not its configuration."""
+
+SITE_DIRECTORIES = ("/etc", "/usr/local", accounts.DIRECTORY)
+"""What profile=site always copies."""
 
 CONFIGURATION = "/etc/"
 LARGEST = 1 << 20
@@ -61,11 +67,19 @@ class Selection:
     for the node's name holds back. exclude: patterns of paths. never: rules of the product.
     references: what the configuration names, each with the file that names it. roots: the
     directories and files where everything that is replicated begins.
+
+    site: True for profile=site. owned: there, the directories that only the site's packages own.
+    packages: patterns of the packages whose versions must be equal; only the sender has them.
     """
 
     def __init__(self, directories: Iterable[str], files: Iterable[str] = (),
                  exclude: Iterable[str] = (), never: Iterable[NeverRule] = (),
-                 references: Mapping[str, str] | None = None) -> None:
+                 references: Mapping[str, str] | None = None, *, site: bool = False,
+                 owned: Iterable[str] = (), packages: Iterable[str] = ()) -> None:
+        self.site = site
+        self.owned = tuple(sorted({path.rstrip("/") for path in owned}))
+        self._below_owned = tuple(directory + "/" for directory in self.owned)
+        self.packages = tuple(packages)
         self.references = dict(references or {})
         self.directories = tuple(sorted(set(directories)))
         self.files = tuple(sorted(set(files)))
@@ -74,8 +88,8 @@ class Selection:
         self._files = frozenset(self.files)
         self._below = tuple(directory + "/" for directory in self.directories)
         self._ancestors = frozenset(_ancestors(self.files + self.directories))
-        rules = [*NEVER, *self.never, *(NeverRule(pattern, f"'exclude' holds {pattern}")
-                                        for pattern in self.exclude)]
+        rules = [*(NEVER_IN_SITE if site else NEVER), *self.never,
+                 *(NeverRule(pattern, f"'exclude' holds {pattern}") for pattern in self.exclude)]
         self._absolute = _Rules(rule for rule in rules if rule.absolute)
         self._usual = _Rules(rule for rule in rules if not rule.absolute)
         self.roots = tuple(sorted(
@@ -100,6 +114,10 @@ class Selection:
         """Tell whether a path is replicated because it was named."""
         return path in self._files
 
+    def is_strict(self, path: str) -> bool:
+        """Return False where the standby may have files of its own, from its operating system."""
+        return not self.site or (path + "/").startswith(self._below_owned)
+
     def leads_on(self, directory: str) -> bool:
         """Tell whether something may be replicated below a directory that itself is left out."""
         return directory in self._ancestors
@@ -107,7 +125,8 @@ class Selection:
     def to_message(self) -> dict[str, Any]:
         """Return the selection as it goes to the other node."""
         return {"directories": self.directories, "files": self.files, "exclude": self.exclude,
-                "never": [[rule.pattern, rule.reason] for rule in self.never]}
+                "never": [[rule.pattern, rule.reason] for rule in self.never],
+                **({"owned": self.owned} if self.site else {})}
 
     @classmethod
     def of(cls, message: Any) -> Selection:
@@ -116,26 +135,27 @@ class Selection:
             directories, files, exclude = ([str(text) for text in message[name]]
                                            for name in ("directories", "files", "exclude"))
             never = [NeverRule(str(pattern), str(reason)) for pattern, reason in message["never"]]
+            site, owned = "owned" in message, [str(path) for path in message.get("owned", ())]
         except (KeyError, TypeError, ValueError):
             raise errors.Failed("the other node does not say what it replicates") from None
         for path in directories + files:
-            if not check_path(path) or path in TOO_WIDE:
+            if not check_path(path) or (path in TOO_WIDE
+                                        and not (site and path in SITE_DIRECTORIES)):
                 raise errors.Failed(f"{path} as a whole is not configuration")
-        return cls(directories, files, exclude, never)
+        return cls(directories, files, exclude, never, site=site, owned=owned)
 
     def _outside(self, path: str) -> bool:
         return path not in self.directories and not path.startswith(self._below)
 
 
 def profile(settings: SyncSettings) -> ConfigurationProfile | None:
-    """Return the profile, None if none is named. Raises errors.WrongParameter for an unknown one.
-    """
-    if not settings.profile:
+    """Return the product's profile, if one is named. Raises errors.WrongParameter if unknown."""
+    if settings.profile in ("", SITE):
         return None
     found = PROFILES.get(settings.profile)
     if found is None:
         raise errors.WrongParameter(f"there is no profile '{settings.profile}'",
-                                    remedy=f"name one of {', '.join(sorted(PROFILES))}")
+                                    remedy=f"name one of {', '.join(sorted([*PROFILES, SITE]))}")
     return found
 
 
@@ -143,7 +163,8 @@ def select(machine: Machine, settings: SyncSettings) -> Selection:
     """Return what is replicated: what the profile and the administrator name, and what that names.
 
     What ``include`` names is a directory if one is there or if it ends in "/", else a file. Raises
-    errors.WrongParameter for a path that can be right on no node.
+    errors.WrongParameter for a path that can be right on no node, and for profile=site what
+    mailha.site.contents.read() and of_site() raise.
     """
     product = profile(settings)
     directories, files = (list(product.directories), list(product.files)) if product else ([], [])
@@ -159,12 +180,44 @@ def select(machine: Machine, settings: SyncSettings) -> Selection:
         if reason:
             raise errors.WrongParameter(f"include: {path} is never replicated: {reason}")
         (directories if text.endswith("/") or _is_directory(machine, path) else files).append(path)
-    never = [*(NeverRule(*pair) for pair in (product.never if product else ())), *_aliases(machine)]
+    if settings.profile == SITE:
+        site = of_site(machine, site_contents.read(machine))
+        return Selection([*site.directories, *directories], [*site.files, *files], settings.exclude,
+                         site.never, site=True, owned=site.owned, packages=site.packages)
+    never = [*(NeverRule(*pair) for pair in (product.never if product else ())),
+             *_aliases(machine, NEVER)]
     found = Selection(directories, files, settings.exclude, never)
     named = named_in(machine, product.naming) if product else {}
     # Like directories, and not like files: what makes a node itself stays even if it is named.
     further = [path for path in named if goes_along(machine, path) and found.why_not(path)]
-    return Selection([*directories, *further], files, settings.exclude, never, named)
+    return Selection([*directories, *further], files, settings.exclude, never, named,
+                     packages=product.packages if product else ())
+
+
+def of_site(machine: Machine, contents: Contents) -> Selection:
+    """Return what profile=site copies. Raises errors.Failed for a path that cannot be copied."""
+    product = PROFILES.get(contents.server)
+    never = [
+        *(NeverRule(glob.escape(path), "it moves with the mail disk") for path in contents.mounts),
+        *(NeverRule(pattern, f"{site_contents.FILE} excludes {pattern}")
+          for pattern in contents.excluded),
+        *(NeverRule(*pair) for pair in (product.never if product else ())),
+        *_aliases(machine, NEVER_IN_SITE)]
+    # Unlike the parameter "include", the list does not override a rule.
+    rules = _Rules([*NEVER_IN_SITE, *never])
+    directories: list[str] = []
+    files: list[str] = []
+    for text in (*(path + "/" for path in SITE_DIRECTORIES), *contents.files):
+        path = text.rstrip("/")
+        if rules.reason(path):
+            continue
+        if not check_path(path) or (path in TOO_WIDE and path not in SITE_DIRECTORIES):
+            raise errors.Failed(f"config-sync cannot copy {text!r}, which {site_contents.FILE} "
+                                "lists", remedy="list the files or directories below it")
+        if not path.startswith(tuple(top + "/" for top in SITE_DIRECTORIES)):
+            (directories if text.endswith("/") else files).append(path)
+    return Selection(directories, files, never=never, site=True, owned=contents.owned,
+                     packages=sorted({name.partition(":")[0] for name in contents.packages}))
 
 
 def check_path(path: Any) -> bool:
@@ -173,12 +226,12 @@ def check_path(path: Any) -> bool:
         and "\0" not in path and os.path.normpath(path) == path
 
 
-def _aliases(machine: Machine) -> Iterator[NeverRule]:
+def _aliases(machine: Machine, rules: Iterable[NeverRule]) -> Iterator[NeverRule]:
     """Yield rules for where the paths of the built-in list lead to on this node.
 
     Where /etc/netplan is a link to /etc/site/netplan, the network of this node lies there.
     """
-    for rule in NEVER:
+    for rule in rules:
         fixed = re.split(r"(?<=/)[^/]*[*?\[]", rule.pattern, maxsplit=1)[0].rstrip("/")
         real = os.path.realpath(machine.root + fixed)
         if fixed and real.startswith(machine.root + "/") and real != machine.root + fixed:

@@ -79,6 +79,7 @@ def send(machine: Machine, resource: str, stopping: Stopping) -> None:
             if _pairing(source) != paired:
                 paired = _follow_pairing(source, report)
             select.select([source, stopping.reader], [], [], LOOK)
+            source.export_accounts()
             source.drain()
             for replica in report.replicas:
                 if replica.replaced:
@@ -86,6 +87,7 @@ def send(machine: Machine, resource: str, stopping: Stopping) -> None:
                     print(f"WARNING: ends, since {replica.node} sends now", file=sys.stderr)
                     stopping.stop()
         notify("STOPPING=1")
+        source.export_accounts()
         source.drain()
         _flush(source, report)
         server.close()

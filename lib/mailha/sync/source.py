@@ -10,6 +10,7 @@ from typing import Callable, Collection, Iterable
 from mailha import errors
 from mailha.node.machine import Machine
 from mailha.sync import never, pause, selection, settings
+from mailha.sync.exporting import AccountExporter
 from mailha.sync.generation import SyncState, locked
 from mailha.sync.link import Order
 from mailha.sync.manifest import Manifest
@@ -51,12 +52,20 @@ class SyncSource:
         self._recording = threading.Lock()
         self._agreed: dict[str, dict[str, str | None]] = {}
         self._complete: set[str] = set()
+        self._exporter = AccountExporter(machine)
         self._look(self.settings)
+        self.export_accounts()
 
     @property
     def trouble(self) -> str:
         """What is wrong on this side, "" if nothing is."""
-        return self._watching.trouble or self._unrecorded
+        return self._watching.trouble or self._unrecorded or (
+            self._exporter.trouble if self.selection.site else "")
+
+    def export_accounts(self) -> None:
+        """With profile=site, export the accounts if they have changed. Costs a few stat calls."""
+        if self.selection.site:
+            self._exporter.poll()
 
     def fileno(self) -> int:
         """Return the descriptor that becomes readable when something has changed."""
@@ -70,8 +79,8 @@ class SyncSource:
     def _look(self, wanted: SyncSettings) -> None:
         """Find out what is to be sent. The configuration may name other files than before."""
         chosen = selection.select(self.machine, wanted)
-        scanner = Scanner(self.machine, chosen, never.gather(self.machine, wanted.floating),
-                          sending=True)
+        identity = None if chosen.site else never.gather(self.machine, wanted.floating)
+        scanner = Scanner(self.machine, chosen, identity, sending=True)
         with self._changing:
             self.settings, self.selection, self._scanner = wanted, chosen, scanner
             self._watching.watch(chosen.roots, self._enters)
@@ -98,10 +107,12 @@ class SyncSource:
         if EVERYTHING in whole:
             whole = frozenset([EVERYTHING])
             self._look(self.settings)
+            if self.selection.site:
+                self._exporter.refresh()
         with self._changing:
             wanted, chosen, scanner = self.settings, self.selection, self._scanner
         profile = selection.profile(wanted)
-        patterns = list(profile.packages) if profile else []
+        patterns = list(chosen.packages)
         order = Order(wanted.resource, wanted.node, chosen, wanted.generation, session, patterns,
                       pause.versions(self.machine, patterns),
                       list(profile.services) if profile else [], wanted.apply_sysctl, whole=whole)
@@ -115,11 +126,12 @@ class SyncSource:
             order.needed = sorted(self.not_sent)
         return order
 
-    def agree(self, node: str, order: Order, left: set[str]) -> None:
+    def agree(self, node: str, order: Order, left: set[str], skipped: Collection[str] = ()
+              ) -> None:
         """Record what every peer has now, so that it is known later what was never sent.
 
-        left: paths of the order that the peer has not as they should be. What cannot be recorded is
-        no reason not to send.
+        left: paths of the order that the peer has not as they should be. skipped: those of them
+        that the peer does not need. What cannot be recorded is no reason not to send.
         """
         with self._recording:
             try:
@@ -130,7 +142,7 @@ class SyncSource:
                     done.update((path, entry.fingerprint) for path, entry in order.entries.items())
                     manifest.agree(self._everywhere(node, {
                         path: each for path, each in done.items() if path not in left}))
-                    if EVERYTHING in order.whole and not left:
+                    if EVERYTHING in order.whole and left.issubset(skipped):
                         self._complete.add(node)
                         if self._complete >= self.listeners.keys():
                             SyncState(self.machine, self.places).sent_everything()

@@ -35,6 +35,10 @@ SSH server, which services start at boot. A file that holds this node's full nam
 fixed addresses is withheld, unless include names it. 'mailha sync diff' shows what differs and why
 it is not sent.
 
+The profile site replicates all of /etc and /usr/local except what belongs to a node, and withholds
+no file because of its content. It also merges users, passwords and lines of /etc/hosts into the
+standby's own files.
+
 Pair the nodes once: 'mailha sync pair --offer' prints on each of them a line that '--accept' takes
 on the other; where root may log in, 'mailha sync pair NODE' does it all. That gives each of them a
 key which can do nothing on the other but this; as this decides over the configuration of the other,
@@ -71,6 +75,7 @@ dovecot: /etc/dovecot, Postfix's, Rspamd's, OpenDKIM's and certbot's configurati
 certificates, keys and users' passwords that Dovecot's names in /etc.
 kopano: /etc/kopano, MariaDB's, Postfix's, certbot's and the web server's configuration, and
 /etc/default and /etc/sysconfig of Kopano.
+site: /etc, /usr/local, the accounts, and what /etc/mailha/site.json lists; 'mailha setup' writes that file.
 none: nothing but what include names.</longdesc>
 <shortdesc lang="en">the product whose configuration is replicated</shortdesc>
 <content type="select">
@@ -78,6 +83,7 @@ none: nothing but what include names.</longdesc>
 <option value="cyrus" />
 <option value="dovecot" />
 <option value="kopano" />
+<option value="site" />
 <option value="none" />
 </content>
 </parameter>

@@ -1,0 +1,55 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Remembered digests of large files, so that profile=site does not read all of /usr/local twice
+a minute. A digest is valid while the file's inode, size and ctime stay the same, and until reboot.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import time
+from contextlib import suppress
+
+from mailha import errors
+from mailha.node.machine import Machine
+from mailha.sync.settings import RUN_DIRECTORY
+
+FILE = f"{RUN_DIRECTORY}/.digests"
+LARGEST = 64 << 20
+
+SMALLEST = 64 << 10
+"""Bytes. Smaller files are always read."""
+
+QUIET = 5.0
+"""Seconds since a file's last change. Two writes in quick succession may leave the same ctime."""
+
+
+class DigestCache:
+    """The digests for one scan. A cache that cannot be read or written only costs time."""
+
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+        self._old: dict[str, str] = {}
+        self._new: dict[str, str] = {}
+        with suppress(OSError, ValueError, TypeError, errors.MailhaError):
+            self._old = dict(json.loads(machine.files.read(FILE, LARGEST)))
+
+    def get(self, status: os.stat_result) -> str:
+        """Return the digest of a file, "" if the file must be read."""
+        return self._old.get(_key(status), "")
+
+    def put(self, status: os.stat_result, digest: str) -> None:
+        """Remember the digest of a file, if it is large and has not changed just now."""
+        if status.st_size >= SMALLEST and time.time() - status.st_ctime > QUIET:
+            self._new[_key(status)] = digest
+
+    def save(self) -> None:
+        """Replace the cache with the digests of this scan."""
+        if self._new != self._old:
+            with suppress(errors.MailhaError):
+                self._machine.files.make_directory(RUN_DIRECTORY)
+                self._machine.files.write_atomic(FILE, json.dumps(self._new).encode(), 0o600)
+
+
+def _key(status: os.stat_result) -> str:
+    return f"{status.st_dev} {status.st_ino} {status.st_size} {status.st_ctime_ns}"

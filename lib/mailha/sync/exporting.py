@@ -1,0 +1,63 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The sender of profile=site keeps the export of this node's accounts up to date."""
+
+from __future__ import annotations
+
+import json
+import os
+import threading
+from contextlib import suppress
+from typing import Mapping
+
+from mailha import errors
+from mailha.node.machine import Machine
+from mailha.site import accounts, contents
+
+KEYS_TIMEOUT = 5.0
+"""Seconds for reading the SSH keys on the mail disk."""
+
+
+class AccountExporter:
+    """Exports the accounts. trouble: why the last export failed, "" if it did not."""
+
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+        self._lock = threading.Lock()
+        self._signature: list[tuple[int, int, int]] | None = None
+        self.trouble = ""
+
+    def poll(self) -> None:
+        """Export if an account file has changed. Never touches the mail disk."""
+        if self._current_signature() != self._signature:
+            self._export({})
+
+    def refresh(self) -> None:
+        """Export with the current SSH keys. If the mail disk does not answer, the old keys stay."""
+        machine = self._machine
+
+        def read_keys() -> bytes:
+            return json.dumps(accounts.current_keys(machine, contents.read(machine))).encode()
+
+        keys = {}
+        # In a child: a sender that waits for a dead disk could not be stopped.
+        with suppress(errors.MailhaError):
+            keys = json.loads(machine.children.bounded(read_keys, timeout=KEYS_TIMEOUT))
+        self._export(keys)
+
+    def _export(self, keys: Mapping[str, str]) -> None:
+        with self._lock:
+            self._signature = self._current_signature()
+            try:
+                accounts.export(self._machine, contents.read(self._machine), keys)
+                self.trouble = ""
+            except errors.MailhaError as error:
+                # The next full comparison tries again.
+                self.trouble = f"the accounts are not exported: {error}"
+
+    def _current_signature(self) -> list[tuple[int, int, int]]:
+        signature = []
+        for path in accounts.SOURCES:
+            with suppress(OSError):
+                status = os.stat(self._machine.root + path)
+                signature.append((status.st_ino, status.st_size, status.st_ctime_ns))
+        return signature

@@ -1,0 +1,41 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Which paths belong to this node's own packages. profile=site never deletes them."""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from typing import Collection, Iterator
+
+from mailha.node.machine import Machine
+from mailha.sync.pause import LARGEST, RPM_DATABASES, RPM_TIMEOUT
+
+DPKG_INFO = "/var/lib/dpkg/info"
+UCF_REGISTRY = "/var/lib/ucf/registry"
+
+
+def system_paths(machine: Machine, site_packages: Collection[str]) -> set[str]:
+    """Return the paths of all installed packages except the site's. Raises errors.Failed."""
+    excepted = frozenset(site_packages)
+    return {path for package, path in _package_paths(machine) if package not in excepted}
+
+
+def _package_paths(machine: Machine) -> Iterator[tuple[str, str]]:
+    lists = [name for name in machine.files.names(DPKG_INFO) if name.endswith(".list")]
+    for name in lists:
+        package = name.removesuffix(".list").partition(":")[0]
+        yield from ((package, path) for path in _lines(machine, f"{DPKG_INFO}/{name}"))
+    pairs = _lines(machine, UCF_REGISTRY)
+    if not lists and any(os.path.isdir(machine.root + path) for path in RPM_DATABASES):
+        pairs = os.fsdecode(machine.children.run(
+            ["rpm", "-qa", "--queryformat", "[%{=NAME} %{FILENAMES}\\n]"],
+            timeout=RPM_TIMEOUT).stdout).splitlines()
+    for fields in (line.split(None, 1) for line in pairs):
+        if len(fields) == 2:
+            yield fields[0], fields[1]
+
+
+def _lines(machine: Machine, path: str) -> list[str]:
+    with suppress(FileNotFoundError):
+        return os.fsdecode(machine.files.read(path, LARGEST)).splitlines()
+    return []

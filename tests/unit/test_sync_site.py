@@ -1,0 +1,204 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""config-sync with profile=site, between two nodes with different operating system packages."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import pytest
+from sync_node import RESOURCE, SyncNode, bring
+
+from mailha import errors
+from mailha.site import accounts, contents
+from mailha.site.contents import Contents
+from mailha.sync import digests, hooks, receiving
+from mailha.sync.generation import SyncState
+from mailha.sync.scanning import EVERYTHING, Scanner
+from mailha.sync.selection import Selection, of_site, select
+from mailha.sync.settings import SyncSettings
+from mailha.sync.source import SyncSource
+
+CONTENTS = Contents(
+    server="bluemind", nodes=("alice", "bob"), mounts={"/usr/local/data": "/srv/disk/data"},
+    files=("/opt/tool/", "/root/.my.cnf", "/etc/fstab", "/usr/local/data/file"),
+    excluded=("/etc/zabbix",), owned=("/etc/postfix",), packages=("postfix",))
+
+
+def make_node(root: Path) -> SyncNode:
+    node = SyncNode(root)
+    node.write("/etc/hostname", root.name)
+    node.write(contents.FILE, CONTENTS.to_json())
+    node.write("/etc/postfix/main.cf", "")
+    node.path("/usr/local").mkdir(parents=True)
+    return node
+
+
+@pytest.fixture
+def alice(tmp_path: Path) -> SyncNode:
+    return make_node(tmp_path / "alice")
+
+
+@pytest.fixture
+def bob(tmp_path: Path) -> SyncNode:
+    return make_node(tmp_path / "bob")
+
+
+def send(source: SyncNode, target: SyncNode, generation: int = 1) -> dict[str, Any]:
+    """Copy everything; return what a second comparison reports."""
+    selection = Selection.of(of_site(source.machine, CONTENTS).to_message())
+    more: dict[str, Any] = {"selection": selection, "generation": generation,
+                            "patterns": ["postfix"]}
+    assert bring(source, target, **more)["problems"] == []
+    answer = bring(source, target, files=False, **more)
+    return {name: answer[name] for name in ("differing", "problems", "waiting") if answer[name]}
+
+
+def start_sender(node: SyncNode) -> SyncSource:
+    SyncSettings(RESOURCE, node.root.name, 1, profile="site").write(node.machine)
+    return SyncSource(node.machine, RESOURCE)
+
+
+@pytest.mark.parametrize("path", [
+    "/etc/cron.d/job", "/usr/local/bin/tool", "/opt/tool/a", "/root/.my.cnf", "/etc/mailname",
+    "/etc/ssl/private/ssl-cert-snakeoil.key", "/etc/systemd/system/mailhandler.service",
+    accounts.FILE])
+def test_copied(alice: SyncNode, path: str) -> None:
+    assert not of_site(alice.machine, CONTENTS).why_not(path)
+
+
+@pytest.mark.parametrize("path", [
+    "/etc/fstab", "/etc/zabbix/agent.conf", "/usr/local/data/file", "/etc/bm/core.disabled",
+    "/opt/tool/__pycache__/a.pyc", "/etc/aliases.before-mailha", "/etc/passwd+", "/etc/nshadow",
+    "/etc/shadow.1234", "/etc/sudoers.d/a", "/etc/ssh/ssh_config", "/etc/nftables.conf",
+    "/etc/systemd/system/mailha-a.service", "/etc/systemd/system/a.service.d/50-pacemaker.conf",
+    f"{accounts.DIRECTORY}/.accounts.12.new", contents.FILE])
+def test_not_copied(alice: SyncNode, path: str) -> None:
+    assert of_site(alice.machine, CONTENTS).why_not(path)
+
+
+def test_include_and_exclude_apply_in_addition(alice: SyncNode) -> None:
+    selection = select(alice.machine, SyncSettings(
+        RESOURCE, "alice", 1, profile="site", include=["/etc/motd"], exclude=["*.local"]))
+    assert not selection.why_not("/etc/motd")
+    assert selection.why_not("/etc/app.local")
+
+
+def test_whole_system_directories_are_refused(alice: SyncNode) -> None:
+    with pytest.raises(errors.Failed, match="cannot copy '/usr/'"):
+        of_site(alice.machine, Contents(files=["/usr/"]))
+    with pytest.raises(errors.Failed, match="as a whole"):
+        Selection.of(Selection(["/usr/local"]).to_message())
+
+
+def test_file_that_names_the_node_is_copied(alice: SyncNode) -> None:
+    alice.write("/etc/postfix/main.cf", "myhostname = alice.example.org")
+    alice.write("/etc/hostname", "alice.example.org")
+    assert "/etc/postfix/main.cf" in start_sender(alice).order([EVERYTHING], 0).entries
+
+
+def test_change_of_a_large_program_is_noticed(alice: SyncNode, monkeypatch: pytest.MonkeyPatch
+                                              ) -> None:
+    monkeypatch.setattr(digests, "QUIET", -1.0)
+    scanner = Scanner(alice.machine, of_site(alice.machine, CONTENTS))
+    alice.write("/usr/local/tool", "a" * digests.SMALLEST)
+    first = scanner.scan().entries["/usr/local/tool"]
+    assert first.digest in alice.read(digests.FILE)
+    assert scanner.scan().entries["/usr/local/tool"] == first
+    time.sleep(0.02)
+    alice.write("/usr/local/tool", "b" * digests.SMALLEST)
+    assert scanner.scan().entries["/usr/local/tool"].digest != first.digest
+
+
+def test_ssh_keys_are_exported_at_a_full_comparison(alice: SyncNode) -> None:
+    alice.write(contents.FILE, Contents(mounts={"/home": "/disk/home"}).to_json())
+    alice.write("/proc/self/mountinfo", "1 0 8:1 / / rw - ext4 a rw\n2 1 8:2 / /disk rw - ext4 b rw"
+                                        "\n3 1 8:2 /home /home rw - ext4 b rw\n")
+    alice.write("/etc/passwd", "anna:x:1001:100::/home/anna:/bin/sh\n")
+    alice.write("/home/anna/.ssh/authorized_keys", "key of anna\n")
+    source = start_sender(alice)
+    assert "key of anna" not in alice.read(accounts.FILE)
+    with ThreadPoolExecutor() as replica:
+        replica.submit(source.order, [EVERYTHING], 0).result()
+    assert "key of anna" in alice.read(accounts.FILE)
+
+
+def test_extra_file_on_the_standby_is_reported_only_in_the_sites_directories(
+        alice: SyncNode, bob: SyncNode) -> None:
+    bob.write("/etc/chrony/chrony.conf", "")
+    bob.write("/etc/postfix/extra", "")
+    assert [item["path"] for item in send(alice, bob)["differing"]] == ["/etc/postfix/extra"]
+
+
+def test_purge_on_the_active_node_leaves_the_standbys_package_whole(
+        alice: SyncNode, bob: SyncNode) -> None:
+    for path in ("/etc/rsyslog.d/default.conf", "/etc/job", "/etc/postfix.txt"):
+        alice.write(path, "")
+    bob.write("/var/lib/dpkg/info/rsyslog:amd64.list", "/etc/rsyslog.d/default.conf\n")
+    bob.write("/var/lib/dpkg/info/postfix.list", "/etc/postfix.txt\n")
+    send(alice, bob)
+    shutil.rmtree(alice.path("/etc/rsyslog.d"))
+    alice.path("/etc/job").unlink()
+    alice.path("/etc/postfix.txt").unlink()
+    assert send(alice, bob) == {}
+    assert bob.path("/etc/rsyslog.d/default.conf").exists()
+    assert bob.kept() == ["/etc/job deleted", "/etc/postfix.txt deleted"]
+
+
+def test_upgrade_on_the_standby_is_no_conflict(alice: SyncNode, bob: SyncNode) -> None:
+    alice.write("/etc/ssl/certs/ca-certificates.crt", "old")
+    send(alice, bob)
+    bob.write("/etc/ssl/certs/ca-certificates.crt", "new")
+    bob.write("/etc/postfix/main.cf", "edited")
+    assert send(alice, bob) == {"waiting": ["/etc/postfix/main.cf"]}
+
+
+def test_former_active_node_keeps_its_own_files(alice: SyncNode, bob: SyncNode) -> None:
+    alice.places.make(alice.machine)
+    state = SyncState(alice.machine, alice.places)
+    state.become_sender(1, "alice")
+    state.sent_everything()
+    alice.write("/etc/chrony/chrony.keys", "")
+    assert send(bob, alice, generation=2) == {}
+    assert alice.path("/etc/chrony/chrony.keys").exists()
+
+
+def test_system_file_with_an_unknown_owner_is_skipped(alice: SyncNode, bob: SyncNode) -> None:
+    alice.write("/etc/polkit-1/rules", "")
+    order = start_sender(alice).order([EVERYTHING], 0)
+    for path in ("/etc/polkit-1", "/etc/postfix"):
+        order.entries[path] = order.entries[path]._replace(owner="polkitd")
+    answer = receiving.apply(bob.machine, order)
+    assert answer["skipped"] == ["/etc/polkit-1", "/etc/polkit-1/rules"]
+    assert "/etc/postfix" in answer["wanted"] and "/etc/polkit-1" not in answer["wanted"]
+
+
+def test_changed_list_takes_effect_without_a_restart(alice: SyncNode) -> None:
+    alice.write("/var/lib/dpkg/status", "Package: postfix\nVersion: 1\n\n"
+                                        "Package: postfix-ldap\nVersion: 1\n")
+    alice.write("/opt/new", "")
+    source = start_sender(alice)
+    assert source.order([EVERYTHING], 0).packages == {"postfix": "1"}
+    alice.write(contents.FILE, Contents(files=["/opt/new"]).to_json())
+    order = source.order([EVERYTHING], 0)
+    assert "/opt/new" in order.entries and order.packages == {}
+
+
+def test_new_user_reaches_the_standby(alice: SyncNode, bob: SyncNode) -> None:
+    alice.path(accounts.DIRECTORY).mkdir()
+    source = start_sender(alice)
+    changes: list[str] = []
+    source.drain()
+    source.listeners["bob"] = changes.extend
+    line = f"anna:x:{max(os.getuid(), 1000) + 1}:100::/home/anna:/bin/sh\n"
+    alice.write("/etc/passwd", alice.read("/etc/passwd") + line)
+    source.export_accounts()
+    source.drain()
+    assert changes == [accounts.FILE] and not source.trouble
+    assert send(alice, bob) == {}
+    assert hooks.run_due(bob.machine, RESOURCE, source.selection, [], sysctl=False) == {}
+    assert line in bob.read("/etc/passwd")
