@@ -1,0 +1,291 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""apt, dpkg and debconf for steps/packages.py. Each function runs on the node that it concerns."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import re
+import shlex
+import shutil
+from typing import Any, Iterator, Sequence
+
+from mailha import errors
+from mailha.node.commands import ENVIRONMENT, Finished
+from mailha.node.machine import Machine
+from mailha.site.node import BEFORE, DIRECTORY, remote
+from mailha.steps import repositories as repository_files
+
+SCRATCH = f"{DIRECTORY}/apt"
+LOG = f"{DIRECTORY}/packages.log"
+UNFINISHED = f"{DIRECTORY}/packages"
+"""Exists from the first change until finish(), and says what finish() must do."""
+POLICY = "/usr/sbin/policy-rc.d"
+INSTALLING = "/run/mailha-installing"
+"""Our policy has an effect only while this file exists, so not after a power cut."""
+TIMEOUT = 3 * 3600.0
+LARGEST = 64 << 20
+
+_ENVIRONMENT = {**ENVIRONMENT, "DEBIAN_FRONTEND": "noninteractive", "NEEDRESTART_SUSPEND": "1",
+                "APT_LISTCHANGES_FRONTEND": "none", "APT_LISTBUGS_FRONTEND": "none",
+                "UCF_FORCE_CONFFOLD": "1", "HOME": "/root"}
+_INSTALL = ["install", "--yes", "--no-install-recommends", "--allow-downgrades",
+            "-o", "APT::Get::AutomaticRemove=false", "-o", "DPkg::Lock::Timeout=600",
+            "-o", "Dpkg::Use-Pty=0", "-o", "Dpkg::Options::=--force-confold"]
+_FORMAT = ("${binary:Package}\\t${db:Status-Status}\\t${Pre-Depends},${Depends}\\t${Recommends}\\t"
+           "${Provides}\\n")
+
+
+def _run(machine: Machine, *argv: str) -> Finished:
+    """Run a program, whatever its exit code."""
+    return machine.children.run(argv, timeout=TIMEOUT, environment=_ENVIRONMENT, accept=range(256))
+
+
+def _output(machine: Machine, *argv: str) -> str:
+    return os.fsdecode(machine.children.run(argv, timeout=TIMEOUT).stdout)
+
+
+def architecture(machine: Machine) -> str:
+    """Return dpkg's name for this machine's architecture."""
+    return _output(machine, "dpkg", "--print-architecture").strip()
+
+
+def _relations(text: str) -> list[list[str]]:
+    return [re.findall(r"(?:^|\|)\s*([^\s:(|]+)", group)
+            for group in text.split(",") if group.strip()]
+
+
+def details(machine: Machine) -> dict[str, dict[str, Any]]:
+    """Return the state and the relations of each package, as fields of InstalledPackage."""
+    automatic = set(_output(machine, "apt-mark", "-o", "Dir::Cache::pkgcache=", "-o",
+                            "Dir::Cache::srcpkgcache=", "showauto").split())
+    packages = {}
+    for line in _output(machine, "dpkg-query", "--show", "--showformat", _FORMAT).splitlines():
+        name, status, depends, recommends, provides = line.split("\t")
+        packages[name] = {
+            "automatic": name in automatic or name.partition(":")[0] in automatic,
+            "configured": status == "installed" or status.startswith("triggers"),
+            "depends": _relations(depends), "recommends": _relations(recommends),
+            "strict": re.findall(r"([^\s:,|]+)(?::\w+)? \(= ", depends),
+            "provides": [group[0] for group in _relations(provides)]}
+    return packages
+
+
+@remote
+def repositories(machine: Machine) -> dict[str, Any]:
+    """Return this machine's repositories with their keys, credentials and pins."""
+    return repository_files.read_apt(machine)
+
+
+def _arguments(requests: dict[str, str]) -> list[str]:
+    return [f"{name}={version}" if version else name for name, version in requests.items()]
+
+
+def cause(output: str) -> str:
+    """Return the lines of apt's or dpkg's output that explain a failure."""
+    lines = [line.strip() for line in output.splitlines() if line.strip()]
+    for index, line in enumerate(lines):
+        if line.startswith("dpkg: error processing"):
+            # The package's script has printed its complaint just before.
+            return errors.plain(" ".join(lines[max(index - 2, 0):index + 2]))
+    reasons = [line for line in lines if re.search(r"(Depends|Conflicts|Breaks): ", line)] or \
+        [line for line in lines if line.startswith(("E: ", "W: Failed", "dpkg: error"))]
+    return errors.plain("; ".join(reasons[:3] or lines[-1:]))
+
+
+@remote
+def simulate(machine: Machine, requests: dict[str, str], files: dict[str, Any]) -> dict[str, Any]:
+    """Simulate the installation with a scratch copy of apt's configuration and package lists.
+
+    Returns install (versions by name), remove, the requests that are outdated or unknown, and the
+    errors of "apt-get install" (error) and of "apt-get update" (update_error).
+    """
+    scratch = machine.root + SCRATCH
+    shutil.rmtree(scratch, ignore_errors=True)
+    _make_directory(machine)
+    try:
+        for directory in ("lists/partial", "cache/archives/partial"):
+            os.makedirs(f"{scratch}/{directory}")
+        shutil.copytree(f"{machine.root}/etc/apt", f"{scratch}/etc/apt",
+                        ignore_dangling_symlinks=True)
+        repository_files.write(machine, repository_files.missing_apt(machine, files, SCRATCH),
+                               SCRATCH)
+        # The user _apt cannot enter the directory, and the hooks would change the machine.
+        machine.files.write_atomic(f"{SCRATCH}/apt.conf", (
+            f'Dir::Etc "{scratch}/etc/apt"; Dir::State::Lists "{scratch}/lists";\n'
+            f'Dir::Cache "{scratch}/cache"; Dir::Log "{scratch}"; APT::Sandbox::User "root";\n'
+            'Acquire::Languages "none";\n#clear APT::Update::Pre-Invoke;\n'
+            '#clear APT::Update::Post-Invoke;\n#clear APT::Update::Post-Invoke-Success;\n'
+        ).encode())
+        return _simulate(machine, requests, ["-c", f"{scratch}/apt.conf"])
+    except OSError as error:
+        raise errors.Failed(f"cannot copy apt's configuration to {SCRATCH}: {error}") from None
+    finally:
+        shutil.rmtree(scratch, ignore_errors=True)
+
+
+def _simulate(machine: Machine, requests: dict[str, str], options: list[str]) -> dict[str, Any]:
+    update = _run(machine, "apt-get", *options, "update")
+    has_failed = update.code or b"W: Failed" in update.stderr
+    result = _run(machine, "apt-get", *options, "--simulate", *_INSTALL, *_arguments(requests))
+    output = os.fsdecode(result.stdout + result.stderr)
+    outdated, unknown = [], []
+    if result.code:
+        offers = re.findall(r"(?m)^ *(\S+) \| *(\S+) \|.* Packages$", os.fsdecode(
+            _run(machine, "apt-cache", *options, "madison", *requests).stdout))
+        for name, version in requests.items():
+            versions = [offer for package, offer in offers if package == name]
+            if not versions:
+                unknown.append(name)
+            elif version and version not in versions:
+                has_newer = any(not _run(machine, "dpkg", "--compare-versions", offer, "gt",
+                                         version).code for offer in versions)
+                (outdated if has_newer else unknown).append(name)
+    return {"install": dict(re.findall(r"(?m)^Inst (\S+) (?:\[\S+\] )?\((\S+)", output)),
+            "remove": sorted(re.findall(r"(?m)^(?:Remv|Purg) (\S+)", output)),
+            "outdated": outdated, "unknown": unknown, "error": cause(output) if result.code else "",
+            "update_error": cause(os.fsdecode(update.stderr)) if has_failed else ""}
+
+
+def _debconf(machine: Machine, name: str) -> dict[str, dict[str, str]]:
+    path = f"/var/cache/debconf/{name}.dat"
+    text = os.fsdecode(machine.files.read(path, LARGEST)) if machine.files.exists(path) else ""
+    records = (dict(re.findall(r"(?m)^(\w+): (.*)$", stanza)) for stanza in text.split("\n\n"))
+    return {record["Name"]: record for record in records if "Name" in record}
+
+
+@remote
+def debconf_selections(machine: Machine, new: list[str], changed: list[str]) -> str:
+    """Return the input of debconf-set-selections for the other node.
+
+    new: packages that get this machine's answers, without passwords. changed: packages whose
+    scripts must not touch a database, which may be the live one on another host.
+    """
+    templates = _debconf(machine, "templates")
+    lines = []
+    for name, question in _debconf(machine, "config").items():
+        owners = [owner.partition(":")[0] for owner in question.get("Owners", "").split(", ")]
+        kind = templates.get(question.get("Template", ""), {}).get("Type", "")
+        if re.search(r"/dbconfig-(install|reinstall|upgrade)$", name):
+            lines += [f"{owner} {name} boolean false" for owner in owners if owner in changed]
+        elif kind in ("string", "boolean", "select", "multiselect") and "Value" in question \
+                and "/internal/" not in name and "\\" not in question["Value"] \
+                and not (kind == "string" and re.search("passw|secret", name)):
+            lines += [f"{owner} {name} {kind} {question['Value']}"
+                      for owner in owners if owner in new]
+    return "".join(f"{line}\n" for line in lines)
+
+
+@remote
+def running_units(machine: Machine, packages: list[str]) -> list[str]:
+    """Return the active services, timers and sockets of these packages."""
+    paths = _output(machine, "dpkg-query", "--listfiles", *packages) if packages else ""
+    units = re.findall(r"(?m)/systemd/system/([^/@\n]+\.(?:service|timer|socket))$", paths)
+    return [unit for unit in sorted(set(units))
+            if not _run(machine, "systemctl", "is-active", unit).code]
+
+
+def _make_directory(machine: Machine) -> None:
+    machine.files.make_directory(os.path.dirname(DIRECTORY))
+    machine.files.make_directory(DIRECTORY, 0o700)
+
+
+def _restore_policy(machine: Machine) -> None:
+    path = machine.root + POLICY
+    if os.path.isfile(path) and INSTALLING.encode() in machine.files.read(POLICY, LARGEST):
+        machine.files.remove(POLICY)
+    if os.path.lexists(path + BEFORE) and not os.path.lexists(path):
+        os.rename(path + BEFORE, path)
+    machine.files.remove(INSTALLING)
+
+
+@contextlib.contextmanager
+def no_service_starts(machine: Machine, may_stop: Sequence[str] = ()) -> Iterator[None]:
+    """Forbid package scripts to start or stop services. may_stop: those that are being removed."""
+    _restore_policy(machine)
+    try:
+        if machine.files.exists(POLICY):
+            os.rename(machine.root + POLICY, machine.root + POLICY + BEFORE)
+        machine.files.write_atomic(INSTALLING, b"")
+        machine.files.write_atomic(POLICY, "\n".join([
+            "#!/bin/sh", "# Temporary: 'mailha setup' is installing packages.",
+            f"if [ ! -e {INSTALLING} ]; then",
+            f'    [ ! -x {POLICY}{BEFORE} ] || exec {POLICY}{BEFORE} "$@"', "    exit 0", "fi",
+            *(f'case "$*" in *{shlex.quote(name)}*" stop"*) exit 0; esac' for name in may_stop),
+            "exit 101\n"]).encode(), 0o755)
+        yield
+    finally:
+        _restore_policy(machine)
+
+
+def _logged(machine: Machine, *argv: str, stdin: str = "") -> str:
+    """Run a program with its output in the log. Returns the cause of a failure, else ""."""
+    with open(machine.root + LOG, "ab") as log:
+        log.write(os.fsencode(f"\n$ {shlex.join(argv)}\n"))
+        start = log.tell()
+    code = machine.children.run(
+        ["sh", "-c", 'umask 022; exec "$@" >>"$0" 2>&1', machine.root + LOG, *argv],
+        timeout=TIMEOUT, environment=_ENVIRONMENT, stdin=os.fsencode(stdin), accept=range(256)).code
+    output = os.fsdecode(machine.files.read(LOG, LARGEST)[start:])
+    return (cause(output) or f"exit code {code}") if code else ""
+
+
+def _require(machine: Machine, action: str, *argv: str, stdin: str = "") -> None:
+    reason = _logged(machine, *argv, stdin=stdin)
+    if reason:
+        raise errors.Failed(f"cannot {action}: {reason}",
+                            remedy=f"see {LOG}, fix the cause and repeat the command")
+
+
+@remote
+def repair(machine: Machine) -> None:
+    """Continue an interrupted dpkg. What dpkg cannot configure yet is left to install()."""
+    with no_service_starts(machine):
+        _logged(machine, "dpkg", "--force-confold", "--configure", "--pending")
+
+
+def _unfinished(machine: Machine) -> dict[str, list[str]]:
+    if not machine.files.exists(UNFINISHED):
+        return {"automatic": [], "start": []}
+    return dict(json.loads(machine.files.read(UNFINISHED)))
+
+
+@remote
+def install(machine: Machine, requests: dict[str, str], remove: list[str], files: dict[str, Any],
+            selections: str, automatic: list[str], start: list[str]) -> None:
+    """Add the repositories, download and install. automatic and start are for finish()."""
+    _make_directory(machine)
+    earlier = _unfinished(machine)
+    machine.files.write_atomic(UNFINISHED, json.dumps({
+        "automatic": sorted({*earlier["automatic"], *automatic}),
+        "start": sorted({*earlier["start"], *start})}).encode())
+    repository_files.write(machine, repository_files.missing_apt(machine, files))
+    # A broken repository matters only if a package is needed from it; the download shows that.
+    _logged(machine, "apt-get", "update")
+    _require(machine, "set the debconf answers", "debconf-set-selections", stdin=selections)
+    repair(machine)
+    command = ["apt-get", *_INSTALL, *_arguments(requests),
+               *([f"{name}-" for name in remove] or ["--no-remove"])]
+    _require(machine, "download the packages", *command, "--download-only")
+    # The service of exim4-base is exim4.
+    with no_service_starts(machine, sorted({name.partition("-")[0] for name in remove})):
+        _require(machine, "install the packages", *command)
+
+
+@remote
+def finish(machine: Machine) -> str:
+    """Mark the dependencies as automatic, and start the base system's new services.
+
+    Returns a remark for the administrator, or "".
+    """
+    _restore_policy(machine)
+    tasks = _unfinished(machine)
+    if tasks["automatic"]:
+        _logged(machine, "apt-mark", "auto", *tasks["automatic"])
+    failed = [unit for unit in tasks["start"]
+              if _run(machine, "systemctl", "is-enabled", unit).stdout.strip() == b"enabled"
+              and _logged(machine, "systemctl", "start", unit)]
+    _output(machine, "sync")
+    machine.files.remove(UNFINISHED)
+    return f"{errors.listed(failed)} did not start: see {LOG}" if failed else ""

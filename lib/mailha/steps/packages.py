@@ -1,0 +1,283 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Install the site's packages on the standby, in the versions of the source.
+
+This module decides what to install. steps/apt.py and steps/rpm.py run the package manager.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from dataclasses import dataclass, field
+from typing import Any, Sequence
+
+from mailha import errors
+from mailha.node.machine import Machine
+from mailha.site.node import SiteNode, remote
+from mailha.site.packages import BASE, DPKG, MACHINE, SITE, PackageDatabase, matcher
+from mailha.steps import apt, rpm
+from mailha.steps.step import Step
+
+MTA = "mail-transport-agent"
+FIREWALLS = ("nftables", "iptables")
+"""Of the machine, but fail2ban only recommends them, and bans nothing without them."""
+TIMEOUT = 4 * 3600.0
+
+_is_kernel = matcher(["linux-image*", "linux-modules*", "linux-generic*", "linux-virtual*",
+                      "kernel", "kernel-*", "pve-kernel*", "proxmox-kernel*"])
+
+
+@dataclass
+class InstalledPackage:
+    """A package on one node.
+
+    depends, recommends: lists of alternatives. strict: the dependencies on one exact version.
+    configured: False if its installation was interrupted.
+    """
+
+    version: str
+    source: str
+    kind: str
+    automatic: bool = False
+    configured: bool = True
+    depends: list[list[str]] = field(default_factory=list)
+    recommends: list[list[str]] = field(default_factory=list)
+    strict: list[str] = field(default_factory=list)
+    provides: list[str] = field(default_factory=list)
+
+
+class NodeSoftware:
+    """The packages of one node. system: its distribution, release and architecture."""
+
+    def __init__(self, system: str, manager: str, packages: dict[str, dict[str, Any]]) -> None:
+        self.system = system
+        self.manager = manager
+        self.packages = {name: InstalledPackage(**fields) for name, fields in packages.items()}
+        self._providers: dict[str, list[str]] = {}
+        for name, package in self.packages.items():
+            for provided in (name, *package.provides):
+                self._providers.setdefault(provided, []).append(name)
+
+    def providers(self, alternatives: Sequence[str]) -> list[str]:
+        """Return the installed packages that satisfy a dependency."""
+        return [name for wanted in alternatives for name in self._providers.get(wanted, ())]
+
+
+@remote
+def list_software(machine: Machine, machine_sources: list[str]) -> dict[str, Any]:
+    """Return the arguments of NodeSoftware for this machine."""
+    database = PackageDatabase(machine)
+    database.reassign(machine_sources)
+    text = os.fsdecode(machine.files.read("/etc/os-release"))
+    release = dict(re.findall(r"(?m)^(\w+)=\"?([^\"\n]*)", text))
+    version = release.get("VERSION_ID") or release.get("VERSION_CODENAME", "")
+    if machine.files.exists(f"{DPKG}/status"):
+        manager, architecture = "apt", apt.architecture(machine)
+        details = apt.details(machine)
+    else:
+        manager, architecture = rpm.manager(machine), os.uname().machine
+        version = version.partition(".")[0] if manager == "dnf" else version
+        # rpm has no record of manual installations. Only the site's packages are requested.
+        details = {name: {"automatic": package.kind != SITE}
+                   for name, package in database.packages.items()}
+    return {"system": f"{release.get('ID', 'linux')} {version} ({architecture})",
+            "manager": manager,
+            "packages": {name.removesuffix(f":{architecture}"): {
+                "version": package.version, "source": package.source, "kind": package.kind,
+                **details.get(name, {})} for name, package in database.packages.items()}}
+
+
+def _wanted(source: NodeSoftware, standby: NodeSoftware, needed: set[str]) -> set[str]:
+    """Return the packages of the source that the standby must have."""
+    pending = [name for name, package in source.packages.items()
+               if package.kind != MACHINE and (name in needed or not package.automatic)]
+    wanted: set[str] = set()
+    while pending:
+        name = pending.pop()
+        if name in wanted or _is_kernel(name):
+            continue
+        wanted.add(name)
+        package = source.packages[name]
+        if package.kind == MACHINE and name in standby.packages:
+            continue
+        for alternatives in package.depends:
+            providers = source.providers(alternatives)
+            portable = [other for other in providers if source.packages[other].kind != MACHINE]
+            pending += portable or ([] if standby.providers(alternatives) else providers[:1])
+        for alternatives in package.recommends if package.kind != MACHINE else ():
+            pending += [other for other in source.providers(alternatives)
+                        if source.packages[other].kind != MACHINE or other in FIREWALLS]
+    return wanted
+
+
+def select(source: NodeSoftware, standby: NodeSoftware, needed: set[str]) -> dict[str, str]:
+    """Return the packages to install, each with its version, or with "" if any version will do."""
+    requests = {}
+    aligned = set()     # source packages of which all binary packages get the source's version
+    for name in _wanted(source, standby, needed):
+        package, present = source.packages[name], standby.packages.get(name)
+        is_needed = name in needed and package.kind != MACHINE
+        if present and present.configured and (present.version == package.version or not is_needed):
+            continue
+        requests[name] = package.version if is_needed or package.kind == SITE else ""
+        if is_needed:
+            aligned.add(package.source)
+        if requests[name]:
+            aligned.update(source.packages[other].source for other in package.strict
+                           if other in source.packages and source.packages[other].kind != MACHINE)
+    # The old and new versions, for the siblings that only the standby has.
+    changes = {}
+    for name, present in standby.packages.items():
+        sibling = source.packages.get(name)
+        if sibling and sibling.source in aligned and sibling.version != present.version:
+            requests[name] = changes[present.source, present.version] = sibling.version
+    for name, present in standby.packages.items():
+        if name not in source.packages and (present.source, present.version) in changes:
+            requests[name] = changes[present.source, present.version]
+    return dict(sorted(requests.items()))
+
+
+@dataclass
+class PackagePlan:
+    """What changes on the standby: package names for the confirmation screen."""
+
+    install: list[str] = field(default_factory=list)
+    remove: list[str] = field(default_factory=list)
+
+
+class _Comparison:
+    """The packages of both nodes, and the requests for the standby's package manager."""
+
+    def __init__(self, source: SiteNode, standby: SiteNode, needed: Sequence[str],
+                 machine_sources: Sequence[str]) -> None:
+        self._source, self._standby = source, standby
+        self.model, self.present = (
+            NodeSoftware(**node.call(list_software, timeout=300,
+                                     machine_sources=list(machine_sources)))
+            for node in (source, standby))
+        # dpkg adds the architecture to the names of some packages.
+        self._needed = {name if name in self.model.packages else name.partition(":")[0]
+                        for name in needed}
+        self.requests = select(self.model, self.present, self._needed)
+        self.repositories: dict[str, Any] = {}
+
+    def simulate(self) -> PackagePlan:
+        """Return what the package manager would do. Raises errors.Failed if that is not safe."""
+        source, standby = self._source, self._standby
+        if not self.requests:
+            return PackagePlan()
+        if self.model.system != self.present.system:
+            raise errors.Failed(
+                f"{source.name} runs {self.model.system}, but {standby.name} runs "
+                f"{self.present.system}", remedy=f"install {self.model.system} on {standby.name}")
+        if self.model.manager != "apt":
+            self.repositories = source.call(rpm.repositories)
+            standby.call(rpm.simulate, timeout=TIMEOUT, requests=self.requests,
+                         files=self.repositories)
+            return PackagePlan(list(self.requests))
+        self.repositories = source.call(apt.repositories)
+        outcome = standby.call(apt.simulate, timeout=TIMEOUT, requests=self.requests,
+                               files=self.repositories)
+        self._check_available(outcome)
+        self._check_changes(outcome["install"], outcome["remove"])
+        return PackagePlan(sorted({*self.requests, *outcome["install"]}), outcome["remove"])
+
+    def _check_available(self, outcome: dict[str, Any]) -> None:
+        source, standby = self._source.name, self._standby.name
+        update = f"update the first machine: apt update && apt upgrade on {source}"
+        for key, remedy in (("outdated", update),
+                            ("unknown", f"install the same .deb on {standby}")):
+            names = [f"{name} {self.requests[name]}".strip() for name in outcome[key]]
+            if names:
+                if outcome["update_error"]:
+                    remedy = f"fix 'apt update' on {standby} ({outcome['update_error']}), " \
+                             f"or {remedy}"
+                raise errors.Failed(f"no repository offers {errors.listed(names)} to {standby}",
+                                    remedy=remedy)
+        if outcome["error"]:
+            raise errors.Failed(f"apt cannot install the packages on {standby}: {outcome['error']}",
+                                remedy=f"update both machines: apt update && apt upgrade on "
+                                       f"{source} and {standby}")
+
+    def _check_changes(self, install: dict[str, str], remove: list[str]) -> None:
+        source, standby = self._source.name, self._standby.name
+        present = self.present.packages
+        replaced = {present[name].source for name in self.present.providers([MTA])} \
+            if set(self.model.providers([MTA])) & set(self.requests) else set()
+        lost = [name for name in remove
+                if name not in present or present[name].source not in replaced]
+        if lost:
+            raise errors.Failed(
+                f"the packages of {source} would remove {errors.listed(lost)} from {standby}",
+                remedy=f"if {standby} does not need them: apt remove {' '.join(lost)}")
+        newer = [name for name, version in install.items() if name in self._needed
+                 and name in self.model.packages and self.model.packages[name].kind != MACHINE
+                 and self.model.packages[name].version != version]
+        if newer:
+            raise errors.Failed(
+                f"apt would give {standby} another version of {errors.listed(newer)}",
+                remedy=f"update the first machine: apt update && apt upgrade on {source}")
+        kernels = [name for name in install if _is_kernel(name)]
+        if kernels:
+            raise errors.Failed(
+                f"the packages of {source} would install {errors.listed(kernels)} on {standby}",
+                remedy=f"install the kernel on {standby} yourself")
+
+
+def plan(source: SiteNode, standby: SiteNode, needed: Sequence[str],
+         machine_sources: Sequence[str]) -> PackagePlan:
+    """Return what InstallPackages will do. Raises errors.Failed if it cannot work.
+
+    needed: the packages that must have the same version on both nodes. machine_sources: the source
+    packages that the administrator declared the machine's. Writes only scratch files.
+    """
+    return _Comparison(source, standby, needed, machine_sources).simulate()
+
+
+class InstallPackages(Step):
+    """Install the missing packages on the standby without starting the site's services."""
+
+    title = "Install the packages in the same versions"
+    interruptible = False
+
+    def __init__(self, standby: SiteNode, source: SiteNode, needed: Sequence[str],
+                 machine_sources: Sequence[str]) -> None:
+        super().__init__(standby)
+        self._source = source
+        self._needed = needed
+        self._machine_sources = machine_sources
+
+    def _compare(self) -> _Comparison:
+        return _Comparison(self._source, self.node, self._needed, self._machine_sources)
+
+    def done(self) -> bool:
+        """Return whether nothing is missing and no installation is unfinished."""
+        return not self.node.exists(apt.UNFINISHED) and not self._compare().requests
+
+    def apply(self) -> str | None:
+        """Repair an interrupted installation, simulate, and install."""
+        source, standby = self._source, self.node
+        if standby.exists(apt.UNFINISHED):
+            standby.call(apt.repair, timeout=TIMEOUT)
+        comparison = self._compare()
+        changes = comparison.simulate()
+        model = comparison.model.packages
+        new = [name for name in changes.install
+               if name in model and name not in comparison.present.packages]
+        if changes.install and comparison.model.manager != "apt":
+            standby.call(rpm.install, timeout=TIMEOUT, requests=comparison.requests,
+                         files=comparison.repositories)
+        elif changes.install:
+            present = comparison.present.packages
+            standby.call(
+                apt.install, timeout=TIMEOUT, requests=comparison.requests, remove=changes.remove,
+                files=comparison.repositories,
+                selections=source.call(apt.debconf_selections, new=new, changed=changes.install),
+                automatic=[name for name in changes.install
+                           if name in present and present[name].automatic
+                           or name in new and model[name].automatic],
+                start=source.call(apt.running_units,
+                                  packages=[name for name in new if model[name].kind == BASE]))
+        if standby.exists(apt.UNFINISHED):
+            return standby.call(apt.finish, timeout=TIMEOUT) or None
+        return None

@@ -1,0 +1,96 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""dnf and zypper for steps/packages.py, in the simplest form. Only apt is tested on real machines.
+
+rpm packages do not start their services, and neither tool removes a package unless it is told to.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from typing import Any
+
+from mailha import errors
+from mailha.node.machine import Machine
+from mailha.site.node import DIRECTORY, remote
+from mailha.steps import repositories as repository_files
+
+SCRATCH = f"{DIRECTORY}/rpm"
+LOG = f"{DIRECTORY}/packages.log"
+TIMEOUT = 3 * 3600.0
+_REPOSITORIES = {"dnf": "/etc/yum.repos.d", "zypper": "/etc/zypp/repos.d"}
+
+
+def manager(machine: Machine) -> str:
+    """Return "dnf" or "zypper"."""
+    return "zypper" if machine.files.exists("/usr/bin/zypper") else "dnf"
+
+
+@remote
+def repositories(machine: Machine) -> dict[str, Any]:
+    """Return this machine's repository files and keys."""
+    return repository_files.read(
+        machine, ["/etc/pki/rpm-gpg/*", f"{_REPOSITORIES[manager(machine)]}/*.repo"])
+
+
+def _command(tool: str, requests: dict[str, str], *options: str) -> list[str]:
+    separator = "-" if tool == "dnf" else "="
+    names = [f"{name}{separator}{version.removeprefix('0:')}" if version else name
+             for name, version in requests.items()]
+    if tool == "dnf":
+        return ["dnf", *options, "--setopt=install_weak_deps=False", "install", *names]
+    return ["zypper", "--non-interactive", "--gpg-auto-import-keys", *options, "install",
+            "--oldpackage", "--no-recommends", *names]
+
+
+def _missing(machine: Machine, files: dict[str, Any]) -> dict[str, Any]:
+    return {path: content for path, content in files.items() if not machine.files.exists(path)}
+
+
+def _cause(output: bytes) -> str:
+    return errors.plain(" ".join(os.fsdecode(output).strip().splitlines()[-3:]))
+
+
+def _make_directory(machine: Machine) -> None:
+    machine.files.make_directory(os.path.dirname(DIRECTORY))
+    machine.files.make_directory(DIRECTORY, 0o700)
+
+
+@remote
+def simulate(machine: Machine, requests: dict[str, str], files: dict[str, Any]) -> None:
+    """Raise errors.Failed unless the packages can be installed."""
+    tool = manager(machine)
+    directory, cache = SCRATCH + _REPOSITORIES[tool], f"{SCRATCH}/cache"
+    if tool == "dnf":
+        command = _command(tool, requests, "--assumeno", f"--setopt=reposdir={directory}",
+                           f"--setopt=cachedir={cache}")
+    else:
+        command = _command(tool, requests, "--reposd-dir", directory, "--cache-dir", cache)
+        command.insert(command.index("install") + 1, "--dry-run")
+    _make_directory(machine)
+    try:
+        repository_files.write(machine, {**files, **repositories(machine)}, SCRATCH)
+        result = machine.children.run(command, timeout=TIMEOUT, accept=range(256))
+    finally:
+        shutil.rmtree(machine.root + SCRATCH, ignore_errors=True)
+    # dnf also fails after a good simulation, because the answer was "no".
+    if result.code and b"Operation aborted" not in result.stdout + result.stderr:
+        raise errors.Failed(
+            f"{tool} cannot install the packages: {_cause(result.stdout + result.stderr)}",
+            remedy=f"update the first machine with '{tool} update', or install the same .rpm here")
+
+
+@remote
+def install(machine: Machine, requests: dict[str, str], files: dict[str, Any]) -> None:
+    """Add the missing repositories and install the packages."""
+    tool = manager(machine)
+    _make_directory(machine)
+    repository_files.write(machine, _missing(machine, files))
+    result = machine.children.run(
+        _command(tool, requests, *(["--assumeyes"] if tool == "dnf" else [])),
+        timeout=TIMEOUT, accept=range(256))
+    machine.files.write_atomic(LOG, result.stdout + result.stderr, 0o600)
+    # zypper: 102 and 103 ask for a reboot or a restart after a successful installation.
+    if result.code not in (0, 102, 103):
+        raise errors.Failed(f"cannot install the packages: {_cause(result.stderr)}",
+                            remedy=f"see {LOG}, fix the cause and repeat the command")

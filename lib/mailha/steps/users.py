@@ -1,0 +1,180 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Give the standby the users and groups of the source, with the same uids and gids.
+
+The shared disk stores numbers, not names. The source is never changed.
+"""
+
+from __future__ import annotations
+
+import itertools
+import shlex
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from mailha import errors
+from mailha.site.node import SiteNode
+from mailha.site.packages import matcher
+from mailha.steps import renumbering
+from mailha.steps.step import Step
+
+_is_os_account = matcher("""
+    root nobody nogroup nfsnobody systemd-* messagebus dbus sshd _ssh ssh ssh_keys hacluster
+    haclient coroqnetd _apt polkitd chrony _chrony ntp ntpsec _rpc rpc rpcuser statd tss uuidd
+    syslog input kvm render sgx clock netdev tcpdump dhcpcd avahi* usbmux fwupd-refresh landscape
+    pollinate lxd docker rdma plocate mlocate sssd cockpit-* setroubleshoot libstoragemgmt
+""".split())
+
+FIRST_HUMAN = 1000
+RESERVED = (0, 65534)
+"""The ids of root and nobody, which never change."""
+SPARE_SYSTEM, SPARE_HUMAN = 500, 50000
+"""Where the search for a free id starts: far from the ids that the source will assign next."""
+TIMEOUT = 3600.0
+
+
+def is_os_account(name: str) -> bool:
+    """Return whether a user or group belongs to the operating system, so its id may differ."""
+    return bool(_is_os_account(name))
+
+
+class PasswdEntry(NamedTuple):
+    """A line of /etc/passwd."""
+
+    uid: int
+    gid: int
+    comment: str
+    home: str
+    shell: str
+
+    @property
+    def is_system(self) -> bool:
+        """True for the account of a service."""
+        return self.uid < FIRST_HUMAN or self.shell.endswith(("/nologin", "/false"))
+
+
+class AccountFiles:
+    """The local users and groups of a node, by name."""
+
+    def __init__(self, passwd: str, group: str) -> None:
+        self.users = {row[0]: PasswdEntry(int(row[2]), int(row[3]), *row[4:])
+                      for row in _rows(passwd, 7) if row[3].isdigit()}
+        self.uids = {name: user.uid for name, user in self.users.items()}
+        self.gids = {row[0]: int(row[2]) for row in _rows(group, 4)}
+        self.members = {row[0]: row[3].split(",") for row in _rows(group, 4)}
+
+
+def _rows(text: str, width: int) -> list[list[str]]:
+    rows = [line.split(":") for line in text.splitlines() if not line.startswith(("#", "+", "-"))]
+    return [row for row in rows if len(row) == width and row[2].isdigit()]
+
+
+def _read(node: SiteNode) -> AccountFiles:
+    return AccountFiles(node.run("cat /etc/passwd"), node.run("cat /etc/group"))
+
+
+@dataclass
+class UserPlan:
+    """What changes on the standby.
+
+    create, renumber: for the confirmation screen. uids, gids: the new ids of existing accounts.
+    commands: create users, groups and memberships, after the renumbering.
+    """
+
+    create: list[str] = field(default_factory=list)
+    renumber: list[str] = field(default_factory=list)
+    uids: dict[str, int] = field(default_factory=dict)
+    gids: dict[str, int] = field(default_factory=dict)
+    commands: list[list[str]] = field(default_factory=list)
+
+
+def _new_ids(source: dict[str, int], standby: dict[str, int]) -> dict[str, int]:
+    """Return the new id of each user, or of each group, that must change on the standby."""
+    wanted = {name: number for name, number in source.items() if not is_os_account(name)}
+    claimed = set(wanted.values()).difference(RESERVED)
+    used = {*source.values(), *standby.values()}
+    changes = {}
+    for name, number in standby.items():
+        if name in wanted:
+            if wanted[name] != number:
+                changes[name] = wanted[name]
+        elif number in claimed and source.get(name) != number:
+            start = SPARE_SYSTEM if number < FIRST_HUMAN else SPARE_HUMAN
+            changes[name] = next(spare for spare in itertools.count(start) if spare not in used)
+            used.add(changes[name])
+    return changes
+
+
+def compare(source: AccountFiles, standby: AccountFiles) -> UserPlan:
+    """Return the changes that make the standby's accounts match those of the source."""
+    changes = UserPlan(uids=_new_ids(source.uids, standby.uids),
+                       gids=_new_ids(source.gids, standby.gids))
+    changes.renumber = [
+        *(f"{name} {standby.uids[name]} -> {uid}" for name, uid in changes.uids.items()),
+        *(f"group {name} {standby.gids[name]} -> {gid}" for name, gid in changes.gids.items())]
+    groups = set(standby.gids)
+    for name, gid in source.gids.items():
+        if name not in groups and not is_os_account(name):
+            changes.commands.append(["groupadd", "--non-unique", "--gid", str(gid), name])
+            groups.add(name)
+    group_names = {gid: name for name, gid in reversed(source.gids.items()) if name in groups}
+    users = {name: user for name, user in source.users.items() if not is_os_account(name)}
+    for name, user in users.items():
+        if name not in standby.users:
+            changes.create.append(name)
+            # Without --password the account is locked.
+            changes.commands.append([
+                "useradd", *(["--system"] if user.uid < FIRST_HUMAN else []), "--non-unique",
+                "--no-create-home", "--no-user-group", "--no-log-init", "--uid", str(user.uid),
+                "--gid", group_names.get(user.gid, "65534"), "--comment", user.comment,
+                "--home-dir", user.home or "/", "--shell", user.shell, name])
+    for group, members in source.members.items():
+        changes.commands += [
+            ["usermod", "--append", "--groups", group, name] for name in members
+            if group in groups and name in users and users[name].is_system
+            and name not in standby.members.get(group, ())]
+    return changes
+
+
+def plan(source: SiteNode, standby: SiteNode) -> UserPlan:
+    """Return what CreateUsers will do. Changes nothing; raises errors.Failed if it cannot work."""
+    changes = compare(_read(source), _read(standby))
+    if changes.renumber:
+        blockers = standby.call(renumbering.blockers, uids=changes.uids, gids=changes.gids)
+        if blockers:
+            raise errors.Failed(
+                f"accounts on {standby.name} need another uid or gid, but have processes outside "
+                f"any service: {errors.listed(blockers)}",
+                remedy=f"on {standby.name}: end these processes and their login sessions, and log "
+                       "in directly as root if you need a shell there")
+    return changes
+
+
+class CreateUsers(Step):
+    """Create the source's users and groups on the standby, and renumber those that differ."""
+
+    title = "Create the users and groups with the same ids"
+    interruptible = False
+
+    def __init__(self, standby: SiteNode, source: SiteNode) -> None:
+        super().__init__(standby)
+        self._source = source
+
+    def done(self) -> bool:
+        """Return whether all accounts match and no renumbering is unfinished."""
+        changes = compare(_read(self._source), _read(self.node))
+        return not (changes.renumber or changes.commands or self.node.exists(renumbering.JOURNAL))
+
+    def apply(self) -> str | None:
+        """Finish an interrupted renumbering, renumber, and create the missing accounts."""
+        remarks = []
+        if self.node.exists(renumbering.JOURNAL):
+            remarks += self.node.call(renumbering.resume, timeout=TIMEOUT)
+        changes = plan(self._source, self.node)
+        if changes.renumber:
+            remarks += self.node.call(renumbering.renumber, timeout=TIMEOUT,
+                                      uids=changes.uids, gids=changes.gids)
+        if changes.commands:
+            # On stdin, because thousands of users exceed the size of an argument.
+            self.node.run("sh -eu; sync", timeout=TIMEOUT,
+                          stdin="".join(f"{shlex.join(argv)}\n" for argv in changes.commands))
+        return "; ".join(remarks) or None
