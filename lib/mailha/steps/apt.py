@@ -130,7 +130,8 @@ def _simulate(machine: Machine, requests: dict[str, str], options: list[str]) ->
     has_failed = update.code or b"W: Failed" in update.stderr
     result = _run(machine, "apt-get", *options, "--simulate", *_INSTALL, *_arguments(requests))
     output = os.fsdecode(result.stdout + result.stderr)
-    outdated, unknown = [], []
+    outdated: list[str] = []
+    unknown: list[str] = []
     if result.code:
         offers = re.findall(r"(?m)^ *(\S+) \| *(\S+) \|.* Packages$", os.fsdecode(
             _run(machine, "apt-cache", *options, "madison", *requests).stdout))

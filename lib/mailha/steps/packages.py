@@ -69,7 +69,7 @@ def list_software(machine: Machine, machine_sources: list[str]) -> dict[str, Any
     database = PackageDatabase(machine)
     database.reassign(machine_sources)
     text = os.fsdecode(machine.files.read("/etc/os-release"))
-    release = dict(re.findall(r"(?m)^(\w+)=\"?([^\"\n]*)", text))
+    release: dict[str, str] = dict(re.findall(r"(?m)^(\w+)=\"?([^\"\n]*)", text))
     version = release.get("VERSION_ID") or release.get("VERSION_CODENAME", "")
     if machine.files.exists(f"{DPKG}/status"):
         manager, architecture = "apt", apt.architecture(machine)
