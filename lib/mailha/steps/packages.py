@@ -70,7 +70,7 @@ def list_software(machine: Machine, machine_sources: list[str]) -> dict[str, Any
     database.reassign(machine_sources)
     text = os.fsdecode(machine.files.read("/etc/os-release"))
     release: dict[str, str] = dict(re.findall(r"(?m)^(\w+)=\"?([^\"\n]*)", text))
-    version = release.get("VERSION_ID") or release.get("VERSION_CODENAME", "")
+    version = release.get("VERSION_ID", release.get("VERSION_CODENAME", ""))
     if machine.files.exists(f"{DPKG}/status"):
         manager, architecture = "apt", apt.architecture(machine)
         details = apt.details(machine)
