@@ -12,9 +12,11 @@ sync        configuration that follows the active node
 prove       the faults of any Pacemaker cluster, played before they happen
 why         what happened in any Pacemaker cluster, and what caused it
 product     what the administrator's commands know of a product; products: one line for each
+site        the model of a pair, the inventory of its site, and the two agents that run a site
 check       whether a cluster is safe now: what its nodes and Pacemaker say, and the rules
 drill       a failover on purpose, with messages all the while
-setup       from two machines to a cluster that keeps mail available
+steps       what can be done to a node, each with done() and apply(); the runner
+operations  setup, the move of a site, its extension: a list of steps each
 cli         the tool mailha: one module a command
 
 mailha.loading knows in which module each agent is declared.

@@ -21,7 +21,8 @@ import time
 from typing import Any
 
 ELSEWHERE = {"config-sync": "mailha.sync.agent", "cyrus-storage": "mailha.cyrus.storage_agent",
-             "fencing-guard": "mailha.cluster.guard"}
+             "fencing-guard": "mailha.cluster.guard", "site-mounts": "mailha.site.mounts_agent",
+             "site-services": "mailha.site.services_agent"}
 """The modules that declare the agents of no product. The agent of a product is declared in its
 package, in the module `agent`, and a fence agent in mailha.fencing: always as AGENT."""
 

@@ -27,8 +27,7 @@ from mailha.services.service import Service
 class Primitive:
     """A resource as `mailha setup` writes it.
 
-    operations: as in "start timeout=60s". in_front: whether it stays outside of the group: it runs
-    where the address is, and goes on while only the mail server is restarted.
+    operations: as in "start timeout=60s".
     """
 
     name: str
@@ -36,32 +35,19 @@ class Primitive:
     operations: Sequence[str]
     parameters: dict[str, str] = field(default_factory=dict)
     meta: dict[str, str] = field(default_factory=dict)
-    in_front: bool = False
 
 
 @dataclass
 class Volume:
-    """A disk of the mail. place: where it is mounted. directories: what is bound from there."""
+    """A mail disk. place: where it is mounted. directories: what is bound from there.
+
+    resource: the Filesystem resource that mounts it.
+    """
 
     device: str
     place: str
     directories: Sequence[str]
-
-
-@dataclass
-class Move:
-    """What `mailha setup` moves to the disk of the cluster, and what it changes.
-
-    directories: those that move. address: the one that the configuration names already, "" for
-    none. files: the new text of changed files, by path. single: (from, to) for single files that
-    move into one of the directories. links: those of them that a symbolic link takes the place of.
-    """
-
-    directories: Sequence[str]
-    address: str = ""
-    files: dict[str, str] = field(default_factory=dict)
-    single: Sequence[Sequence[str]] = ()
-    links: Sequence[str] = ()
+    resource: str = ""
 
 
 @dataclass
@@ -120,8 +106,6 @@ class Product:
     """The service that upgrades the data, or the only one: at its start versions are compared."""
     has_mailboxes: bool = True
     """Whether it is a mail server. Others move with one."""
-    in_front: bool = False
-    """Whether it moves with each mail server that does not have one of its own, as Postfix does."""
     needs: Sequence[Product] = ()
     """What has to run before it in the same group, such as its database."""
     may_need: Sequence[Product] = ()
@@ -139,18 +123,9 @@ class Product:
 
     other_units: Sequence[str] = ()
     """Units of other software that it uses, and that stop after its own."""
-    at_boot: Sequence[str] = ()
-    """The units that must not start at boot any more, if those are not all of its units."""
-    needs_mount: bool = False
-    """Whether its unit has to insist on the disk, because its agent does not."""
-    after_address: bool = False
-    """Whether it may be bound to the address of the cluster, which has to be there first then.
-    Where it listens on all addresses, the address comes up after it."""
-    new_user: str = "as before, on the node with the mail."
+    new_user: str = "as before, on the active node."
     """How a user with a password is added in the cluster. {address}: that of the mail.
     {realm}: see Accounts."""
-    include: str = ""
-    """Files that config-sync has to carry whatever else holds for them."""
 
     @property
     def type(self) -> str:
@@ -259,37 +234,41 @@ class Product:
         """Return what of may_need it uses on the same machine."""
         return ()
 
-    def move(self, machine: Machine) -> Move:
-        """Return what moves to the disk of the cluster, and what changes. Raises errors.Failed."""
-        return Move([each for each in self.directories if machine.files.exists(each)])
+    def runs_unit(self, unit: str) -> bool:
+        """Return whether its agent starts and stops a unit."""
+        return any(fnmatch(unit, pattern) for pattern in (*self.units, *self.other_units))
+
+    def address(self, machine: Machine) -> str:
+        """Return the address that its configuration demands, "" if any will do."""
+        return ""
+
+    def databases(self, machine: Machine) -> list[str]:
+        """Return its directories that belong on the first of several disks.
+
+        Raises errors.Failed for settings with which a failover would lose mail.
+        """
+        return []
 
     def journals_data(self, directories: Collection[str]) -> bool:
         """Tell whether a new disk with these directories is to write the data to its journal, too.
 
-        Then a power cut leaves no half-written files. Each write costs twice as much, and databases
-        have a journal of their own.
+        Then a power cut leaves no half-written file: no empty lock for which a Maildir waits two
+        minutes, and no mailbox that Cyrus refuses to open. A database commits four times slower.
         """
-        return False
+        return True
 
-    def settle(self, address: str) -> str:
-        """Return a shell script for both machines, called when the mail has moved.
-
-        address: that of the mail clients.
-        """
-        return ""
-
-    def resources(self, machine: Machine, volumes: Sequence[Volume], enabled: str
+    def resources(self, machine: Machine, volumes: Sequence[Volume], units: Collection[str]
                   ) -> list[Primitive]:
         """Return the resources that run it, in their order.
 
-        enabled: the units that started at boot before there was a cluster, as systemctl lists them.
+        units: those that run or start at boot on the single server.
         """
         return [self.primitive()]
 
     def primitive(self, parameters: dict[str, str] | None = None) -> Primitive:
         """Return the resource of its own agent."""
         return Primitive(self.resource, self.type, operations(self.agent), parameters or {},
-                         {"priority": "1"} if self.has_mailboxes else {}, self.in_front)
+                         {"priority": "1"} if self.has_mailboxes else {})
 
 
 class ManagedResource:

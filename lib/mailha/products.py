@@ -13,6 +13,7 @@ from mailha.mariadb.product import PRODUCT as MARIADB
 from mailha.node.machine import Machine
 from mailha.postfix.product import PRODUCT as POSTFIX
 from mailha.product import Product
+from mailha.services.contents import MAILSERVER, SERVICES_AGENT
 
 PRODUCTS: tuple[Product, ...] = (
     KOPANO,
@@ -59,3 +60,11 @@ def in_cluster(cib: Cib) -> dict[str, Product]:
         if product is not None and not resource.is_cloned:
             found[resource.identifier] = product
     return found
+
+
+def mail_servers(cib: Cib) -> list[Resource]:
+    """Return the resources that run a mail server, with its own agent or with the general one."""
+    products = in_cluster(cib)
+    return [resource for resource in every(cib)
+            if resource.identifier in products and products[resource.identifier].has_mailboxes
+            or resource.agent == SERVICES_AGENT and resource.value("part") == MAILSERVER]

@@ -11,8 +11,8 @@ import pytest
 from sync_node import SyncNode
 
 from mailha import errors
-from mailha.site import accounts
-from mailha.site.contents import Contents
+from mailha.sync import accounts
+from mailha.services.contents import Contents
 
 CONTENTS = Contents(address="198.51.100.10", nodes=("alice", "bob"),
                     mounts={"/home": "/srv/disk/home"})

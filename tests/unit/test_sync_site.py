@@ -14,8 +14,9 @@ import pytest
 from sync_node import RESOURCE, SyncNode, bring
 
 from mailha import errors
-from mailha.site import accounts, contents
-from mailha.site.contents import Contents
+from mailha.sync import accounts
+from mailha.services import contents
+from mailha.services.contents import Contents
 from mailha.sync import digests, hooks, receiving
 from mailha.sync.generation import SyncState
 from mailha.sync.scanning import EVERYTHING, Scanner

@@ -13,12 +13,9 @@ from mailha.cyrus.product import storage
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.node.systemd import Unit
-from mailha.product import MailboxState, ManagedResource, Move, Primitive, Product, Volume
+from mailha.product import MailboxState, ManagedResource, Primitive, Product, Volume
 
 BM_INI = f"{profile.CONFIGURATION_DIRECTORY}/{configuration.NAME}"
-
-PACKAGES = "/var/spool/bluemind-pkgs"
-"""Programs for users to download, which BlueMind's packages lay there."""
 
 TIMEOUT = 30.0
 """Seconds for the database of packages."""
@@ -41,22 +38,20 @@ class BluemindProduct(Product):
         """Return the closed and the mended mailboxes of its Cyrus; BlueMind 5 has none."""
         return mending.states(machine, cib, self.type, unknown)
 
-    def move(self, machine: Machine) -> Move:
-        """Return the directories that the installed release shares, and those with users' files.
+    def databases(self, machine: Machine) -> list[str]:
+        """Return the directory of its PostgreSQL."""
+        return [profile.POSTGRESQL_DATA]
 
-        The address is the one under which BlueMind was installed.
-        """
-        release = profile.of_release(self.installed_version(machine, TIMEOUT).release)
-        paths = [profile.POSTGRESQL_DATA, *release.directories, *profile.FURTHER, PACKAGES]
+    def address(self, machine: Machine) -> str:
+        """Return the address under which BlueMind was installed."""
         try:
             settings = configuration.parse(machine.files.read(BM_INI))
         except FileNotFoundError:       # BlueMind was installed here, and not set up
             settings = configuration.parse(b"")
         named = dict(settings.addresses()).get("host", "")
-        return Move([each for each in paths if machine.files.exists(each)],
-                    address="" if named in ("localhost", "127.0.0.1", "::1") else named)
+        return "" if named in ("localhost", "127.0.0.1", "::1") else named
 
-    def resources(self, machine: Machine, volumes: Sequence[Volume], enabled: str
+    def resources(self, machine: Machine, volumes: Sequence[Volume], units: Collection[str]
                   ) -> list[Primitive]:
         """Return the check of the storage, as long as the release has a Cyrus, and BlueMind."""
         release = profile.of_release(self.installed_version(machine, TIMEOUT).release)
@@ -77,8 +72,4 @@ PRODUCT = BluemindProduct(
     directories=(profile.DOCUMENTS, profile.CYRUS_SPOOL, profile.POSTGRESQL_DATA),
     resource="bluemind_services", keeper=profile.CORE, contains=("Cyrus", "Postfix"),
     other_units=("postfix*.service", "nginx.service", "postgresql*.service"),
-    # BlueMind's packages see to the units of its target.
-    at_boot=("bluemind.target", "postfix.service", "bm-nginx.service", "nginx.service",
-             "bm-postgresql.service", "postgresql.service"),
-    new_user="in the administration console, https://{address}/adminconsole/, as before.",
-    after_address=True)
+    new_user="in the administration console, https://{address}/adminconsole/, as before.")

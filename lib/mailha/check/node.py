@@ -15,9 +15,10 @@ from fnmatch import fnmatch
 from typing import Any, Callable, Iterable
 
 from mailha import errors
-from mailha.check import block_lists, certificates, logins, mailboxes, neighbours, settings
+from mailha.check import block_lists, certificates, logins, mailboxes, neighbours, settings, site
 from mailha.check.logins import Logins
 from mailha.check.neighbours import Neighbour
+from mailha.check.site import SiteFacts
 from mailha.cluster import disks, mirrors, stonith
 from mailha.cluster.cib import Cib, Resource, every
 from mailha.node import drbd, systemd
@@ -90,7 +91,7 @@ class Facts:
     why another node could not take over a resource of DRBD, "" if it could. addresses: all that it
     has. neighbours: what runs beside the cluster's own, None where that is not known. one_node: the
     names of those that are to run on one node alone. dangers: as in mailha.check.settings.
-    certificates, block_lists, logins, mailboxes: see the modules with these names.
+    certificates, block_lists, logins, mailboxes, site: see the modules with these names.
     """
 
     node: str
@@ -112,6 +113,7 @@ class Facts:
     dangers: list[list[str]] = field(default_factory=list)
     mailboxes: dict[str, MailboxState] = field(default_factory=dict)
     logins: Logins = field(default_factory=Logins)
+    site: SiteFacts = field(default_factory=SiteFacts)
     unknown: list[str] = field(default_factory=list)
 
     def to_json(self) -> str:
@@ -143,6 +145,7 @@ def parse(document: str) -> Facts:
             mailboxes={name: MailboxState(**_known(MailboxState, each))
                        for name, each in given.get("mailboxes", {}).items()},
             logins=Logins(**_known(Logins, given.get("logins", {}))),
+            site=SiteFacts(**_known(SiteFacts, given.get("site", {}))),
             unknown=list(given["unknown"]))
     except (ValueError, TypeError, KeyError, AttributeError):
         raise errors.Failed("this is not what 'mailha check --facts' prints",
@@ -173,7 +176,7 @@ def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts
     if cib is not None:
         known = cib
         parts += [lambda: _disks(machine, known, facts), lambda: _units(machine, known, facts),
-                  lambda: _neighbours(machine, known, facts),
+                  lambda: (_site if site.is_whole(known) else _neighbours)(machine, known, facts),
                   lambda: facts.mailboxes.update(
                       mailboxes.collect(machine, known, used, facts.unknown))]
         if any(each.agent == mirrors.AGENT for each in every(cib)):
@@ -276,6 +279,11 @@ def _neighbours(machine: Machine, cib: Cib, facts: Facts) -> None:
     facts.neighbours = neighbours.collect(machine, cib)
 
 
+def _site(machine: Machine, cib: Cib, facts: Facts) -> None:
+    """Find out what is not the operating system here, and does not move with the mail."""
+    facts.site = site.collect(machine, cib, facts.node)
+
+
 # What has to be alike on all nodes
 
 def _versions(machine: Machine, used: Iterable[Product], facts: Facts) -> None:
@@ -370,6 +378,8 @@ def _passwords(machine: Machine, cib: Cib | None, used: Iterable[Product], facts
     """Find out whether users' passwords are in a file of this node, and not on the mail's disk."""
     shared = [each.value("directory") for each in disks.filesystems(cib)] if cib else []
     file = next(filter(None, (each.accounts(machine, TIMEOUT).sasldb for each in used)), "")
+    if cib is not None and site.is_whole(cib):
+        return          # config-sync copies the file, and setup has fixed the realm
     if not file or any(file.startswith(f"{each.rstrip('/')}/") for each in shared if each) \
             or not machine.files.exists(file):
         return

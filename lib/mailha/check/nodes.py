@@ -5,13 +5,13 @@ from __future__ import annotations
 
 from typing import Callable, Iterator, Mapping
 
-from mailha.check import block_lists, certificates, logins, neighbours, postfix, settings
+from mailha.check import block_lists, certificates, logins, neighbours, postfix, settings, site
 from mailha.check.cluster import Situation
 from mailha.check.finding import NOTE, WARNING, Finding
 from mailha.check.node import UNKNOWN, Facts
 from mailha.cluster.cib import every
 from mailha.cluster.stonith import COROSYNC
-from mailha.products import MAIL_SERVERS, in_cluster
+from mailha.products import MAIL_SERVERS, mail_servers
 
 NOT_COMPARED = "not-compared"
 """The check that says that a node was not asked."""
@@ -26,6 +26,7 @@ def examine(found: Situation, moments: Mapping[str, float]) -> Iterator[Finding]
     moments: by node, what this node's clock said when the other one told its time.
     """
     yield from differences(found.facts)
+    yield from site.examine({node: each.site for node, each in found.facts.items()})
     beside = {node: each.neighbours for node, each in found.facts.items()
               if each.neighbours is not None}
     known = {name for each in found.facts.values() for name in each.one_node}
@@ -57,8 +58,8 @@ def _is_set_up(found: Situation) -> bool:
 
 def homes(found: Situation) -> set[str]:
     """Return the nodes with mail; with several mail servers there may be more than one."""
-    return {node for name, product in in_cluster(found.cib).items() if product.has_mailboxes
-            for node in found.status.places.get(name, ())}
+    return {node for server in mail_servers(found.cib)
+            for node in found.status.places.get(server.identifier, ())}
 
 
 def differences(facts: Mapping[str, Facts]) -> Iterator[Finding]:

@@ -6,8 +6,8 @@ from __future__ import annotations
 import argparse
 import json
 import sys
-from typing import Sequence
 from dataclasses import asdict
+from typing import Sequence
 
 from mailha import errors
 from mailha.check import examine, node
@@ -16,8 +16,8 @@ from mailha.check.finding import CRITICAL, LEVELS, NOTE, WARNING, Finding
 from mailha.check.node import Facts
 from mailha.cli.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.setup import move
-from mailha.setup.host import KEY
+from mailha.operations import move
+from mailha.site.node import KEY
 
 DESCRIPTION = """\
 Say if this cluster is safe now. Each finding has its reason and the command

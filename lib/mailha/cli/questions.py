@@ -13,7 +13,7 @@ from typing import Callable, Iterable, Iterator, Sequence, TypeVar
 from mailha import errors
 from mailha.cli.terminal import WIDTH
 from mailha.node.machine import Machine
-from mailha.setup.host import DIRECTORY
+from mailha.site.node import DIRECTORY, Unreachable
 
 REMEMBERED = f"{DIRECTORY}/answers"
 
@@ -77,7 +77,7 @@ class Questions:
             if wrong:
                 raise errors.Failed(f"{name}: {wrong}", remedy=f"write '{name}: ...' ({text}) into "
                                     "the file of --answers")
-            return self._remember(name, answer)
+            return self.remember(name, answer)
         numbers = {str(number): each for number, each in enumerate(listed, 1)}
         while True:
             answer = read(f"{text}{f' [{default}]' if default else ''}: ", OTHERWISE) or default
@@ -85,12 +85,17 @@ class Questions:
                 answer = " ".join(numbers.get(word, word) for word in answer.split())
             wrong = _trouble(check, answer) if answer else "there is no default"
             if not wrong:
-                return self._remember(name, answer)
+                return self.remember(name, answer)
             print(f"  {wrong}", flush=True)
 
     def known(self, name: str) -> str:
         """Return the answer of an earlier call, "" if there is none."""
         return self._known.get(name, "")
+
+    def given(self, prefix: str) -> dict[str, str]:
+        """Return the answers in the file of --answers whose names begin so, by the rest of it."""
+        return {name[len(prefix):]: answer for name, answer in (self._given or {}).items()
+                if name.startswith(prefix)}
 
     def is_given(self, name: str) -> bool:
         """Tell whether there is an answer, in the file of them or from an earlier call."""
@@ -110,7 +115,7 @@ class Questions:
         while True:
             try:
                 return step()
-            except Hopeless:
+            except (Hopeless, Unreachable):
                 raise
             except errors.Failed as error:
                 self._failed = True
@@ -183,10 +188,11 @@ class Questions:
         """Propose two answers in each other's place the next time, if there are any."""
         if one in self._known and other in self._known:
             first, second = self._known[one], self._known[other]
-            self._remember(one, second)
-            self._remember(other, first)
+            self.remember(one, second)
+            self.remember(other, first)
 
-    def _remember(self, name: str, answer: str) -> str:
+    def remember(self, name: str, answer: str) -> str:
+        """Keep an answer for the next call, and return it."""
         if self._known.get(name) != answer:
             self._known[name] = answer
             self._save()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha setup``: two machines with a mail server become a cluster, in one conversation.
+"""``mailha setup``: a mail server and a second machine become a cluster, in one conversation.
 
 Each step looks first whether it is done already, so a call that was interrupted, by the restart of
 this machine for example, is simply repeated.
@@ -9,51 +9,47 @@ from __future__ import annotations
 
 import argparse
 import ipaddress
+import logging
 import os
 import re
 import signal
 import socket
 import sys
-from typing import Callable, Sequence
-from xml.etree import ElementTree
+from typing import Sequence
 
-import mailha
 from mailha import errors
 from mailha.check import examine, nodes
 from mailha.check.neighbours import BY_SETUP
-from mailha.check.node import UNKNOWN
-from mailha.cli import questions, setup_logins, setup_neighbours
+from mailha.cli import questions, setup_running, setup_screen
 from mailha.cli.questions import Questions
-from mailha.cli.setup_fencing import FencingQuestions
-from mailha.cli.setup_mail import Mail
+from mailha.cli.setup_site import SiteQuestions
 from mailha.cli.terminal import Terminal
+from mailha.cluster.cib import CibUnreadable
 from mailha.node.machine import Machine
-from mailha.product import Product
-from mailha.products import MAIL_SERVERS, independent
-from mailha.setup import (afterwards, answering, configuration, corosync, data, drbd, letters,
-                          move)
-from mailha.setup.corosync import CommonNetwork
-from mailha.setup.host import (DIRECTORY, KEY, SetupHost, admit, fingerprint, how_to_install,
-                               in_time, leave, public_key)
-from mailha.setup.interruptions import SIGNALS
-from mailha.setup.mailgroup import MailGroup
-from mailha.setup.neighbours import Pair, trouble
-from mailha.setup.undo import undo
+from mailha.operations import afterwards, extend, move, preflight, setup
+from mailha.operations.undo import undo
+from mailha.products import mail_servers
+from mailha.site import model, render
+from mailha.site.devices import BMC_PASSWORD, PASSWORD
+from mailha.site.model import Pair
+from mailha.site.node import (BEFORE, DIRECTORY, KEY, LOG, CommandFailed, SiteNode, admit, answer,
+                              fingerprint, introduce, leave, local, public_key)
+from mailha.steps import alerts, corosync, runner
+from mailha.steps.corosync import CommonNetwork
+from mailha.steps.fencing import TryFencing
+from mailha.steps.interruptions import SIGNALS
+from mailha.steps.state import COMMITTED
+from mailha.steps.step import Step
 
-DESCRIPTION = f"""\
-Make this machine and another one a cluster that keeps their mail server available
-({", ".join(each.name for each in MAIL_SERVERS)}).
-It sets up Corosync, fencing, the disks with the mail on them, and the resources.
-It asks what it cannot find out, shows what it is going to load, and may be called again at
-any time: it goes on where it was, and asks for services that are new on one machine alone."""
+DESCRIPTION = """\
+Make this machine and another one a cluster that keeps a mail site available.
+Everything that is not the operating system moves with the mail. The second
+machine needs no mail software: setup installs it, and rehearses a failover
+before it commits. Call it again at any time: it resumes where it was, and
+takes in services and data that are new."""
 
 REFUSED = "Permission denied"
 """What ssh says where the other machine answers and lets nobody in yet."""
-
-SERVING = 900.0
-"""Seconds until the mail server runs in the cluster: databases may have to recover first."""
-COPIED = 600.0
-"""Seconds until the other node has the configuration."""
 
 ANSWERS = """\
 The file of --answers has lines "name: answer":
@@ -75,16 +71,19 @@ The file of --answers has lines "name: answer":
   address          address for the mail clients
   tell             mail address that is told of a failover, not on this mail server (nobody)
 and only where the default is not right:
-  mail             the machine that has the mail today (the one that has more)
+  mail             the machine that has the mail today (the one that has messages)
   erase            disks to be erased although they hold something (none)
   cluster, load    whether to make the cluster, and to move the mail (yes)
   reset.NODE       whether to restart a machine by what switches it off (yes)
-  postfix          whether a Postfix outside of a cluster that runs is to move with the
-                   mail (no)
-  neighbour.NAME   what is to become of another service, timer or cron job that one
-                   machine alone has, such as opendkim.service or /etc/cron.d/backup:
-                   mail (it moves with the mail), both (it runs on both) or stays.
-                   What is unknown has no default
+  machine          services, packages and paths that belong to the machine, and do not
+                   move with the mail (nothing)
+  move             further directories that move to the mail disk (none)
+  selinux, containers  whether to go on although SELinux is enforcing, or containers
+                   run, which do not move (no)
+  convert          whether a pair of an earlier release is to move its whole site (no)
+  postfix          whether only the Postfix of such a pair is to move with the mail (no)
+  neighbour.NAME   of earlier releases: "stays" is the same as naming it in "machine",
+                   "both" runs a service on both nodes, "mail" is what happens anyway
 
 Root of this machine has to be let in by SSH on the other one: by a key of yours,
 or by the line for the other machine that the first call prints, and then ends."""
@@ -95,13 +94,9 @@ QUESTIONS = [name for line in re.findall(r"^  (\S+(?:, \S+)*)  ", ANSWERS, re.MU
              for name in line.split(", ")]
 """The names of all questions: what ANSWERS does not explain is refused."""
 
-AGREED = ("cluster", "load", "reset.NODE", setup_neighbours.JOIN)
+AGREED = ("cluster", "load", "reset.NODE", "selinux", "containers", setup_running.CONVERT,
+          setup_running.POSTFIX)
 """The questions whose answer is yes or no."""
-
-TOOLS = {"corosync": "corosync", "cibadmin": "pacemaker-cli-utils", "mailha": "mailha",
-         "mkfs.ext4": "e2fsprogs", "lsblk": "util-linux", "ip": "iproute2", "rsync": "rsync",
-         "ssh": "openssh-client"}
-"""Programs that each machine needs, and Debian's packages with them."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
@@ -112,6 +107,10 @@ def declare(parser: argparse.ArgumentParser) -> None:
                         help="on the other machine: let the one that calls 'mailha setup' in")
     parser.add_argument("--undo", action="store_true",
                         help="before the mail has moved: take back what earlier calls have made")
+    parser.add_argument("--dry-run", action="store_true",
+                        help="ask the questions and show the steps, and change nothing")
+    parser.add_argument("--debug", action="store_true",
+                        help="show every command that runs on either machine")
     # For the calls of setup itself.
     for name in ("--answer", "--move", "--put-back"):
         parser.add_argument(name, action="store_true", help=argparse.SUPPRESS)
@@ -122,112 +121,101 @@ def needs_root(options: argparse.Namespace) -> bool:
     return True
 
 
-def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    """Do what the options say. Raises errors.MailhaError."""
+def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> int:
+    """Do what the options say; return the exit code. Raises errors.MailhaError."""
+    if options.debug:
+        logging.basicConfig(format="debug: %(message)s")
+        LOG.setLevel(logging.DEBUG)
     if options.answer:
-        terminal.line(answering.answer(machine, sys.stdin.read()))
+        terminal.line(answer(machine, sys.stdin.read()))
     elif options.move:
-        move.run(machine, terminal.say)
+        return 0 if move.run(machine, terminal.line) else 1
     elif options.put_back:
-        move.put_back(machine, terminal.say)
+        move.put_back(machine, terminal.line)
     elif options.join:
         found = admit(machine, options.join)
         terminal.say("The other machine may log in here until its setup is done. It has shown one "
                      "of these fingerprints, if it is this machine that it reaches:")
         terminal.line(found)
     else:
-        given = questions.load(options.answers) if options.answers else None
-        asked = Questions(machine, given)
-        _require_right(asked)
-        setup = Setup(machine, terminal, asked)
-        # What is under way here is to end in order, whoever wants it to.
-        for each in (signal.SIGTERM, signal.SIGHUP):
-            signal.signal(each, signal.default_int_handler)
-        try:
-            if options.undo:
-                setup.undo()
-            else:
-                setup.run()
-        except KeyboardInterrupt as error:
-            # A second Ctrl-C must not take these words away.
-            for each in SIGNALS:
-                signal.signal(each, lambda *_: None)
-            raise KeyboardInterrupt(*error.args, setup.situation()) from None
+        _converse(machine, terminal, options)
+    return 0
+
+
+def _converse(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
+    asked = Questions(machine, questions.load(options.answers) if options.answers else None)
+    _require_right(asked)
+    if options.undo and options.dry_run:
+        raise errors.Failed("--undo has no dry run", remedy="leave one of the options out")
+    # The stop of /home would end a process that has its directory there.
+    os.chdir("/")
+    conversation = Setup(machine, terminal, asked, dry_run=options.dry_run, debug=options.debug)
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    signal.signal(signal.SIGHUP, _hang_up)
+    try:
+        if options.undo:
+            conversation.undo()
+        else:
+            conversation.run()
+    except KeyboardInterrupt as error:
+        # A second Ctrl-C must not cut the way back short.
+        for number in SIGNALS:
+            signal.signal(number, lambda *_: None)
+        raise KeyboardInterrupt(*error.args, conversation.interrupt(
+            cancel=not isinstance(error, HungUp))) from None
+
+
+class HungUp(KeyboardInterrupt):
+    """The terminal is gone. That is no wish to end the move."""
+
+
+def _hang_up(*_: object) -> None:
+    raise HungUp
 
 
 def _require_right(asked: Questions) -> None:
     """Raise errors.Failed for what is wrong in the file of --answers on whatever machines."""
     asked.require_known(QUESTIONS)
     for name in AGREED:
-        asked.require_right(name, lambda _, answer: questions.neither_yes_nor_no(answer))
-    # An empty answer means the default.
-    asked.require_right("neighbour.NAME", lambda name, answer: answer and trouble(name, answer))
+        asked.require_right(name, lambda _, text: questions.neither_yes_nor_no(text))
+    asked.require_right(f"{setup_screen.EARLIER}NAME", setup_screen.earlier_trouble)
 
 
 class Setup:
     """One call."""
 
-    def __init__(self, machine: Machine, terminal: Terminal, questions: Questions) -> None:
+    def __init__(self, machine: Machine, terminal: Terminal, questions: Questions, *,
+                 dry_run: bool = False, debug: bool = False) -> None:
         self._machine = machine
         self._terminal = terminal
+        self._say = terminal.say
         self._ask = questions
-        self._here = SetupHost(machine, os.uname().nodename.partition(".")[0])
-        self._mail: Mail | None = None
+        self._dry_run = dry_run
+        self._debug = debug
+        self._here = local(machine)
+        self._moving: SiteNode | None = None
 
     def run(self) -> None:
-        """Go from what is there to a cluster with mail. Raises errors.MailhaError."""
-        done = setup_neighbours.served(self._here)
-        if done and not (self._machine.files.exists(KEY)
-                         and self._is_loaded(f"{done.agent.name}_config")):
-            self._say(f"{done.name} is set up in this cluster. 'mailha check' says whether it is "
-                      "safe, 'mailha drill' proves it.")
-            # Where the other node lets nobody in yet, it has not been compared.
-            if any(each.remedy == BY_SETUP or each.check == nodes.NOT_COMPARED
-                   for each in examine.examine(self._machine, [], login=True).findings):
-                self._compare_again(done)
+        """Go from what is there to a cluster with the whole site. Raises errors.MailhaError."""
+        is_running = self._has_mail()
+        if is_running and not self._machine.files.exists(KEY) and not self._has_work():
             return
-        other = self._other()
-        hosts = [self._here, other]
-        self._ask.require_known(QUESTIONS, [host.name for host in hosts])
-        self._require_tools(hosts)
-        group = self._group(hosts)
-        links = corosync.common(hosts)
-        if not links:
-            raise errors.Failed(f"{hosts[0].name} and {hosts[1].name} are in no common network",
-                                remedy="give both an address in one")
-        self._mail = mail = Mail(self._machine, self._terminal, self._ask, hosts, group, links)
-        # An earlier call has asked then, and gone on.
-        settled = corosync.is_made(hosts, links)
-        if settled:
-            self._cluster(hosts, links)
-        moving = [host for host in hosts if move.is_under_way(host)]
-        if moving:
-            mail.home = moving[0]
-            mail.follow()
-        elif not self._is_loaded(group.name):
-            # All that can be refused is asked for before anything changes.
-            mail.choose(settled=settled)
-            fencing = FencingQuestions(self._machine, self._terminal, self._ask, hosts)
-            fences = fencing.choose()
-            if not settled:
-                self._cluster(hosts, links)
-            fencing.prove(fences)
-            mail.move(fences)
-        self._finish(hosts, group)
-        leave(hosts)
-
-    def _compare_again(self, server: Product) -> None:
-        """Ask for what has been installed since on the node with the mail alone."""
-        other = self._other()
-        hosts = [self._here, other]
-        homes = setup_neighbours.with_mail(hosts)
-        if len(homes) != 1:
-            raise errors.Failed("it cannot be said on which node the mail runs",
-                                remedy="'mailha check' may know why")
-        hosts.remove(homes[0])
-        setup_neighbours.settle(self._terminal, self._ask,
-                                Pair(homes[0], hosts[0], server.agent.name), server.name)
-        leave([self._here, other])
+        both = [self._here, self._other()]
+        self._ask.require_known(QUESTIONS, [node.name for node in both])
+        preflight.require_tools(both)
+        original = next((node for node in both
+                         if move.is_under_way(node) or node.exists(COMMITTED)), None)
+        if original and self._dry_run:
+            self._say(f"The site of {original.name} is being moved; 'mailha setup' shows how far "
+                      "it is.")
+        elif original:
+            self._finish(original, both)
+        elif is_running:
+            setup_running.update(self._terminal, self._ask, _pair(both), dry_run=self._dry_run)
+            if not self._dry_run:
+                leave(both)
+        else:
+            self._new_pair(both)
 
     def undo(self) -> None:
         """Take back what was made before the mail has moved. Raises errors.MailhaError."""
@@ -239,30 +227,170 @@ class Setup:
         leave([self._here, other])
         self._here.run(f"rm -r {DIRECTORY}")
         self._say(f"{self._here.name} and {other.name} are as before the setup. A disk that it has "
-                  "formatted keeps what is on it, perhaps a copy of the mail.")
+                  "formatted keeps what is on it, perhaps a copy of the mail. Users, packages and "
+                  "configuration that the second machine has got stay there.")
 
-    def situation(self) -> str:
-        """Return whether the mail server runs, and what goes on, for who has interrupted this."""
-        return self._mail.situation() if self._mail else \
-            "nothing was changed in the mail server; 'mailha setup' goes on"
+    def interrupt(self, *, cancel: bool) -> str:
+        """Return what the state is after an interruption. cancel: take back a move, if possible."""
+        if self._moving is None:
+            return "The mail server runs as before; 'mailha setup' goes on."
+        if not cancel:
+            return f"The move goes on by itself on {self._moving.name}."
+        self._say("Please wait: the move is being taken back, if it is not committed yet.")
+        try:
+            return move.cancel(self._moving)
+        except errors.Failed as error:
+            return f"The state of the move was not seen ({error.reason}); 'mailha setup' shows it."
 
-    def _say(self, text: str) -> None:
-        self._terminal.say(text)
+    # A pair that runs
 
-    def _is_loaded(self, name: str) -> bool:
-        """Tell whether the cluster has a group or a resource."""
-        return bool(self._here.ask(f"cibadmin --query --xpath \"//resources//*[@id='{name}']\""))
+    def _has_mail(self) -> bool:
+        """Return whether this machine is in a cluster with a mail server, whoever has made it."""
+        try:
+            return bool(mail_servers(model.configuration(self._here)))
+        except (CommandFailed, CibUnreadable):
+            return False
+
+    def _has_work(self) -> bool:
+        """Return whether a running pair needs anything, as far as is seen without a login."""
+        running = model.configuration(self._here)
+        title = setup_running.title(running)
+        self._say(f"{title} is set up in this cluster. 'mailha check' says whether it is safe, "
+                  "'mailha drill' proves it.")
+        try:
+            site = model.read(self._here)
+        except errors.Failed:
+            return False        # no pair that setup could change
+        if not extend.is_whole(running, site) and setup_running.offer_conversion(
+                self._terminal, self._ask, site):
+            return True
+        # Where the other node lets nobody in yet, it has not been compared.
+        return any(finding.remedy == BY_SETUP or finding.check == nodes.NOT_COMPARED
+                   for finding in examine.examine(self._machine, [], login=True).findings
+                   if extend.is_whole(running, site) or finding.check != "neighbour") \
+            or setup_running.is_answered(self._ask, site)
+
+    # A new pair
+
+    def _new_pair(self, both: Sequence[SiteNode]) -> None:
+        links = corosync.common(both)
+        if not links:
+            raise errors.Failed(f"{both[0].name} and {both[1].name} are in no common network",
+                                remedy="give both an address in one")
+        for node in both:
+            corosync.require_no_resources(node)
+        mark = public_key(self._machine).split()[1]
+        joining = setup.cluster_steps(both, links)
+        asked = SiteQuestions(self._machine, self._terminal, self._ask, both, links, mark,
+                              settled=all(step.done() for step in joining[:2]))
+        had = {node: [path for path in (BMC_PASSWORD, PASSWORD) if not node.exists(path)]
+               for node in both}
+        try:
+            pair = asked.ask()
+        finally:
+            for node, paths in had.items() if self._dry_run else ():
+                node.run(f"rm -f {' '.join(paths)}")
+        changes = _changes(pair, asked)
+        preparing = [*setup.standby_steps(pair, asked.inventory, asked.conflicts), *joining]
+        trying = setup.fencing_steps(self._machine, pair.site, both)
+        formatting = setup.disk_steps(pair, both, mark, asked.disks.resource)
+        plan = move.Plan(pair.site, *_addresses(pair, both, links), mark, asked.inventory.network)
+        if self._dry_run:
+            if changes:
+                self._terminal.items(changes)
+            runner.show([*preparing, *trying, *formatting, *move.steps(pair, plan)],
+                        self._terminal.line)
+            self._say("Nothing was changed.")
+            return
+        self._prepare(pair, links, changes, preparing)
+        for step in trying:
+            self._try_fencing(step)
+        runner.run(joining[2:], self._terminal.line)
+        self._confirm_move(pair, asked)
+        for guest, host in (both, both[::-1]):
+            introduce(guest, host)
+        try:
+            runner.run(formatting, self._terminal.line)
+        except errors.Failed:
+            self._ask.forget(*asked.disk_answers)
+            raise
+        self._moving = pair.active
+        move.begin(pair.active, plan, debug=self._debug)
+        self._finish(pair.active, both)
+
+    def _prepare(self, pair: Pair, links: Sequence[CommonNetwork],
+                 changes: list[tuple[str, str]], steps: Sequence[Step]) -> None:
+        """Make the standby ready, and the machines a cluster, after one confirmation."""
+        if changes or not all(step.done() for step in steps
+                              if isinstance(step, corosync.ConfigureCorosync)):
+            networks = " and ".join(str(link.network) for link in links[:corosync.MOST_LINKS])
+            self._say(f"The mail keeps running on {pair.active.name} while setup prepares "
+                      f"{pair.standby.name}:")
+            self._terminal.items([*changes, ("  Cluster", f"Corosync talks over {networks}")])
+            if not self._ask.agree("cluster", f"prepare {pair.standby.name}, and make "
+                                   f"{pair.active.name} and {pair.standby.name} a cluster"):
+                raise errors.Failed("there is no cluster", remedy="call 'mailha setup' again")
+        runner.run(steps, self._terminal.line)
+
+    def _try_fencing(self, step: TryFencing) -> None:
+        name = step.node.name
+        remark = "(this machine: call 'mailha setup' again when it is back)" \
+            if step.node is self._here else \
+            "(if this machine restarts instead, call 'mailha setup' again)"
+        if step.done():
+            self._say(f"{step.place} is the right one for {name}: it has restarted {name}.")
+        elif self._ask.agree(f"reset.{name}", f"restart {name} now by its fencing device "
+                             f"({step.place}), to see that it is the right one {remark}"):
+            runner.run([step], self._terminal.line)
+        else:
+            self._terminal.warn(f"{step.place} was never tried: a wrong answer shows when {name} "
+                                "dies, and then nothing takes over")
+
+    def _confirm_move(self, pair: Pair, asked: SiteQuestions) -> None:
+        """Show the resources, simulate their faults, and ask the last question."""
+        site = pair.site
+        self._say("The cluster gets these resources, in this order: "
+                  + ", ".join(resource.name for resource in render.start_order(site)) + ".")
+        self._say(setup.prove(self._machine, self._here, site))
+        asked.disks.confirm()
+        devices = " and ".join(volume.device for volume in site.volumes)
+        self._say("This is the last question. After a yes")
+        self._terminal.items([
+            ("  1", f"{devices} {'is' if len(site.volumes) == 1 else 'are'} formatted, and the "
+                    f"data of {site.active} are copied there while the site runs;"),
+            ("  2", "clients are locked out for some minutes. The site runs from the copy on each "
+                    "node, and the two are compared. After any difference, error or Ctrl-C the "
+                    "single server runs again;"),
+            ("  3", f"the cluster starts the site on {site.active}, at the address {site.ip}.")])
+        if not self._ask.agree("load", f"format {devices}, move the mail of {site.active}, and "
+                               "load the configuration"):
+            self._ask.forget(*asked.disk_answers)
+            raise errors.Failed("nothing was moved and nothing loaded",
+                                remedy="call 'mailha setup' again to go on")
+
+    def _finish(self, original: SiteNode, both: Sequence[SiteNode]) -> None:
+        """Follow the move to its end, and say what comes next."""
+        self._moving = original
+        move.follow(original, self._terminal.line)
+        pair = _pair(both)
+        self._say(f"{pair.site.title} runs in the cluster, on {pair.active.name}. The original "
+                  f"directories on {original.name} are kept as *{BEFORE}; delete them when you "
+                  f"trust the cluster. {alerts.test(pair.active, pair.site.recipient)}")
+        self._terminal.items(afterwards.advice(pair))
+        self._ask.forget(setup_screen.MACHINE)
+        original.run(f"rm -f {COMMITTED}")
+        leave(both)
 
     # Both machines
 
-    def _other(self) -> SetupHost:
+    def _other(self) -> SiteNode:
         """Return the other machine, as soon as root may log in there."""
         key = public_key(self._machine)
         address = self._ask.known("other")
-        reached = address and SetupHost(self._machine, address, address).ask("hostname")
+        reached = bool(address) and not self._login_trouble(address)
         address = self._ask.ask("other", "the other machine, by name or address",
-                                check=self._trouble_with_other, settled=bool(reached))
-        host = SetupHost(self._machine, address, address)
+                                check=self._trouble_with_other, settled=reached)
+        host = SiteNode(self._machine, address, address)
         while True:
             try:
                 host.name = host.run("hostname -s")
@@ -291,128 +419,37 @@ class Setup:
         if any(address in own or ipaddress.ip_address(address.partition("%")[0]).is_loopback
                for address in found):
             return f"'{text}' is this machine"
+        trouble = self._login_trouble(text)
+        return f"nobody can log in there: {trouble}" if trouble and REFUSED not in trouble else ""
+
+    def _login_trouble(self, address: str) -> str:
+        """Return why root cannot log in at an address, "" if it can."""
         try:
-            SetupHost(self._machine, text, text).run("hostname")
+            SiteNode(self._machine, address, address).run(":")
         except errors.Failed as error:
-            if REFUSED not in error.reason:
-                return f"nobody can log in there: {error.reason}"
+            return error.reason
         return ""
 
-    def _require_tools(self, hosts: Sequence[SetupHost]) -> None:
-        """Raise errors.Failed for what is missing on a machine."""
-        for host in hosts:
-            missing = [package for program, package in TOOLS.items()
-                       if not host.ask(f"command -v {program}")]
-            if not host.ask("command -v crm || command -v pcs"):
-                missing.append("crmsh")
-            if missing:
-                raise errors.Failed(f"{host.name} has no {', '.join(missing)}",
-                                    remedy=how_to_install(host, *missing))
-            release = host.ask("mailha --version").rpartition(" ")[2]
-            if release != mailha.__version__:
-                raise errors.Failed(f"{host.name} has mailha {release or 'of no known release'}, "
-                                    f"and {self._here.name} {mailha.__version__}",
-                                    remedy="install the same release on both")
 
-    def _group(self, hosts: Sequence[SetupHost]) -> MailGroup:
-        """Return the mail server with all that moves with it.
+def _pair(both: Sequence[SiteNode]) -> Pair:
+    """Return the running pair. Raises errors.Failed while the mail runs on neither node."""
+    site = model.read(both[0])
+    for active, standby in (both, both[::-1]):
+        if active.name.lower() == site.active.partition(".")[0].lower():
+            return Pair(site, active, standby)
+    raise errors.Failed("it cannot be said on which node the mail runs",
+                        remedy="'mailha check' may know why")
 
-        Raises errors.Failed if it is not the same on both machines.
-        """
-        facts = {host.name: answering.facts(host) for host in hosts}
-        for host, seen in facts.items():
-            if UNKNOWN in seen.versions.values():
-                raise errors.Failed(f"{host} is too busy to say what is installed there: "
-                                    f"{seen.unknown[0]}", remedy="call 'mailha setup' again later")
-        installed = {name for seen in facts.values() for name in seen.versions}
-        found = independent([each for each in MAIL_SERVERS if each.name in installed])
-        if not found:
-            names = [each.name for each in MAIL_SERVERS]
-            raise errors.Failed(f"neither machine has {', '.join(names[:-1])} or {names[-1]}",
-                                remedy="install the same mail server on both")
-        optional = {each.name for each in found[0].may_need}
-        if optional & installed:
-            optional -= {name for host in hosts for name in answering.needed(host, found[0])}
-        group = MailGroup(found[0], sorted(installed - optional))
-        software = [each.name for each in group.products]
-        users = [user for each in group.products if not each.any_number for user in each.users]
-        for each in nodes.differences(facts):
-            name = each.found.partition(" ")[0]
-            # Who owns the mail may be missing on the other machine: he is made there.
-            known = all(name in seen.users for seen in facts.values())
-            if each.check == "version-differs" and name in software \
-                    or each.check == "user-differs" and name in users and known:
-                raise errors.Failed(each.found, remedy=each.remedy)
-        self._say(f"{hosts[0].name} and {hosts[1].name} have the same {group.title} "
-                  f"({facts[hosts[0].name].versions[group.title]}), and the system's users for it "
-                  "have the same numbers.")
-        return group
 
-    # The cluster
+def _addresses(pair: Pair, both: Sequence[SiteNode], links: Sequence[CommonNetwork]
+               ) -> tuple[str, str]:
+    """Return the address of the original node, and that at which it logs in to the standby."""
+    own, other = (str(links[0].cards[both.index(node)].interface.ip) for node in pair.nodes)
+    return own, pair.standby.address or other
 
-    def _cluster(self, hosts: Sequence[SetupHost], links: Sequence[CommonNetwork]) -> None:
-        if corosync.is_up(hosts):
-            self._say(f"{hosts[0].name} and {hosts[1].name} are a cluster.")
-            return
-        if not corosync.is_made(hosts, links):
-            nets = " and ".join(str(link.network) for link in links[:corosync.MOST_LINKS])
-            if not self._ask.agree("cluster", f"make {hosts[0].name} and {hosts[1].name} a cluster "
-                                   f"that talks over {nets}, in half a minute"):
-                raise errors.Failed("there is no cluster", remedy="call 'mailha setup' again")
-            corosync.make(hosts, links)
-        corosync.start(hosts)
-        self._say(f"{hosts[0].name} and {hosts[1].name} are a cluster now.")
 
-    # What is left when the configuration is loaded
-
-    def _finish(self, hosts: Sequence[SetupHost], group: MailGroup) -> None:
-        """Wait until the mail runs, and see that the other node could take over."""
-        self._say(f"Waiting for {group.title} in the cluster.")
-        self._wait(f"{group.title} does not run in the cluster", SERVING,
-                   lambda: bool(self._place(hosts, group)))
-        active = self._place(hosts, group)
-        for host in hosts:
-            if host.name != active:
-                for each in group.products:
-                    if self._is_loaded(each.resource):
-                        host.run(f"mailha guards on {each.resource}")
-        home = next(host for host in hosts if host.name == active)
-        try:
-            home.run(f"mailha sync push {group.name}_config --timeout {COPIED:.0f}",
-                     timeout=COPIED + 30)
-        except errors.Failed as error:
-            self._terminal.warn(f"the other node has not all of the configuration: {error}; "
-                                "'mailha sync status' says more")
-        home.ask(configuration.settle_command(group.name))
-        setup_logins.share(self._terminal, hosts, active)
-        other = next(host for host in hosts if host.name != active)
-        setup_neighbours.settle(self._terminal, self._ask, Pair(home, other, group.name),
-                                group.title)
-        passive = other.name
-        behind = drbd.behind(home)
-        if behind:
-            self._say(f"{group.title} serves on {active}. Until all of its disk is on {passive} "
-                      f"({behind} by now) nothing can take over. This waits for it, and may be "
-                      "interrupted and called again.")
-            self._wait("the disks are not the same", data.COPY, lambda: not drbd.behind(home))
-        self._say(f"{group.title} runs in the cluster, on {active}. "
-                  + letters.test(home, self._ask.known(letters.ANSWER)))
-        self._terminal.items(afterwards.steps(group, home, passive))
-
-    def _place(self, hosts: Sequence[SetupHost], group: MailGroup) -> str:
-        """Return the node on which the group runs with its follower, "" while it does not."""
-        said = self._here.ask("crm_mon -1 --output-as=xml", timeout=15)
-        seen = ElementTree.fromstring(said or "<none/>")
-        beside = [f"{group.name}_config", *(each.resource for each in group.in_front)]
-        members = seen.findall(f".//group[@id='{group.name}']/resource") \
-            + [each for each in seen.iter("resource") if each.get("id") in beside]
-        if any(each.get("role") != "Started" or each.get("failed") == "true" for each in members):
-            return ""
-        places = {node.get("name", "") for each in members for node in each.findall("node")}
-        return places.pop() if len(places) == 1 else ""
-
-    def _wait(self, trouble: str, seconds: float, look: Callable[[], object]) -> None:
-        """Wait until something is so; raise errors.Failed."""
-        if not in_time(seconds, look):
-            raise errors.Failed(f"{trouble} after {seconds:.0f} s",
-                                remedy="'mailha check' and 'crm_mon -1rf' say why")
+def _changes(pair: Pair, asked: SiteQuestions) -> list[tuple[str, str]]:
+    """Return what happens to the standby. Raises errors.Failed if it cannot be done."""
+    return [*setup_running.standby_changes(pair, asked.inventory),
+            *([("  Masks", f"{' '.join(asked.conflicts)}, which would take a port of the site")]
+              if asked.conflicts else [])]

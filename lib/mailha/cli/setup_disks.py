@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The part of ``mailha setup`` that asks for the disks of the mail, and prepares them."""
+"""The part of ``mailha setup`` that asks for the disks of the mail."""
 
 from __future__ import annotations
 
@@ -9,16 +9,18 @@ from mailha import errors
 from mailha.cli.questions import Hopeless, Questions
 from mailha.cli.terminal import Terminal
 from mailha.product import Volume
-from mailha.setup import data, disk, drbd
-from mailha.setup.corosync import CommonNetwork
-from mailha.setup.host import SetupHost
-from mailha.setup.mailgroup import MailGroup
+from mailha.site.node import SiteNode
+from mailha.steps import data, disk, drbd
+from mailha.steps.corosync import CommonNetwork
 
 MIRRORED = "drbd"
 """The answer of who has no disk that both machines see."""
 
 NONE = "none"
 """The answer of who has none at all."""
+
+PLACE = "/var/lib/mailha-disk"
+"""Where the first mail disk is mounted. /srv would not do, because it moves as a whole."""
 
 LOOK = 30.0
 """Seconds for which a disk without a known signature is read while somebody waits."""
@@ -28,10 +30,11 @@ class Disks:
     """The disks of both machines.
 
     links: the networks of both. mark: what tells this setup from earlier ones, whose mail may be on
-    a disk. mirrored: whether each machine has its own, and DRBD mirrors them.
+    a disk. mirrored: whether each machine has its own, and DRBD mirrors them. named: by
+    machine, the answers that name its disks.
     """
 
-    def __init__(self, terminal: Terminal, questions: Questions, hosts: Sequence[SetupHost],
+    def __init__(self, terminal: Terminal, questions: Questions, hosts: Sequence[SiteNode],
                  links: Sequence[CommonNetwork], mark: str) -> None:
         self._terminal = terminal
         self._ask = questions
@@ -40,14 +43,15 @@ class Disks:
         # The second network is mostly a cable from machine to machine.
         self._link = links[1] if links[1:] else links[0]
         self._mark = mark
-        self._named: dict[str, list[str]] = {}
+        self.named: dict[str, list[str]] = {}
         self.mirrored = False
 
-    def choose(self, home: SetupHost, group: MailGroup, directories: Sequence[str], *,
+    def choose(self, home: SiteNode, group: str, directories: Sequence[str], kept: Sequence[str], *,
                settled: bool) -> list[Volume]:
         """Return the disks, and which directories are going to be there. Nothing is changed.
 
-        home: the machine with the mail. settled: whether an earlier call has asked, and gone on.
+        home: the machine with the mail. group: how the names of the resources begin. kept: what
+        stays on the machine. settled: whether an earlier call has asked, and gone on.
         Raises errors.Failed.
         """
         self._home = home
@@ -74,19 +78,20 @@ class Disks:
         if self.mirrored:
             drbd.require(self._hosts)
             for host in self._hosts:
-                self._named[host.name] = self._of(host, free[host.name], len(directories), settled)
-            if len({len(each) for each in self._named.values()}) > 1:
+                self.named[host.name] = self._of(host, free[host.name], len(directories), settled)
+            if len({len(each) for each in self.named.values()}) > 1:
                 raise errors.Failed("the machines have different numbers of disks for the mail",
                                     remedy="name as many on each")
-            names = drbd.devices(len(self._named[self._home.name]))
+            names = drbd.devices(len(self.named[self._home.name]))
         else:
-            self._named = {host.name: names for host in self._hosts}
+            self.named = {host.name: names for host in self._hosts}
         # One directory for each disk, and all that are left for the last.
         last = len(names) - 1
-        found = [Volume(name, f"/srv/{group.name}{f'-{number + 1}' if number else ''}",
-                        tuple(directories[number:] if number == last else [directories[number]]))
+        found = [Volume(name, f"{PLACE}{f'-{number + 1}' if number else ''}",
+                        list(directories[number:] if number == last else [directories[number]]),
+                        f"{group}{f'_{number + 1}' if number else ''}_disk")
                  for number, name in enumerate(names)]
-        data.require_space(self._home, found, self._rooms())
+        data.require_space(self._home, found, self._rooms(), kept)
         self.confirm(0)
         return found
 
@@ -96,13 +101,14 @@ class Disks:
         seconds: how long a disk without a signature is read; with 0 some places are looked at.
         Raises errors.Failed.
         """
-        if self.mirrored and drbd.is_made(self._hosts, self._resource()):
+        if self.mirrored and all(drbd.is_made(host, list(map(disk.device, self.named[host.name])))
+                                 for host in self._hosts):
             return
         if seconds and self._ask.is_unattended:
             # Nobody waits, and nobody can be asked.
             seconds = data.COPY
         for host in self._hosts if self.mirrored else [self._home]:
-            for name in map(disk.device, self._named[host.name]):
+            for name in map(disk.device, self.named[host.name]):
                 if not disk.exists(host, name):
                     continue        # a volume that is going to be made
                 disk.require_free([host] if self.mirrored else self._hosts, name)
@@ -118,26 +124,6 @@ class Disks:
                     if not self._ask.repeat("erase", f"to erase {name} on {host.name}, type its "
                                             "name again", name):
                         raise errors.Failed(f"{name} holds {there}", remedy="name an empty disk")
-
-    def prepare(self, volumes: Sequence[Volume], group: MailGroup) -> None:
-        """Make the file systems, unless an earlier call has. Raises errors.Failed."""
-        if self.mirrored:
-            self._mirror()
-        hosts = [self._home] if self.mirrored else self._hosts
-        for volume in volumes:
-            name = volume.device
-            disk.require_free(hosts, name)
-            if disk.content(hosts[0], name, self._mark) == disk.LABEL:
-                continue
-            disk.erase(hosts[0], name)
-            if not disk.is_one(hosts, [name] * len(hosts)):
-                raise errors.Failed(f"{name} is not the same disk on both machines",
-                                    remedy=f"name one of the SAN; or answer '{MIRRORED}', and DRBD "
-                                           "mirrors a disk of each")
-            disk.make_file_system(hosts[0], name,
-                                  journal_data=group.server.journals_data(volume.directories))
-            same = "" if self.mirrored else "is the same disk on both machines, and "
-            self._terminal.say(f"{name} {same}has a new file system.")
 
     # What is asked
 
@@ -165,7 +151,7 @@ class Disks:
         self._terminal.items([(f"  {number}", f"{name} ({what})")
                               for number, (name, what) in enumerate(listed.items(), 1)])
 
-    def _of(self, host: SetupHost, free: Mapping[str, str], most: int, settled: bool) -> list[str]:
+    def _of(self, host: SiteNode, free: Mapping[str, str], most: int, settled: bool) -> list[str]:
         """Return the disks of one machine that are to be mirrored."""
         if free and not settled and not self._ask.is_unattended:
             self._terminal.say(f"Free on {host.name} (of a volume group, as much as the other "
@@ -177,7 +163,7 @@ class Disks:
             settled=settled, listed=[*free]).split()
 
     @staticmethod
-    def _trouble(hosts: Sequence[SetupHost], text: str, most: int) -> str:
+    def _trouble(hosts: Sequence[SiteNode], text: str, most: int) -> str:
         """Return what is wrong with an answer that names disks, so many at most; "" for nothing.
 
         Raises errors.Failed for a disk that is in use.
@@ -202,30 +188,10 @@ class Disks:
     def _rooms(self) -> list[int]:
         """Return the bytes that there are for each volume: as many as both machines have."""
         return [min(sizes) for sizes in zip(*([disk.room(host, name)
-                                               for name in self._named[host.name]]
+                                               for name in self.named[host.name]]
                                               for host in self._hosts))]
 
-    def _resource(self) -> str:
+    def resource(self) -> str:
         """Return the resource of DRBD with the disks that were named."""
         return drbd.describe(self._hosts, self._link, {
-            name: [disk.device(each) for each in found] for name, found in self._named.items()})
-
-    def _mirror(self) -> None:
-        """Let DRBD mirror disks of each machine."""
-        resource, rooms = self._resource(), self._rooms()
-        if not drbd.is_made(self._hosts, resource):
-            for size, *answers in zip(rooms, *(self._named[host.name] for host in self._hosts)):
-                names = [disk.device(answer) for answer in answers]
-                for host, answer, name in zip(self._hosts, answers, names):
-                    if not answer.startswith("/"):
-                        disk.make_volume(host, answer, size)
-                    disk.require_free([host], name)
-                    # An empty file system, too, would be found again on the mirrored disk.
-                    disk.erase(host, name)
-                if disk.is_one(self._hosts, names):
-                    raise errors.Failed(
-                        f"{names[0]} is one disk, which both machines see", remedy="it needs no "
-                        "DRBD: answer its name as the disk for the mail")
-            drbd.make(self._hosts, resource)
-        drbd.start(self._hosts, self._home, len(rooms))
-        self._terminal.say(f"DRBD copies the disk of {self._home.name} to the other machine.")
+            name: [disk.device(each) for each in found] for name, found in self.named.items()})

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The part of ``mailha setup`` that asks what switches the machines off, and tries it."""
+"""The part of ``mailha setup`` that asks what switches the machines off."""
 
 from __future__ import annotations
 
@@ -12,9 +12,10 @@ from mailha.cli.terminal import Terminal
 from mailha.cluster.fence_agents import (BMC, KEY, MANAGER, POWER, SETUP_OFFERS, SetupOffer,
                                          method_of, setup_offer)
 from mailha.node.machine import Machine
-from mailha.setup import bmc, corosync, devices, fencing
-from mailha.setup.devices import BMC_PASSWORD, PASSWORD, FencingDevice
-from mailha.setup.host import SetupHost, in_time
+from mailha.site import devices
+from mailha.site.devices import BMC_PASSWORD, PASSWORD, FencingDevice
+from mailha.site.node import SiteNode, Unreachable
+from mailha.steps import bmc, fencing
 
 NONE = "none"
 """The answer of who has nothing that switches a machine off."""
@@ -42,7 +43,7 @@ class FencingQuestions:
     """What switches each machine off. hosts: this machine first."""
 
     def __init__(self, machine: Machine, terminal: Terminal, questions: Questions,
-                 hosts: Sequence[SetupHost]) -> None:
+                 hosts: Sequence[SiteNode]) -> None:
         self._machine = machine
         self._terminal = terminal
         self._ask = questions
@@ -73,6 +74,8 @@ class FencingQuestions:
         except fencing.Swapped:
             for each in _EACH:
                 self._ask.exchange(*(f"{each}.{name}" for name in self._by_name))
+            raise
+        except Unreachable:
             raise
         except errors.Failed:
             # So that the password is asked for again.
@@ -105,7 +108,7 @@ class FencingQuestions:
 
     def _password(self, name: str, program: str) -> None:
         """Ask for a password unless both machines have it."""
-        if not all(host.ask(f"[ -x {program} ] && echo yes") for host in self._hosts):
+        if not all(host.test(f"[ -x {program} ]") for host in self._hosts):
             password = self._ask.password(name, "password of that user")
             for host in self._hosts:
                 devices.write_password(host, program, password)
@@ -130,7 +133,7 @@ class FencingQuestions:
         fencing.compare(self._by_name, found)
         return {node: [device] for node, device in found.items()}
 
-    def _reach(self, by: SetupHost, node: str, address: str, user: str, tried: bool
+    def _reach(self, by: SiteNode, node: str, address: str, user: str, tried: bool
                ) -> FencingDevice:
         """Return the device for a node's controller; ask which machine it is if that has several.
         """
@@ -145,7 +148,7 @@ class FencingQuestions:
                                "answer with a number or a name", listed=systems)
         return bmc.reach(by, node, address, user, system)
 
-    def _controller(self, host: SetupHost) -> str:
+    def _controller(self, host: SiteNode) -> str:
         """Return the address of a machine's BMC as far as it can be found out."""
         return host.ask("ipmitool lan print 2>/dev/null | sed -n 's/^IP Address  *: //p'") \
             or self._hosts[0].ask(f"getent hosts {host.name}-bmc | cut -d ' ' -f 1")
@@ -211,37 +214,8 @@ class FencingQuestions:
                                "off. The mail then waits until you have looked, and say so with "
                                "'stonith_admin --confirm NODE'.")
 
-    # The trial
 
-    def prove(self, found: Fences) -> None:
-        """Let each machine be switched off and on once: the other one first, this one last.
-
-        Raises errors.Failed if it is another machine that restarts, or none.
-        """
-        here = self._hosts[0].name
-        for node in sorted(found, key=lambda name: name == here):
-            where = fencing.place(found[node])
-            right = f"{where} is the right one for {node}: it has restarted {node}"
-            if fencing.is_tried(self._machine, node, where):
-                self._terminal.say(f"{right}.")
-                continue
-            itself = " (this machine: call 'mailha setup' again when it is back)" \
-                if node == here else \
-                " (if this machine restarts instead, call 'mailha setup' again)"
-            if not self._ask.agree(f"reset.{node}", f"restart {node} now by its fencing device "
-                                   f"({where}), to see that it is the right one{itself}"):
-                self._terminal.warn(f"{where} was never tried: a wrong answer shows when {node} "
-                                    "dies, and then nothing takes over")
-                continue
-            fencing.fire(self._machine, self._by_name, node, found[node])
-            self._terminal.say(f"{right}, and not the other machine.")
-        if not in_time(corosync.START, lambda: corosync.is_up(self._hosts)):
-            raise errors.Failed("the nodes do not see each other within "
-                                f"{corosync.START:.0f} s after the restart",
-                                remedy="'mailha check' and 'crm_mon -1rf' say why")
-
-
-def _trouble_with(by: SetupHost, text: str, most: int) -> str:
+def _trouble_with(by: SiteNode, text: str, most: int) -> str:
     """Return why a machine cannot ask an address, "" if it can. most: how many there may be."""
     if len(text.split()) > most:
         return "that is more than one address" if most == 1 else f"name {most} at most"

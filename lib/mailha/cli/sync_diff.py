@@ -27,7 +27,7 @@ from mailha.sync.cluster import NONE
 from mailha.sync.comparing import FOREIGN, ONLY_HERE, ONLY_THERE
 from mailha.sync.link import Order, PeerLink
 from mailha.sync.profiles import PROFILES, SITE
-from mailha.sync.scanning import DIRECTORY, EVERYTHING, FILE, SyncEntry, Scan, Scanner
+from mailha.sync.scanning import DIRECTORY, EVERYTHING, FILE, Scan, Scanner, SyncEntry
 from mailha.sync.selection import NOT_SELECTED, select
 from mailha.sync.settings import Places, SyncSettings
 

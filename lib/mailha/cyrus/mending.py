@@ -29,7 +29,7 @@ from mailha.cyrus.mailboxes import Mailbox, MailboxList
 from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.product import MailboxState
-from mailha.services import managers
+from mailha.services import contents, managers
 from mailha.services.service import Service
 
 COPIES = ".mailha-mended"
@@ -242,10 +242,10 @@ def _require_letters(letters: Sequence[int], places: Sequence[str]) -> None:
 
 def _mount_points(machine: Machine) -> list[str]:
     """Return where the cluster, or this node by its fstab, mounts a disk."""
-    found = []
+    found = contents.directories(machine)
     try:
         known = cib.read(machine, CIB_TIMEOUT)
-        found = [each.value("directory") for each in disks.filesystems(known)]
+        found += [each.value("directory") for each in disks.filesystems(known)]
     except errors.MailhaError:
         pass                # without a cluster there is the fstab
     try:

@@ -3,29 +3,24 @@
 
 from __future__ import annotations
 
-import os
-import re
 from typing import Collection, Iterable, Sequence
 
 from mailha import errors
 from mailha.agent.declaration import Call
 from mailha.agent.output import Output
 from mailha.cluster.cib import Cib, Resource, every
-from mailha.cyrus import (examination, imapd, master, mending, reading, saslauthd, storage_agent,
-                          upgrade)
+from mailha.cyrus import examination, master, mending, reading, saslauthd, storage_agent, upgrade
 from mailha.cyrus.agent import AGENT
 from mailha.cyrus.group import NAME
-from mailha.cyrus.imapd import SASLDB, Imapd
+from mailha.cyrus.imapd import SASLDB
 from mailha.cyrus.profile import CONFIGURATION, PROGRAM_DIRECTORIES, SERVICES, USER, unit
 from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.node.systemd import Unit
-from mailha.product import (Accounts, MailboxState, ManagedResource, Move, Primitive, Product,
-                            Volume, operations)
+from mailha.product import (Accounts, MailboxState, ManagedResource, Primitive, Product, Volume,
+                            operations)
 from mailha.services.service import Service
-
-LASTING = (imapd.DATA, imapd.METADATA, imapd.ARCHIVE, imapd.STATE, imapd.SCRIPTS)
 
 POSTFIX_SASL = ("/etc/postfix/sasl/smtpd.conf", "/etc/sasl2/smtpd.conf")
 """Where Postfix is told whom to ask for passwords."""
@@ -105,34 +100,10 @@ class CyrusProduct(Product):
         """Return the closed and the mended mailboxes of each Cyrus that runs on this node."""
         return mending.states(machine, cib, self.type, unknown)
 
-    def move(self, machine: Machine) -> Move:
-        """Return all that imapd.conf names and that has to last, as far up as it is Cyrus's own.
-
-        The passwords move, too, and become valid on both machines.
-        """
-        found = reading.read_imapd(machine, CONFIGURATION, DISK_TIMEOUT)
-        paths = [use.path for use in found.uses if use.purpose in LASTING and not use.left_out]
-        above = [os.path.dirname(path) for path in paths]
-        said = machine.children.run(["stat", "-L", "-c", "%U %n", *above], timeout=DISK_TIMEOUT,
-                                    accept=range(256)).stdout.decode("utf-8", "surrogateescape")
-        own = {line[len(USER) + 1:] for line in said.splitlines() if line.startswith(f"{USER} ")}
-        text = machine.files.read(CONFIGURATION).decode("utf-8", "surrogateescape")
-        moved = passwords(found, Move([directory if directory in own else path
-                                       for path, directory in zip(paths, above)]),
-                          text, os.uname().nodename, exists=machine.files.exists(SASLDB))
-        if not _postfix_reads_it(machine):
-            # So that saslpasswd2 goes on working without an option.
-            moved.links = [file for file, _ in moved.single]
-        return moved
-
-    def resources(self, machine: Machine, volumes: Sequence[Volume], enabled: str
+    def resources(self, machine: Machine, volumes: Sequence[Volume], units: Collection[str]
                   ) -> list[Primitive]:
         """Return the check of the storage, and Cyrus."""
         return [storage(volumes, {}), self.primitive()]
-
-    def journals_data(self, directories: Collection[str]) -> bool:
-        """Return True: a power cut can leave mailboxes that Cyrus does not open any more."""
-        return True
 
 
 class _NoLog(Output):
@@ -150,22 +121,6 @@ def _validation(machine: Machine, resource: Resource) -> Call:
                                         **environment}, machine.clock.monotonic)
     call.log = _NoLog(AGENT.name, {})
     return call
-
-
-def passwords(now: Imapd, move: Move, text: str, realm: str, *, exists: bool) -> Move:
-    """Let Cyrus's own passwords move to the disk; return what moves and changes then.
-
-    text: of imapd.conf. realm: the name under which they were made, which is that of the machine
-    unless servername says another. exists: whether there is a file with some.
-    """
-    if now.sasldb == SASLDB:
-        place = f"{now.directory}/sasldb2"
-        move.single = [(SASLDB, place)] if exists else []
-        text = _set(text, "sasl_sasldb_path", place)
-    if not now.value("servername"):
-        text = _set(text, "servername", realm)
-    move.files = {now.path: text}
-    return move
 
 
 def _postfix_reads_it(machine: Machine) -> bool:
@@ -188,14 +143,6 @@ def storage(volumes: Sequence[Volume], parameters: dict[str, str]) -> Primitive:
                      {**parameters, "device": devices})
 
 
-def _set(text: str, key: str, value: str) -> str:
-    """Return a configuration in which an option has this value, in its old place if it had one."""
-    line = f"{key}: {value}"
-    found, times = re.subn(rf"^{re.escape(key)}\s*:.*$", lambda match: line, text,
-                           flags=re.MULTILINE | re.IGNORECASE)
-    return found if times else f"{text.rstrip()}\n{line}\n"
-
-
 def _values(resource: ManagedResource, parameter: str) -> list[str]:
     """Return the values that a parameter is set to."""
     return [value for value in resource.possible(parameter) if value]
@@ -215,8 +162,6 @@ PRODUCT = CyrusProduct(
     users=(USER,), files=(CONFIGURATION, SERVICES),
     directories=("/var/lib/cyrus", "/var/spool/cyrus"), resource="cyrus_imapd", keeper=NAME,
     has_instances=True, starts=(saslauthd.UNIT,),
-    new_user="'saslpasswd2 -u {realm} -c USER' on the node with the mail; then make the mailbox, "
+    new_user="'saslpasswd2 -u {realm} -c USER' on the active node; then make the mailbox, "
              "as before. 'man mailha-cyrus' has more, and users of the system, under A user, a "
-             "password.",
-    # It has the name under which the passwords are valid, which is that of one node.
-    include=CONFIGURATION)
+             "password.")

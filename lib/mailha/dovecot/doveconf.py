@@ -163,12 +163,6 @@ class Settings:
         return [*dict.fromkeys(each["args"] for kind in ("userdb", "passdb")
                                for each in self.all.below(kind) if each["driver"] == "sql")]
 
-    def named_files(self) -> list[str]:
-        """Return the files with passwords, certificates and keys."""
-        files = [_file_of(block) for kind in ("userdb", "passdb") for block in self.all.below(kind)]
-        files += [path for each in self.certificates() for path in (each.file, each.key)]
-        return [path for path in dict.fromkeys(files) if path and "%" not in path]
-
 
 def _file_of(block: Block) -> str:
     """Return the file of a database of users, "" if it is of another kind."""

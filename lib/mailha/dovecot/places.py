@@ -108,19 +108,6 @@ def homes(settings: Settings) -> list[str]:
     return _certain(found, "")
 
 
-def scripts(settings: Settings) -> list[str]:
-    """Return the paths of Sieve scripts for all users."""
-    found = []
-    for block in settings.all.below("plugin"):
-        for key, value in block.settings.items():
-            if re.match(r"sieve_(before|after|default|global|discard)", key):
-                # "file:/PATH;active=/PATH"
-                found.append(value.partition("file:")[2].partition(";")[0] or value)
-    for block in settings.all.below("sieve_script"):
-        found.append(block["path"] or block["sieve_script_path"])
-    return [path for path in _certain(found, "") if path.startswith("/")]
-
-
 def _of_location(value: str) -> Iterator[str]:
     """Yield the paths in "maildir:~/Maildir:INDEX=/srv/index"."""
     for part in value.split(":")[1:]:

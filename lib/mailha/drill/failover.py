@@ -13,11 +13,11 @@ from mailha.cluster.cib import Cib, Resource, every
 from mailha.cluster.constraints import on_same_node
 from mailha.cluster.devices import configured_devices, ways_to_fence
 from mailha.node.machine import Machine
-from mailha.products import in_cluster, of_resource
+from mailha.products import mail_servers, of_resource
 
 ADDRESS, DISK = "ocf:heartbeat:IPaddr2", "ocf:heartbeat:Filesystem"
 WITHIN = ("ocf:mailha:fencing-guard", "ocf:mailha:cyrus-storage", "ocf:mailha:config-sync",
-          "ocf:linbit:drbd")
+          "ocf:mailha:site-mounts", "ocf:linbit:drbd")
 """What takes next to no time, or what no user waits for."""
 QUESTION = 5.0
 HISTORY = ("/usr/sbin/cibadmin", "--query", "--local", "--xpath", "//lrm_rsc_op")
@@ -47,9 +47,9 @@ def find(machine: Machine, cib: Cib) -> MovingGroup:
     """
     places = pacemaker.status(machine, QUESTION).places
     found = None
-    for name, runs in in_cluster(cib).items():
+    for name in (server.identifier for server in mail_servers(cib)):
         where = places.get(name)
-        if where and runs.has_mailboxes:
+        if where:
             near = on_same_node(cib, name)
             # DRBD runs on both nodes, and is back on the old one before the mail serves.
             members = [each for each in every(cib) if each.identifier in near

@@ -12,6 +12,7 @@ from mailha import errors
 from mailha.drill.mail import REFUSED, DrillMailbox, DrillSender, Smtp, is_put_off, words
 from mailha.drill.reasons import Reasons
 from mailha.node.machine import Machine
+from mailha.site import messages
 
 ARRIVAL = 60.0
 """Seconds in which a first letter has to be in the mailbox."""
@@ -28,22 +29,9 @@ def is_address(text: str) -> bool:
 
 
 def addresses(machine: Machine, account: str) -> list[str]:
-    """Return the addresses that an account may have.
-
-    That is its own name, else its name in each domain whose letters Postfix delivers itself. It
-    has the same configuration on all nodes.
-    """
-    if "@" in account:
-        return [account]
-    try:
-        said = machine.children.run(["postconf", "-xh", "virtual_mailbox_domains", "mydestination"],
-                                    timeout=QUESTION).stdout.decode("utf-8", "replace")
-    except errors.Failed:
-        return []
-    # A domain may also stand in a table or a file, whose name has one of these.
-    domains = [each for each in re.split(r"[\s,]+", said) if each and not re.search("[:/]", each)]
-    return [each for each in (f"{account}@{domain}" for domain in dict.fromkeys(domains))
-            if is_address(each)]
+    """Return the addresses that an account may have. All nodes have the same local domains."""
+    return [account] if "@" in account else list(filter(is_address,
+                                                        messages.addresses(machine, account)))
 
 
 def choose(machine: Machine, mailbox: DrillMailbox, candidates: Sequence[str],

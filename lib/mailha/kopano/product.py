@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from typing import Sequence
+from typing import Collection, Sequence
 
 from mailha import errors
 from mailha.cluster.cib import Cib
@@ -13,7 +13,7 @@ from mailha.kopano.profile import CONFIGURATION_DIRECTORY, DATA_DIRECTORY, SERVI
 from mailha.mariadb.product import PRODUCT as MARIADB
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
-from mailha.product import Accounts, Move, Primitive, Product, Volume
+from mailha.product import Accounts, Primitive, Product, Volume
 
 SERVER_CFG = f"{CONFIGURATION_DIRECTORY}/server.cfg"
 
@@ -21,16 +21,6 @@ LOCAL = ("", "localhost", "127.0.0.1", "::1")
 
 QUESTION = 2.0
 """Seconds for Postfix to name a setting."""
-
-SETTLE = r"""
-# While Kopano's server restarts, Kopano refuses users who exist, and for good: Postfix would return
-# their letters. Where Postfix itself knows the users, that can mean "later".
-if [ "$(postconf -h virtual_mailbox_maps 2>/dev/null)" ] \
-        && [ -z "$(postconf -n lmtp_reply_filter)" ]; then
-    echo '/^503 5\.1\.1 (.*)/ 450 4.1.1 $1' >/etc/postfix/kopano-replies
-    postconf -e 'lmtp_reply_filter = regexp:/etc/postfix/kopano-replies'
-fi
-"""
 
 
 class KopanoProduct(Product):
@@ -40,8 +30,16 @@ class KopanoProduct(Product):
         """Return the version of Kopano's server."""
         return installed.installed_version(machine, timeout)
 
-    def move(self, machine: Machine) -> Move:
-        """Return its directory, and that of the attachments."""
+    def runs_unit(self, unit: str) -> bool:
+        """Return whether the agent knows a unit; others of Kopano are services like any other."""
+        return any(unit == service.unit for service in SERVICES.values())
+
+    def journals_data(self, directories: Collection[str]) -> bool:
+        """Return False: the mail is in the database, and attachments are written synchronously."""
+        return False
+
+    def databases(self, machine: Machine) -> list[str]:
+        """Return none of its own. Raises errors.Failed unless the database is on this machine."""
         try:
             settings = cfg.read(machine, SERVER_CFG).values()
         except FileNotFoundError:
@@ -53,14 +51,12 @@ class KopanoProduct(Product):
                 f"{SERVER_CFG} has its database at {database}",
                 remedy="write 'mysql_host = localhost' if that is the same machine; else see "
                        "/usr/share/doc/mailha/examples/kopano-shared-storage")
-        attachments = settings.get("attachment_path") \
-            if settings.get("attachment_storage") != "database" else None
-        return Move([*self.directories, *([attachments] if attachments else [])])
+        return []
 
-    def resources(self, machine: Machine, volumes: Sequence[Volume], enabled: str
+    def resources(self, machine: Machine, volumes: Sequence[Volume], units: Collection[str]
                   ) -> list[Primitive]:
         """Return the resource with the services that started at boot."""
-        names = [name for name, each in SERVICES.items() if name in USUAL or each.unit in enabled]
+        names = [name for name, each in SERVICES.items() if name in USUAL or each.unit in units]
         return [self.primitive({} if set(names) == set(USUAL) else {"services": " ".join(names)})]
 
     def accounts(self, machine: Machine, timeout: float) -> Accounts:
@@ -70,10 +66,6 @@ class KopanoProduct(Product):
         except FileNotFoundError:
             return Accounts()
         return Accounts(system=settings.get("user_plugin") == "unix")
-
-    def settle(self, address: str) -> str:
-        """Let a Postfix on the same machine keep letters until Kopano is back."""
-        return SETTLE
 
     def dangers(self, machine: Machine, cib: Cib | None) -> Sequence[tuple[str, str, str]]:
         """Return a Postfix that returns letters to their senders while Kopano is restarted."""
@@ -95,6 +87,5 @@ PRODUCT = KopanoProduct(
     name="Kopano", agent=AGENT, services=SERVICES, units=("kopano-*.service",), users=("kopano",),
     files=(f"{CONFIGURATION_DIRECTORY}/*.cfg",), directories=(DATA_DIRECTORY,),
     resource="kopano_services",
-    new_user="'kopano-admin -c USER -P -e ADDRESS -f NAME' on the node with the mail, as before. "
-             "Where Kopano takes its users from the system, add them on both nodes.",
-    keeper="server", needs=(MARIADB,), after_address=True)
+    new_user="'kopano-admin -c USER -P -e ADDRESS -f NAME' on the active node, as before.",
+    keeper="server", needs=(MARIADB,))

@@ -205,7 +205,7 @@ def _danger(call: Call, machine: Machine) -> tuple[str, str]:
         settings = durability.running(machine, _socket(call, machine), call.left() / 4)
         found = durability.examine(machine, settings, ["/"])
         if not found:
-            shared = durability.moving(cib.read(machine, call.left() / 4))
+            shared = durability.moving(machine, cib.read(machine, call.left() / 4))
             found = durability.examine(machine, settings, shared)
     except errors.MailhaError as error:
         call.log.info(f"not all settings of MariaDB were examined: {error}")

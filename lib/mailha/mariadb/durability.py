@@ -18,6 +18,7 @@ from mailha import errors
 from mailha.cluster.cib import Cib, every
 from mailha.node import mounts, paths
 from mailha.node.machine import Machine
+from mailha.services import contents
 
 DATA = "/var/lib/mysql"
 """Where the data are unless datadir says something else."""
@@ -126,10 +127,10 @@ def examine(machine: Machine, settings: Mapping[str, str], shared: Sequence[str]
     return found
 
 
-def moving(cib: Cib) -> list[str]:
+def moving(machine: Machine, cib: Cib) -> list[str]:
     """Return the directories that the cluster mounts, on whatever node."""
-    return [place for each in every(cib) if each.agent == FILESYSTEM
-            for place in each.values("directory") if place]
+    return [*(place for each in every(cib) if each.agent == FILESYSTEM
+              for place in each.values("directory") if place), *contents.directories(machine)]
 
 
 def elsewhere(machine: Machine, settings: Mapping[str, str]) -> list[str]:

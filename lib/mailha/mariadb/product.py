@@ -12,7 +12,7 @@ from mailha.mariadb.agent import AGENT, SERVICE
 from mailha.mariadb.durability import Danger
 from mailha.node.machine import Machine
 from mailha.node.systemd import Unit
-from mailha.product import ManagedResource, Move, Product
+from mailha.product import ManagedResource, Product
 
 
 class MariadbProduct(Product):
@@ -24,7 +24,7 @@ class MariadbProduct(Product):
         unit = f"{resource.possible('unit')[0].removesuffix('.service')}.service"
         return {self.keeper: machine.systemd.units([unit], timeout=timeout)[unit]}
 
-    def move(self, machine: Machine) -> Move:
+    def databases(self, machine: Machine) -> list[str]:
         """Return where the data are, and the logs without which they are of no use.
 
         Raises errors.Failed for settings that lose acknowledged mail, and are to be changed first.
@@ -39,17 +39,18 @@ class MariadbProduct(Product):
             directories += [each for each in apart
                             if any(f"{user} {each}" in said.splitlines() for user in self.users)]
         for table in durability.tables_elsewhere(machine, directories[0]):
-            raise errors.Failed(f"the table {table} has a DATA DIRECTORY of its own, which would "
+            raise errors.Failed(f"the table {table} has a DATA DIRECTORY of its own, which may "
                                 "not move", remedy="dump it, drop it, and load it without that")
         for found, why, remedy in durability.examine(machine, settings, directories):
             raise errors.Failed(f"{found}: {why}", remedy=remedy)
-        return Move(directories)
+        return directories
 
     def dangers(self, machine: Machine, cib: Cib | None) -> Sequence[Danger]:
         """Return the settings in its configuration files that lose acknowledged mail."""
         settings = self._settings(machine)
         # Without a cluster nobody knows yet what is going to move.
-        return durability.examine(machine, settings, durability.moving(cib) if cib else ["/"])
+        return durability.examine(machine, settings, durability.moving(machine, cib) if cib
+                                  else ["/"])
 
     @staticmethod
     def _settings(machine: Machine) -> dict[str, str]:
@@ -64,5 +65,4 @@ PRODUCT = MariadbProduct(
     name="MariaDB", agent=AGENT, services={SERVICE.name: SERVICE},
     units=(SERVICE.unit, "mysql.service", "mysqld.service"), users=("mysql",),
     files=("/etc/mysql/mariadb.conf.d/*.cnf",), directories=(durability.DATA,),
-    resource="mysqld", package="mariadb-server", keeper=SERVICE.name, has_mailboxes=False,
-    needs_mount=True)
+    resource="mysqld", package="mariadb-server", keeper=SERVICE.name, has_mailboxes=False)

@@ -15,6 +15,7 @@ from typing import Iterator
 from mailha import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
+from mailha.services.contents import REHEARSAL
 
 LETTERS = "maildrop"
 """The part of a queue into which programs of the node put letters, and where Postfix looks for
@@ -51,10 +52,13 @@ def mount(machine: Machine, shared: str, own: str, timeout: float) -> None:
         raise errors.Failed(f"{own} is a disk of its own, and the queue has to move with the mail",
                             remedy="with Postfix stopped, copy what is on it into the directory "
                                    "below it, and take it out of /etc/fstab")
-    # Letters that were tried before have a number of their queue. When that is done, postsuper ends
-    # with an error where there is no maillog_file yet.
-    machine.children.run(["postsuper", "-r", "ALL", "incoming", "active", "deferred"],
-                         timeout=timeout, accept=(0, 1))
+    # The queue of a rehearsal is discarded, so no message may move into it.
+    is_rehearsal = machine.files.exists(REHEARSAL)
+    if not is_rehearsal:
+        # Letters that were tried before have a number of their queue. When that is done, postsuper
+        # ends with an error where there is no maillog_file yet.
+        machine.children.run(["postsuper", "-r", "ALL", "incoming", "active", "deferred"],
+                             timeout=timeout, accept=(0, 1))
     places = {f"{own}/{PRIVATE}", *(os.path.dirname(path)
                                     for path in machine.sockets.unix_listeners()
                                     if mounts.is_at_or_below(path, own))}
@@ -68,7 +72,7 @@ def mount(machine: Machine, shared: str, own: str, timeout: float) -> None:
         for part in [*_parts(own), *shown]:
             _copy_directory(own, shared, part)
         for part, names in (LETTERS, os.listdir(f"{own}/{LETTERS}")), (HELD, held):
-            for name in names:
+            for name in () if is_rehearsal else names:
                 _move_letter(f"{own}/{part}/{name}", f"{shared}/{part}/{name}")
         return b""
 

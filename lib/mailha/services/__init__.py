@@ -17,5 +17,6 @@ what keeps units from running outside the cluster       guards
 what is kept in /run                                    records, lasting
 who runs the processes: systemd or the agent            managers
 what makes unsynced letters reach the disk              synchronous
+what moves with the mail in a pair that setup has made  contents
 what an update of packages excuses                      updating
 """

@@ -100,13 +100,18 @@ def set_up(machine: Machine, service: Service, resource: str, mount_points: Sequ
     One that another resource has left is replaced: which resource may run a service is decided
     before, see records.refuse_sharing(). Raises errors.Failed.
     """
-    path = path_of(service.unit)
     wanted = text(resource, service, mount_points)
-    if _content(machine, service.unit) == wanted:
+    if content(machine, service.unit) == wanted:
         return False
-    machine.files.make_directory(path.rpartition("/")[0], 0o755)
-    machine.files.write_atomic(path, wanted.encode("utf-8"), 0o644)
+    write(machine, service.unit, wanted)
     return True
+
+
+def write(machine: Machine, unit: str, guard: str) -> None:
+    """Write the guard of a unit. Raises errors.Failed."""
+    path = path_of(unit)
+    machine.files.make_directory(path.rpartition("/")[0], 0o755)
+    machine.files.write_atomic(path, guard.encode("utf-8"), 0o644)
 
 
 def take_down(machine: Machine, unit: str) -> bool:
@@ -122,14 +127,14 @@ def owner(machine: Machine, unit: str) -> str:
 
     Raises errors.Failed if a guard cannot be read.
     """
-    content = _content(machine, unit)
-    if content is None:
+    written = content(machine, unit)
+    if written is None:
         return ""
-    first = content.partition("\n")[0]
+    first = written.partition("\n")[0]
     return first[len(MARK):] if first.startswith(MARK) else "?"
 
 
-def _content(machine: Machine, unit: str) -> str | None:
+def content(machine: Machine, unit: str) -> str | None:
     """Return what the guard of a unit says, None if there is none. Raises errors.Failed."""
     path = path_of(unit)
     try:
@@ -147,22 +152,26 @@ def path_of(unit: str) -> str:
 
 def text(resource: str, service: Service, mount_points: Sequence[str] = ()) -> str:
     """Return the drop-in of a service for a resource. mount_points: as of set_up()."""
-    conditions = [f"ConditionPathExists={_marker(resource)}"]
-    if service.alone and service.touches_data:
-        # Of all others the agent looks after the disks before it starts them.
-        conditions += [f"ConditionPathIsMountPoint={_escaped(each)}" for each in mount_points]
-    said = "\n".join(conditions)
     # The agent's stop comes first, and says what it kills.
     end = f"{service.time_to_end() + 10:g}" if service.time_to_end() else "infinity"
+    # Of all others the agent looks after the disks before it starts them.
+    return condition(resource, mount_points if service.alone and service.touches_data else ()) + (
+        _BY_SYSTEMD.format(end) if service.alone else _BY_PACEMAKER) + (
+        _ENVIRONMENT.format(service.environment) if service.environment else "")
+
+
+def condition(resource: str, mount_points: Sequence[str] = ()) -> str:
+    """Return the part of a guard that lets a unit start only where a resource is active."""
+    conditions = "\n".join([f"ConditionPathExists={_marker(resource)}", *(
+        f"ConditionPathIsMountPoint={_escaped(each)}" for each in mount_points)])
     return f"""{MARK}{resource}
 # Only the cluster starts this unit: 'crm resource start' or 'pcs resource enable'.
 # To take the unit out of the cluster's hands: 'mailha guards off'.
 [Unit]
-{said}
+{conditions}
 # At shutdown Pacemaker stops first, and stops this unit by its own order.
 Before=pacemaker.service pacemaker_remote.service
-""" + (_BY_SYSTEMD.format(end) if service.alone else _BY_PACEMAKER) + (
-        _ENVIRONMENT.format(service.environment) if service.environment else "")
+"""
 
 
 def flaw(machine: Machine, unit: Unit, resource: str) -> str:
@@ -178,8 +187,9 @@ def flaw(machine: Machine, unit: Unit, resource: str) -> str:
         if any(each.lstrip("|! ") == marker for each in conditions):
             return "its condition is weakened by '|' or '!'"
         return "systemd does not see its condition"
-    said = (_content(machine, unit.name) or "").splitlines()
-    if unit.restart not in ("no", "on-failure") and f"Restart={unit.restart}" not in said:
+    said = (content(machine, unit.name) or "").splitlines()
+    if unit.restart not in ("no", "on-failure") and f"Restart={unit.restart}" not in said \
+            and "[Service]" in said:
         return f"Restart={unit.restart} is in force"
     if unit.stop_timeout != "infinity" and "TimeoutStopSec=infinity" in said:
         return "its TimeoutStopSec=infinity is not in force"

@@ -5,12 +5,13 @@ One rule decides what the site is: what is not the operating system moves with t
 
 packages            which packages are the operating system
 units, places       the services and the files of the site, found by looking at the machine
-inventory           both together, and what is new since the last setup
+inventory           both together
 programs            the table of what single programs need beyond the rule
-contents            the list of what moves, as the agents read it on each node
+survey              which resource runs which unit; the result is mailha.services.contents
 mounts_agent        ocf:mailha:site-mounts
 services_agent      ocf:mailha:site-services
-accounts            users, passwords and lines of /etc/hosts, which follow the active node
+guarding            the guards of all their units
+devices             a fencing device, and what its agent needs to know
 model               the pair, as the questions describe it and as it is read from the cluster
 render              the cluster's configuration for it, as XML
 observation         what a running site shows; messages has the part about mail

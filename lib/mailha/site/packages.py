@@ -43,8 +43,8 @@ _MACHINE = """
     puppet* salt* chef* cfengine* landscape* subscription-manager* insights-client
     unattended-upgrades needrestart popularity-contest apt-listchanges packagekit* apport*
     ubuntu-* update-notifier* update-manager* command-not-found software-properties* tasksel*
-    corosync* pacemaker* pcs crmsh sbd booth* dlm* drbd* csync2 resource-agents* fence-agents*
-    cluster-glue* openipmi ipmitool freeipmi* openhpi* srvadmin* hp-health mailha
+    corosync* pacemaker* heartbeat pcs pcsd crmsh sbd booth* dlm* drbd* csync2 resource-agents*
+    fence-agents* cluster-glue* openipmi ipmitool freeipmi* openhpi* srvadmin* hp-health mailha*
 """.split()
 """Patterns for the name of a package or of its source. An agent of a monitoring system is here,
 because the standby needs it, too. A backup agent is not: it must follow the data."""
@@ -53,7 +53,7 @@ _BASE = """
     systemd* dbus* init-system-helpers sysvinit* insserv glibc util-linux* shadow* pam e2fsprogs
     policykit* polkit* apparmor audit* selinux* policycoreutils* filesystem setup initscripts
     apt dpkg ucf debconf aptitude dnf* yum* rpm* zypper libzypp alternatives chkconfig authselect*
-    rsyslog* syslog-ng* logrotate man-db anacron rsync plocate mlocate procps* usb* pciutils
+    rsyslog* syslog-ng* logrotate man-db rsync plocate mlocate procps* usb* pciutils
     python3-defaults python3.* sgml-base xml-core vim* dictionaries-common ispell emacsen-common
     git ieee-data shared-mime-info fontconfig locales
 """.split()
@@ -127,10 +127,10 @@ class PackageDatabase:
         names = self.owners.get(self.canonical(path))
         return self.packages[names[0]] if names else None
 
-    def reassign(self, sources: Iterable[str]) -> None:
-        """Treat the packages that are built from these sources as the machine's."""
+    def reassign(self, sources: Iterable[str], kind: str = MACHINE) -> None:
+        """Change the kind of the packages that are built from these sources."""
         chosen = set(sources)
-        self.packages = {name: package._replace(kind=MACHINE) if package.source in chosen
+        self.packages = {name: package._replace(kind=kind) if package.source in chosen
                          else package for name, package in self.packages.items()}
 
     def is_modified(self, path: str, status: os.stat_result) -> bool:
@@ -171,6 +171,7 @@ class PackageDatabase:
         for path, diverted in zip(map(self.canonical, lines[::3]), lines[1::3]):
             if path in self.owners:
                 self.owners[self.canonical(diverted)] = self.owners[path]
+                # Two owners: is_modified() cannot tell whose file it is.
                 self.owners[path] = self.owners[path] * 2
 
     def _read_rpm(self) -> None:

@@ -2,15 +2,18 @@
 """What can be done to a node. Each step has done() and apply(); runner shows and applies them.
 
 step, runner        the interface, and the one loop; interruptions defers Ctrl-C
-users, packages     the standby gets the accounts and the software of the site
+state               how far the move of a site is
+users, renumbering  the standby gets the accounts of the site
+packages            and its software: by apt with its repositories, or by rpm
 corosync            the two machines become a cluster
-fencing             each node switches the other one off once; devices and bmc describe how
-disk, blocks, drbd  the mail disk: what is on it, its mirror, its file system
+fencing             each node switches the other one off once; bmc finds out how
+volumes             the mail disk gets its mirror and file system, with disk, blocks and drbd
 data                the directories are copied to the mail disk
 configuration       /etc and /usr/local are copied to the standby; settings that the pair needs
 units               guards, and the stop and start of the single server
 rehearsal           the site runs from the copy with clients locked out
 cluster             the cluster's configuration is patched, after a simulation
+adoption            a running pair takes in services and directories
 postfix             Postfix joins a running cluster
 alerts              who is told of a failover
 """

@@ -237,7 +237,7 @@ def plan(source: SiteNode, standby: SiteNode, needed: Sequence[str],
 class InstallPackages(Step):
     """Install the missing packages on the standby without starting the site's services."""
 
-    title = "Install the packages in the same versions"
+    title = "install the packages in the same versions"
     interruptible = False
 
     def __init__(self, standby: SiteNode, source: SiteNode, needed: Sequence[str],

@@ -152,7 +152,7 @@ def plan(source: SiteNode, standby: SiteNode) -> UserPlan:
 class CreateUsers(Step):
     """Create the source's users and groups on the standby, and renumber those that differ."""
 
-    title = "Create the users and groups with the same ids"
+    title = "create the users and groups with the same ids"
     interruptible = False
 
     def __init__(self, standby: SiteNode, source: SiteNode) -> None:

@@ -14,6 +14,7 @@ how the two nodes differ                comparing, by what they had agreed on (m
 how a file gets to its place            receiving, installing; kept has what was there before
 what is run after a change              hooks
 profile=site                            exporting sends the accounts; ownership protects OS files
+how users and passwords follow          accounts, hosts, ssh_keys
 what holds everything up                pause
 what a monitor and crm_mon show         reporting; control is the way to the sender
 """

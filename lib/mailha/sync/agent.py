@@ -23,8 +23,8 @@ from mailha.cluster.cib import Cib, read
 from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.node.systemd import Unit
-from mailha.site import accounts, contents
-from mailha.sync import control, hooks, selection, settings
+from mailha.services import contents
+from mailha.sync import accounts, control, hooks, selection, settings
 from mailha.sync.cluster import NONE, settings_of, withdraw
 from mailha.sync.generation import SyncState, raise_in_cluster, raise_in_file
 from mailha.sync.profiles import PROFILES, SITE

@@ -21,14 +21,13 @@ from typing import Iterable
 from mailha import errors
 from mailha.node import files
 from mailha.node.machine import Machine
-from mailha.site import accounts
-from mailha.sync import ownership, settings
+from mailha.sync import accounts, ownership, settings
 from mailha.sync.generation import SyncState
 from mailha.sync.kept import CONFLICT, UNDELETED, UNSENT
 from mailha.sync.link import Order, within
 from mailha.sync.manifest import RECENT, Manifest
 from mailha.sync.never import TEMPORARY
-from mailha.sync.scanning import SYMLINK, SyncEntry, Scanner, account_names
+from mailha.sync.scanning import SYMLINK, Scanner, SyncEntry, account_names
 from mailha.sync.selection import CONFIGURATION, Selection, select
 from mailha.sync.settings import RUN_DIRECTORY, Places
 

@@ -11,7 +11,8 @@ from typing import Mapping
 
 from mailha import errors
 from mailha.node.machine import Machine
-from mailha.site import accounts, contents
+from mailha.services import contents
+from mailha.sync import accounts
 
 KEYS_TIMEOUT = 5.0
 """Seconds for reading the SSH keys on the mail disk."""

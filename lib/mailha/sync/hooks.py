@@ -17,7 +17,8 @@ from typing import Collection, Iterable, NamedTuple, Sequence
 
 from mailha import errors
 from mailha.node.machine import Machine
-from mailha.site import accounts, contents
+from mailha.services import contents
+from mailha.sync import accounts
 from mailha.sync.generation import locked
 from mailha.sync.manifest import Manifest
 from mailha.sync.scanning import Scanner

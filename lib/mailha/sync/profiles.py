@@ -14,7 +14,7 @@ from mailha.loading import LIBRARY
 from mailha.sync.profile import ConfigurationProfile
 
 SITE = "site"
-"""The profile that takes its paths and packages from mailha.site.contents, not from a product."""
+"""The profile that takes its paths and packages from the site's list, not from a product."""
 
 PROFILES: dict[str, ConfigurationProfile] = {
     name: importlib.import_module(f"mailha.{name}.config_sync").PROFILE

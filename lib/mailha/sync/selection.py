@@ -24,9 +24,9 @@ from typing import Any, Iterable, Iterator, Mapping
 
 from mailha import errors
 from mailha.node.machine import Machine
-from mailha.site import accounts
-from mailha.site import contents as site_contents
-from mailha.site.contents import Contents
+from mailha.services import contents as site_contents
+from mailha.services.contents import Contents
+from mailha.sync import accounts
 from mailha.sync.never import LINK_REASON, LINKS_OF_UNITS, NEVER, NEVER_IN_SITE, NeverRule
 from mailha.sync.profile import ConfigurationProfile
 from mailha.sync.profiles import PROFILES, SITE
@@ -164,7 +164,7 @@ def select(machine: Machine, settings: SyncSettings) -> Selection:
 
     What ``include`` names is a directory if one is there or if it ends in "/", else a file. Raises
     errors.WrongParameter for a path that can be right on no node, and for profile=site what
-    mailha.site.contents.read() and of_site() raise.
+    mailha.services.contents.read() and of_site() raise.
     """
     product = profile(settings)
     directories, files = (list(product.directories), list(product.files)) if product else ([], [])

@@ -1,0 +1,134 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The questions of ``mailha setup`` for a pair that runs: take in what is new, or convert it."""
+
+from __future__ import annotations
+
+from mailha import errors
+from mailha.check import node as facts
+from mailha.check import postfix as postfix_check
+from mailha.check.neighbours import STAYS
+from mailha.cli import setup_screen
+from mailha.cli.questions import Questions
+from mailha.cli.terminal import Terminal
+from mailha.cluster.cib import Cib
+from mailha.operations import extend, preflight
+from mailha.products import mail_servers, of_resource
+from mailha.site import model
+from mailha.site.inventory import Inventory
+from mailha.site.model import Pair, Site
+from mailha.steps import packages, runner, users
+from mailha.steps.postfix import AddPostfix
+
+CONVERT, POSTFIX = "convert", "postfix"
+"""The names of two answers. A file of answers from an earlier release says no to both."""
+
+
+def title(running: Cib) -> str:
+    """Return the name of the mail server of a cluster, for the beginning of a sentence."""
+    product = of_resource(mail_servers(running)[0])
+    return product.name if product else "The mail server"
+
+
+def offer_conversion(terminal: Terminal, questions: Questions, site: Site) -> bool:
+    """Return whether a pair of an earlier release is to move its whole site. It is asked once."""
+    if not site.sync:
+        return False
+    if site.contents.group or questions.known(CONVERT):
+        return True     # an earlier call has begun
+    terminal.say("In this pair only what has a resource moves with the mail. Other services that "
+                 "keep data, such as a directory or a spam filter, have empty or old data after a "
+                 "failover. setup can convert the pair so that the whole site moves; it shows what "
+                 f"that is before it changes anything ('{CONVERT}: yes' in a file of --answers).")
+    if not questions.agree(CONVERT, "look at what would move", given="no"):
+        return False
+    questions.remember(CONVERT, "yes")
+    return True
+
+
+def is_answered(questions: Questions, site: Site) -> bool:
+    """Return whether a file of answers names an exception that the pair does not have yet."""
+    named = {word for name in (setup_screen.MACHINE, setup_screen.MOVE)
+             for word in questions.given(name).get("", "").replace(",", " ").split()}
+    return bool(site.contents.group) and not named <= {
+        setup_screen.NOTHING, *site.contents.machine, *site.contents.mounts}
+
+
+def standby_changes(pair: Pair, inventory: Inventory) -> list[tuple[str, str]]:
+    """Return the users and packages that the standby gets. Raises errors.Failed if it cannot."""
+    accounts = users.plan(pair.active, pair.standby)
+    software = packages.plan(pair.active, pair.standby, inventory.packages, inventory.reassigned)
+    installs = [name.partition("=")[0] for name in software.install]
+    chief = [name for name in installs if name in inventory.packages][:12]
+    rows = [("New users", errors.listed(accounts.create) if len(accounts.create) > 12
+             else " ".join(accounts.create)),
+            ("New ids", ", ".join(accounts.renumber)),
+            ("Installs", installs and f"{len(installs)} packages in the versions of "
+             f"{pair.active.name}, among them {' '.join(chief or installs[:12])}"),
+            ("Removes", " ".join(software.remove))]
+    return [(f"  {heading}", str(text)) for heading, text in rows if text]
+
+
+def update(terminal: Terminal, questions: Questions, pair: Pair, *, dry_run: bool) -> None:
+    """Ask what is to become of all that is new, and do it. Raises errors.Failed."""
+    is_whole = extend.is_whole(model.configuration(pair.active), pair.site)
+    if is_whole or offer_conversion(terminal, questions, pair.site):
+        try:
+            _take_in(terminal, questions, pair, dry_run)
+        finally:
+            questions.forget(setup_screen.MACHINE)
+        questions.forget(CONVERT)
+    elif _has_postfix_outside(pair):
+        _offer_postfix(terminal, questions, pair, dry_run)
+
+
+def _take_in(terminal: Terminal, questions: Questions, pair: Pair, dry_run: bool) -> None:
+    extension = extend.plan(pair)
+    is_new = setup_screen.show(terminal, pair.active, extension.survey.inventory,
+                               extension.pair.site.contents, extension.before)
+    if is_new or questions.is_unattended:
+        answers = setup_screen.ask(questions, pair.active, extension.survey.inventory,
+                                   settled=False)
+        if any(answers):
+            extension = extend.plan(pair, *answers)
+    planned, inventory = extension.pair, extension.survey.inventory
+    preflight.require_unbound(planned, inventory)
+    changes = standby_changes(planned, inventory)
+    if changes:
+        terminal.say(f"On {pair.standby.name}:")
+        terminal.items(changes)
+    steps = extend.steps(extension)
+    runner.show(steps, terminal.line)
+    if dry_run:
+        terminal.say("Nothing was changed.")
+        return
+    if not questions.agree("load", "apply the open steps"):
+        questions.forget(CONVERT)
+        raise errors.Failed("nothing was changed", remedy="call 'mailha setup' again to go on")
+    runner.run(steps, terminal.line)
+    setup_screen.show_notes(terminal, planned.site)
+    terminal.say(f"The whole site moves with the mail. It runs on "
+                 f"{model.locate(pair.active, pair.site.server[-1].name)}.")
+
+
+def _has_postfix_outside(pair: Pair) -> bool:
+    """Return whether Postfix stays when the mail moves, by the rule of `mailha check`."""
+    said = [facts.parse(node.run("mailha check --facts")) for node in pair.nodes]
+    return any(postfix_check.examine(
+        model.configuration(pair.active), {node.node: node.neighbours or {} for node in said},
+        {name for node in said for name in node.one_node}, [said[0].node]))
+
+
+def _offer_postfix(terminal: Terminal, questions: Questions, pair: Pair, dry_run: bool) -> None:
+    step = AddPostfix(pair)
+    terminal.say(f"Postfix runs on {pair.active.name} outside of the cluster, and does not move "
+                 f"with the mail. It can: then its queue is in {step.queue}, and mail leaves from "
+                 f"{pair.site.ip} and is accepted only there. What waits on both nodes goes along. "
+                 f"{pair.site.title} is not restarted.")
+    if dry_run:
+        runner.show([step], terminal.line)
+    elif questions.agree(POSTFIX, "let Postfix move with the mail; it accepts no mail for some "
+                         "seconds", given="no"):
+        runner.run([step], terminal.line)
+    else:
+        terminal.say("Postfix stays as it is. 'mailha check' is silent about it when "
+                     f"postfix.service stands in {STAYS} on both nodes.")

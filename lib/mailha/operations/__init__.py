@@ -1,0 +1,12 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What the commands do to a pair: each operation is a list of steps.
+
+preflight   what setup refuses before it changes anything
+setup       two machines become a cluster that is ready for the site
+move        the site moves into that cluster: one transaction, in a systemd unit
+extend      a running pair takes in new services and data, or converts to the whole site
+undo        the way back from all that comes before the move
+afterwards  what the administrator does next
+
+The questions are in mailha.cli, in the modules whose names begin with setup.
+"""

@@ -1,0 +1,30 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What an administrator does after `mailha setup`: a few lines that lead on."""
+
+from __future__ import annotations
+
+from mailha.services.contents import SERVICES_AGENT
+from mailha.site import programs, survey
+from mailha.site.model import Pair
+
+
+def advice(pair: Pair) -> list[tuple[str, str]]:
+    """Return the next steps, each with a heading."""
+    site, server = pair.site, survey.product(pair.site.contents.server)
+    sender = " Mail leaves from there, too: its reverse name and your SPF record must fit." \
+        if site.mta and site.mta.agent != SERVICES_AGENT or programs.EXIM in programs.of_site(
+            site.contents) else ""
+    realm = pair.active.ask("sed -n 's/^servername: *//p' /etc/imapd.conf")
+    users = server.new_user.format(address=site.ip, realm=realm) if server else \
+        "as before, on the active node."
+    manual = f"mailha-{server.agent.name}" if server else "mailha"
+    return [
+        ("Test it:", f"'mailha drill' on {pair.standby.name}. 'mailha check' says at any time "
+                     "whether the mail is safe."),
+        ("DNS:", f"point the names of the mail server, the one in the MX record too, to {site.ip}."
+                 + sender),
+        ("Users:", users),
+        ("Changes:", f"make them on the active node, which is {pair.active.name} now. After you "
+                     "have installed a new service, call 'mailha setup' again."),
+        ("Every day:", f"'man {manual}' has updates, maintenance, and the way back."),
+    ]

@@ -1,0 +1,162 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A running pair takes in what is new on the active node.
+
+A pair of an earlier release converts in the same way: it gets the resources of the site, and then
+everything that has no resource yet is new. Nothing is discarded, so the test is a switchover.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import NamedTuple, Sequence
+
+from mailha import errors
+from mailha.check import neighbours
+from mailha.cluster.cib import Cib, every
+from mailha.cluster.disks import filesystems
+from mailha.mariadb.product import PRODUCT as MARIADB
+from mailha.operations import setup
+from mailha.postfix.product import PRODUCT as POSTFIX
+from mailha.products import in_cluster
+from mailha.services.contents import MAILSERVER, MTA, Contents
+from mailha.site import model, programs, render, survey
+from mailha.site.model import Pair, Site
+from mailha.site.render import Patch
+from mailha.site.survey import Survey
+from mailha.steps import adoption, cluster, configuration, postfix
+from mailha.steps.adoption import Adoption
+from mailha.steps.step import Step
+
+
+class Extension(NamedTuple):
+    """What a pair is going to be.
+
+    pair: with the new list. before: the list so far. converts: whether the pair lacks the resources
+    of the site. survey: of the active node.
+    """
+
+    pair: Pair
+    before: Contents
+    converts: bool
+    survey: Survey
+
+
+def is_whole(running: Cib, site: Site) -> bool:
+    """Return whether a pair moves its whole site, and its conversion has ended."""
+    return bool(site.contents.group) and any(
+        resource.identifier == site.sync and resource.value("profile") == "site"
+        for resource in every(running))
+
+
+def plan(pair: Pair, stays: Sequence[str] = (), both: Sequence[str] = (), moves: Sequence[str] = ()
+         ) -> Extension:
+    """Return what the pair would be with all that is on its active node. Changes nothing.
+
+    stays, both, moves: the administrator's new answers, as for inventory.take().
+    """
+    site, running = pair.site, model.configuration(pair.active)
+    if not site.sync:
+        raise errors.Failed("this cluster has no resource of ocf:mailha:config-sync",
+                            remedy="add one first: /usr/share/doc/mailha/docs/config-sync.md")
+    before = site.contents if site.contents.group else _first_list(pair, running)
+    answered = before._replace(machine=sorted({*before.machine, *stays}),
+                               both=sorted({*before.both, *both}))
+    taken = [*before.mounts, *(mount.value("directory").rstrip("/")
+                               for mount in filesystems(running))]
+    found = survey.of_node(pair.active, taken=taken, moves=moves, both=answered.both,
+                           stays=[*answered.machine, *before.local.get(pair.active.name, ())])
+    _claim(found, running, before)
+    place = site.volumes[-1].place
+    parts = [part for part in (MAILSERVER, MTA) if running.by_id(before.resource(part)) is not None]
+    listed = survey.contents(found, answered, {directory: place + directory
+                                               for directory in found.inventory.directories}, parts)
+    listed = _keep_known(pair, before, listed, found)
+    if site.database is None and MARIADB.agent.name in found.products:
+        [database] = survey.resources(pair.active, MARIADB.agent.name, [], found)
+        site = replace(site, database=database)
+    return Extension(pair._replace(site=replace(site, contents=listed)), before,
+                     not is_whole(running, pair.site), found)
+
+
+def _first_list(pair: Pair, running: Cib) -> Contents:
+    """Return the list of a pair that has none yet, with the answers to earlier setups."""
+    site = pair.site
+    server = in_cluster(running)[site.server[-1].name].agent.name
+    stays = [line.strip() for line in pair.active.ask(f"cat {neighbours.STAYS}").splitlines()
+             if line.strip() and not line.startswith("#")]
+    return Contents(server, server, site.ip, site.nodes, machine=stays)
+
+
+def _claim(found: Survey, running: Cib, before: Contents) -> None:
+    """Leave the units that the cluster runs already, and their guards, to their resources."""
+    products = set(in_cluster(running).values())
+    for name in list(found.claimed):
+        if any(product.runs_unit(name) for product in products):
+            found.claimed[name] = before.guarded.get(name, "")
+    for resource in every(running):
+        if resource.standard in ("systemd", "service", "lsb"):
+            name = resource.type if "." in resource.type else f"{resource.type}.service"
+            found.claimed[name] = ""
+
+
+def _keep_known(pair: Pair, before: Contents, listed: Contents, found: Survey) -> Contents:
+    """Return a list in which each known unit is as before, even if it is down at this moment.
+
+    A unit leaves the list when it is removed or masked, or is declared the machine's.
+    """
+    staying = {unit.name for unit in found.inventory.staying}
+    states = pair.active.run("systemctl show --property=LoadState --value -- " + " ".join(
+        f"'{unit.name}'" for unit in before.units)).split() if before.units else []
+    known = {unit.name: unit for unit, state in zip(before.units, states)
+             if state == "loaded" and unit.name not in staying}
+    gone = {unit.name for unit in before.units} - known.keys()
+    now = {unit.name: unit for unit in listed.units if unit.daemon or unit.name not in known}
+    merged = {**known, **{name: unit._replace(part=known[name].part) if name in known else unit
+                          for name, unit in now.items()}}
+    guarded = {name: resource for name, resource in before.guarded.items()
+               if name not in gone | staying}
+    return listed._replace(units=list(merged.values()), guarded={**listed.guarded, **guarded})
+
+
+def steps(extension: Extension) -> list[Step]:
+    """Return the steps that make the pair what was planned."""
+    pair, found = extension.pair, extension.survey
+    site, active, listed = pair.site, pair.active, pair.site.contents
+    old = cluster.is_old(active)
+    rows = [row for row in programs.of_site(listed) if row is not programs.POSTFIX
+            and (extension.converts or row not in programs.of_site(extension.before))]
+    is_new = site.database is not None and not cluster.has(active, site.database.name)
+    present = replace(site, database=None) if is_new else site
+
+    def database() -> Patch:
+        patch = Patch(old=old)
+        render.add_database(patch, site)
+        return patch
+
+    result = [*setup.standby_steps(pair, found.inventory), adoption.ConfigurePrograms(pair, rows)]
+    if extension.converts:
+        result += [adoption.BeginList(pair), cluster.ApplyPatch(
+            active, "add the resources of the site", lambda: render.conversion(present, old=old))]
+    for batch in _adoptions(extension):
+        result += [adoption.CopyDirectories(batch), adoption.MountDirectories(batch)]
+    if site.mta is None and POSTFIX.agent.name in found.products:
+        result.append(postfix.AddPostfix(pair))
+    result.append(adoption.FinishList(pair))
+    if is_new:
+        result += [cluster.ApplyPatch(active, "add the resource of MariaDB", database),
+                   cluster.GuardProducts(pair.standby, [MARIADB.resource])]
+    return [*result, *(configuration.RelayOwnMail(node, site.ip, rows) for node in pair.nodes),
+            adoption.SyncWholeSite(pair), configuration.PushConfiguration(pair),
+            *([adoption.SwitchoverTest(pair)] if extension.converts else [])]
+
+
+def _adoptions(extension: Extension) -> list[Adoption]:
+    """Return the new directories, those together that the same units use."""
+    pair = extension.pair
+    users = pair.active.call(adoption.users_of, directories=extension.survey.inventory.directories,
+                             names=[unit.name for unit in pair.site.contents.units],
+                             timeout=survey.LONGEST)
+    batches: dict[tuple[str, ...], list[str]] = {}
+    for directory, names in users.items():
+        batches.setdefault(tuple(names), []).append(directory)
+    return [Adoption(pair, directories, names) for names, directories in batches.items()]

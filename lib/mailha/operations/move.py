@@ -1,0 +1,287 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The site moves into the cluster: one transaction, run by a systemd unit on the original node.
+
+So a lost connection does not end it, and systemd calls the way back however it ends, also after a
+power cut. Until the commit, the original data count, and every end of the unit starts the single
+server again. After the commit, the unit is started again until the cluster runs the site.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import time
+from dataclasses import dataclass
+from typing import Sequence
+
+from mailha import errors
+from mailha.check.finding import CRITICAL, Finding
+from mailha.node.machine import Machine
+from mailha.services import contents
+from mailha.services.contents import PARTS
+from mailha.site import programs
+from mailha.site.model import Pair, Site
+from mailha.site.node import DIRECTORY, SiteNode, Unreachable, in_time, local
+from mailha.steps import cluster, configuration, data, drbd, rehearsal, runner, units
+from mailha.steps.interruptions import Uninterrupted
+from mailha.steps.runner import Say
+from mailha.steps.state import BEGUN, COMMITTED, PLAN, STOPPED
+from mailha.steps.step import Step
+
+UNIT = "mailha-move.service"
+UNIT_FILE = f"/etc/systemd/system/{UNIT}"
+LOG = f"{DIRECTORY}/move.log"
+
+CAUSE = f"{DIRECTORY}/cause"
+"""Why the last move has failed."""
+
+EARLIER_PLAN = f"{DIRECTORY}/move"
+"""The plan of a move that an earlier release has begun."""
+
+UNIT_TEXT = f"""\
+# Made by 'mailha setup', and removed when the move has ended.
+[Unit]
+Description=Move of the mail site into the cluster
+Documentation=man:mailha(8)
+ConditionPathExists={PLAN}
+Wants=network-online.target
+After=network-online.target pacemaker.service
+StartLimitIntervalSec=0
+
+[Service]
+ExecStart=/usr/sbin/mailha setup --move{{options}}
+# However it has ended: before the commit this starts the single server again.
+ExecStopPost=/usr/sbin/mailha setup --put-back{{options}}
+Restart=on-failure
+RestartSec=15
+TimeoutStopSec={2 * units.STOP:.0f}
+StandardOutput=append:{LOG}
+StandardError=append:{LOG}
+
+[Install]
+WantedBy=multi-user.target
+"""
+
+STANDBY_RETURNS = 120.0
+"""Seconds for which the way back waits for a standby that does not answer."""
+
+POLL = 0.5
+
+
+@dataclass
+class Plan:
+    """What the unit has to know.
+
+    own, other: the addresses of the original node and of the standby. mark: what tells this setup
+    from earlier ones. network: the network mounts of the original node.
+    """
+
+    site: Site
+    own: str
+    other: str
+    mark: str
+    network: Sequence[str] = ()
+
+    def to_json(self) -> str:
+        """Return the text of PLAN."""
+        return json.dumps({**vars(self), "site": self.site.to_json()})
+
+    @classmethod
+    def read(cls, machine: Machine) -> Plan:
+        """Return the plan of the move that is under way on this machine."""
+        members = json.loads(machine.files.read(PLAN, contents.LARGEST))
+        return cls(Site.from_json(members.pop("site")), **members)
+
+    def pair(self, machine: Machine) -> Pair:
+        """Return the pair as the original node sees it."""
+        return Pair(self.site, local(machine), SiteNode(machine, self.site.standby, self.other))
+
+
+def steps(pair: Pair, plan: Plan) -> list[Step]:
+    """Return the steps of the move."""
+    active, standby, site = pair.active, pair.standby, pair.site
+    copy, findings = data.Copy(), rehearsal.Findings()
+    rows = programs.of_site(site.contents)
+    products = sorted(set(site.contents.guarded.values())
+                      - {site.contents.resource(part) for part in PARTS})
+    return [
+        data.FirstCopy(pair, copy),
+        *([drbd.WaitForMirror(active, pair)] if site.mirror else []),
+        rehearsal.Baseline(pair, findings, plan.own, plan.network),
+        # The first copy of the configuration takes the time while clients are still served.
+        configuration.CopyConfiguration(standby, pair),
+        configuration.Configure(active, pair),
+        units.StopSingleServer(active, pair),
+        data.LastCopy(pair, copy, rehearsal.queues(site)),
+        units.DistributeContents(active, pair),
+        configuration.CopyConfiguration(standby, pair),
+        units.StartOnBoth(standby, pair),
+        *(rehearsal.Rehearse(node, pair, findings, copy) for node in pair.nodes),
+        data.DiscardRehearsal(pair, copy),
+        data.Commit(pair, plan.mark),
+        # The steps up to the start of the site need only this node.
+        data.SetAside(pair),
+        cluster.LoadSite(pair),
+        cluster.WaitForSite(pair),
+        configuration.KeepReplaced(active),
+        *(configuration.RelayOwnMail(node, site.ip, rows) for node in pair.nodes),
+        cluster.GuardProducts(standby, products),
+        configuration.PushConfiguration(pair)]
+
+
+# The conversation, on either node
+
+def begin(original: SiteNode, plan: Plan, *, debug: bool) -> None:
+    """Start the unit on the original node. Raises errors.Failed."""
+    with Uninterrupted():
+        original.run(f"rm -f {LOG} {CAUSE} {BEGUN} {STOPPED} {COMMITTED}")
+        original.write(UNIT_FILE, UNIT_TEXT.format(options=" --debug" if debug else ""))
+        original.run(f"systemctl daemon-reload; systemctl enable --quiet {UNIT}; sync")
+        # Last: without it the unit does nothing, and with it the next call counts on the unit.
+        original.write(PLAN, plan.to_json(), 0o600)
+        original.run(f"systemctl start {UNIT}")
+
+
+def is_under_way(node: SiteNode) -> bool:
+    """Return whether the site of a node is being moved. Raises errors.Failed."""
+    if node.exists(EARLIER_PLAN):
+        raise errors.Failed(f"an earlier release of mailha has begun to move the mail of "
+                            f"{node.name}", remedy="install that release again, and call 'mailha "
+                            "setup' to finish the move")
+    return node.exists(PLAN)
+
+
+def follow(original: SiteNode, show: Say) -> None:
+    """Show what the unit says until it has ended. Ctrl-C takes the move back if that is possible.
+
+    Raises errors.Failed if the site has not moved, or not yet.
+    """
+    log = _Log(original, show)
+    try:
+        original.run(f"[ ! -e {PLAN} ] || systemctl start --no-block {UNIT}")
+        state = log.follow()
+    except Unreachable as error:
+        raise Unreachable(error.reason, remedy=f"{original.name} finishes the move or takes it "
+                          "back by itself; 'mailha setup' shows which") from None
+    if state == "ended" and original.exists(COMMITTED):
+        return
+    cause = original.ask(f"cat {CAUSE}") or "the move was interrupted"
+    if state == "ended":
+        raise errors.Failed(f"{cause}. The single server runs on {original.name} as before")
+    raise errors.Failed(cause, remedy=f"{original.name} keeps trying, and 'mailha setup' shows how "
+                        "far it is")
+
+
+def cancel(original: SiteNode) -> str:
+    """End a move that is not committed; return what the state is then. Raises errors.Failed."""
+    original.run(f"""[ -e {PLAN} ] || exit 0
+[ -e {COMMITTED} ] || systemctl stop {UNIT}
+[ ! -e {PLAN} ] || systemctl start --no-block {UNIT}""", timeout=3 * units.STOP)
+    if not original.exists(PLAN):
+        return "The site is in the cluster." if original.exists(COMMITTED) else \
+            f"The single server runs on {original.name} as before."
+    return f"The move goes on by itself on {original.name}, and 'mailha setup' shows how far it is."
+
+
+class _Log:
+    """The output of the unit."""
+
+    def __init__(self, original: SiteNode, show: Say) -> None:
+        self._original = original
+        self._show = show
+        self._shown = 0
+
+    def follow(self) -> str:
+        """Show new lines until the unit has ended or waits for its next start; return which."""
+        has_run = False
+        while True:
+            state, *lines = self._original.run(
+                f"state=$(systemctl show --property=SubState --value {UNIT})\n"
+                f"case $state in dead|failed|auto-restart*) [ -e {PLAN} ] || state=ended ;; esac\n"
+                f'echo "$state"; cat {LOG} 2>/dev/null || :').splitlines()
+            for line in lines[self._shown:]:
+                self._show(line)
+            self._shown = len(lines)
+            if state == "ended" or has_run and state.startswith(("auto-restart", "failed")):
+                return state
+            has_run = has_run or not state.startswith(("auto-restart", "dead"))
+            time.sleep(POLL)
+
+
+def examine(machine: Machine) -> list[Finding]:
+    """Return what `mailha check` says of a move on this machine."""
+    if not machine.files.exists(PLAN) or not machine.files.exists(STOPPED):
+        return []
+    return [Finding("mail-moves", CRITICAL, f"{Plan.read(machine).site.title} is off: its mail is "
+                    "being moved onto the disks of the cluster", "No client gets mail until that "
+                    "is done.", "mailha setup     # shows how far it is, and goes on")]
+
+
+# The unit, on the original node
+
+def run(machine: Machine, say: Say) -> bool:
+    """Move the site, or finish a move that is committed; return whether that succeeded."""
+    plan = Plan.read(machine)
+    pair = plan.pair(machine)
+    try:
+        if not machine.files.exists(COMMITTED):
+            if machine.files.exists(BEGUN):
+                raise errors.Failed(f"{pair.active.name} restarted during the move")
+            pair.active.write(BEGUN, "")
+            # An earlier way back may not have reached the standby.
+            rehearsal.end(pair.standby, pair.site)
+        runner.run(steps(pair, plan), say)
+    except errors.MailhaError as error:
+        pair.active.write(CAUSE, f"{error}\n", 0o600)
+        if isinstance(error, rehearsal.ClientGotIn):
+            _keep_copy(pair)
+        return False
+    _remove(pair.active)
+    return True
+
+
+def _keep_copy(pair: Pair) -> None:
+    """Mark the copy as that of another setup, so that the next one asks before it erases it."""
+    for node in pair.nodes:
+        if node.exists(contents.REHEARSAL):
+            node.write(f"{pair.site.volumes[0].place}/{data.MOVED}", "rehearsal\n")
+
+
+def put_back(machine: Machine, say: Say) -> None:
+    """Start the single server again unless the move is committed. Raises errors.Failed.
+
+    It needs neither the cluster nor the standby.
+    """
+    if not machine.files.exists(PLAN) or machine.files.exists(COMMITTED):
+        return
+    site, active, standby = Plan.read(machine).pair(machine)
+    say(f"{active.name}: go back to the single server")
+    rehearsal.end(active, site)
+    if machine.files.exists(STOPPED):
+        # What still runs may have read the changed configuration.
+        units.stop(active, site.contents.guarded)
+        configuration.restore(active)
+        units.unguard(active, site.contents.guarded)
+        for name in units.start(active, active.run(f"cat {STOPPED}").split()):
+            say(f"  warning: {name} does not start; see 'journalctl -u {name}'")
+    active.run(f"rm -f {contents.FILE} {STOPPED}; sync")
+    data.unmount(site, active)
+
+    def is_standby_stopped() -> bool:
+        with contextlib.suppress(Unreachable):
+            rehearsal.end(standby, site)
+            return True
+        return False
+
+    try:
+        if not in_time(STANDBY_RETURNS, is_standby_stopped):
+            say(f"  warning: {standby.name} does not answer; if it still runs the rehearsal, "
+                "restart it")
+    finally:
+        _remove(active)
+
+
+def _remove(node: SiteNode) -> None:
+    """Leave nothing of the unit but what it has said."""
+    node.run(f"rm -f {PLAN} {BEGUN} {STOPPED}; sync {DIRECTORY}\n"
+             f"systemctl disable --quiet --no-reload {UNIT}; rm -f {UNIT_FILE}")

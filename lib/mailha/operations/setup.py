@@ -1,0 +1,75 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The steps that make two machines ready for the move of a site. The single server keeps running.
+"""
+
+from __future__ import annotations
+
+from typing import Callable, Sequence
+
+from mailha import errors
+from mailha.node.machine import Machine
+from mailha.prove import proof, quorum, reading, verdict
+from mailha.site import render, survey
+from mailha.site.inventory import Inventory
+from mailha.site.model import Pair, Site
+from mailha.site.node import SiteNode
+from mailha.steps import cluster, configuration, corosync, fencing, units, volumes
+from mailha.steps.corosync import CommonNetwork
+from mailha.steps.packages import InstallPackages
+from mailha.steps.step import Step
+from mailha.steps.users import CreateUsers
+
+
+def standby_steps(pair: Pair, inventory: Inventory, conflicts: Sequence[str] = ()) -> list[Step]:
+    """Return the steps that give the standby the software of the site.
+
+    The guards come first, because a package enables its units. Then come the users, so that no
+    package takes an id that the site has given to another user.
+    conflicts: see units.GuardStandby.
+    """
+    return [units.GuardStandby(pair, conflicts), CreateUsers(pair.standby, pair.active),
+            InstallPackages(pair.standby, pair.active, inventory.packages, inventory.reassigned)]
+
+
+def cluster_steps(nodes: Sequence[SiteNode], links: Sequence[CommonNetwork]) -> list[Step]:
+    """Return the steps that make two machines a cluster without resources."""
+    return [*(corosync.ConfigureCorosync(node, nodes, links) for node in nodes),
+            *map(corosync.StartCluster, nodes), corosync.WaitForCluster(nodes)]
+
+
+def fencing_steps(machine: Machine, site: Site, nodes: Sequence[SiteNode]
+                  ) -> list[fencing.TryFencing]:
+    """Return the test of each node's fencing. This machine is first in nodes, and restarts last."""
+    by_name = {node.name: node for node in nodes}
+    return [fencing.TryFencing(machine, node, by_name, site.fencing[node.name])
+            for node in reversed(nodes)]
+
+
+def disk_steps(pair: Pair, nodes: Sequence[SiteNode], mark: str, mirror: Callable[[], str]
+               ) -> list[Step]:
+    """Return the last steps before the move. mirror: returns the text of the DRBD resource."""
+    site, server = pair.site, survey.product(pair.site.contents.server)
+    mirroring = [*(volumes.CreateMirror(node, pair, mirror) for node in nodes),
+                 volumes.StartMirror(pair)]
+    return [configuration.PairNodes(*nodes), *(mirroring if site.mirror else []), *(
+        volumes.FormatDisk(pair, volume, mark,
+                           journal_data=not server or server.journals_data(volume.directories))
+        for volume in site.volumes)]
+
+
+def prove(machine: Machine, here: SiteNode, site: Site) -> str:
+    """Simulate every fault of the site's configuration, and return a summary.
+
+    Raises errors.Failed if the configuration is not valid, or if a fault endangers the data.
+    """
+    document = cluster.draft(here, render.new_pair(site, old=cluster.is_old(here)))
+    votes = quorum.parse(machine.files.read(corosync.FILE).decode("utf-8", "replace"))
+    report = proof.prove(reading.parse(machine.children, document.encode()), votes)
+    for finding in report.findings:
+        if finding.severity == verdict.DATA:
+            raise errors.Failed(
+                f"this configuration would not be safe: {finding.story}",
+                remedy=finding.remedy or f"'mailha prove {cluster.DRAFT}' says more")
+    return f"Pacemaker's scheduler has simulated {report.single} faults of this configuration: " \
+        f"the data are never active on two nodes. After {report.single - report.hurt} of them " \
+        f"the mail comes back by itself; 'mailha prove {cluster.DRAFT}' names the others."

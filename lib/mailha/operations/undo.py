@@ -1,0 +1,56 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Before the mail has moved, all that setup has made can be taken back."""
+
+from __future__ import annotations
+
+from typing import Sequence
+
+from mailha import errors
+from mailha.check.fencing import TRIED
+from mailha.cluster.fence_agents import KEY
+from mailha.operations import move
+from mailha.services.contents import FILE
+from mailha.site.devices import BMC_PASSWORD, PASSWORD
+from mailha.site.node import BEFORE, SiteNode
+from mailha.steps import corosync, drbd
+from mailha.steps.state import COMMITTED
+
+OURS = "^# Made by 'mailha setup'"
+"""How a file begins that is nobody else's."""
+
+
+def undo(hosts: Sequence[SiteNode]) -> None:
+    """Take back cluster, mirrored disks and password. Raises errors.Failed if the mail has moved.
+
+    A disk keeps its new file system, and the copy of the mail that may be there. The standby keeps
+    the users, packages and configuration that it has got.
+    """
+    for host in hosts:
+        if move.is_under_way(host):
+            raise errors.Failed(f"{host.name} moves its mail", remedy="'mailha setup' shows how "
+                                f"far it is; 'systemctl stop {move.UNIT}' there ends it")
+        for sign, what in ((f"[ -e {COMMITTED} ]", "the mail has moved already"),
+                           (f"grep -q '<primitive' {corosync.CIB}/cib.xml",
+                            "the cluster has resources")):
+            if host.test(sign):
+                raise errors.Failed(f"on {host.name}: {what}",
+                                    remedy="'mailha setup' goes on; 'man mailha', Back to one "
+                                           "machine, has the way back from there")
+    for host, other in zip(hosts, hosts[::-1]):
+        host.run(f"""ours() {{ grep -qs "{OURS}" "$1"; }}
+mailha sync pair {other.name} --remove >/dev/null 2>&1 || :
+mailha guards off --all >/dev/null
+if ours {drbd.FILE}; then
+    if drbdadm status {drbd.NAME} >/dev/null 2>&1; then
+        drbdadm secondary {drbd.NAME} >&2
+        drbdadm down {drbd.NAME} >&2
+    fi
+    rm -f {drbd.FILE}
+fi
+if ours {corosync.FILE}; then
+    systemctl stop pacemaker corosync
+    systemctl disable --quiet pacemaker corosync 2>/dev/null || :
+    rm -f {corosync.FILE} {corosync.KEY} {corosync.CIB}/cib*
+    [ ! -e {corosync.FILE}{BEFORE} ] || mv {corosync.FILE}{BEFORE} {corosync.FILE}
+fi
+rm -f {BMC_PASSWORD} {PASSWORD} {KEY} {KEY}.pub {TRIED} {FILE}""", timeout=corosync.STOP)

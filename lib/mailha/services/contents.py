@@ -1,0 +1,131 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The list of what moves with the mail: units, directories, files and packages.
+
+The list is a file on each node and not a parameter of the resources, because Pacemaker restarts a
+resource whose parameter changes, and with it everything that starts after it. `mailha setup`
+writes the file; the agents and config-sync read it.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import Any, Mapping, NamedTuple, Sequence
+
+from mailha import errors
+from mailha.node.machine import Machine
+
+FILE = "/etc/mailha/site.json"
+FORMAT = 1
+LARGEST = 16 << 20
+
+MOUNTS_AGENT, SERVICES_AGENT = "ocf:mailha:site-mounts", "ocf:mailha:site-services"
+
+REHEARSAL = "/run/mailha/rehearsal"
+"""Exists on a node while `mailha setup` runs the site there from a copy that it will discard."""
+
+SERVICES, MAILSERVER, MTA, JOBS = PARTS = ("services", "mailserver", "mta", "jobs")
+"""The parts of a site in start order. Each part is one resource of ocf:mailha:site-services."""
+
+
+class SiteUnit(NamedTuple):
+    """A systemd unit that runs on the active node only.
+
+    part: one of PARTS, or "" if another agent starts the unit. daemon: whether it must have a
+    process at all times. listens: its sockets, each "ADDRESS:PORT" or the path of a unix socket.
+    oneshot: whether it has Type=oneshot, which systemd cannot restart.
+    """
+
+    name: str
+    part: str
+    daemon: bool = False
+    listens: Sequence[str] = ()
+    oneshot: bool = False
+
+
+class Contents(NamedTuple):
+    """What moves with the mail.
+
+    group: the prefix of the resource names. server: the agent of the mail server, "" if mailha has
+    none for it. address: the floating address. nodes: the names of both nodes.
+
+    units: what the site starts. guarded: every unit that must not start on the standby, which
+    includes templates and the services of timers, each with the resource that lets it start.
+    mounts: for each directory, its source on the mail disk.
+
+    files: what config-sync copies in addition to /etc and /usr/local; a directory ends with "/".
+    excluded: patterns of paths that config-sync does not copy. owned: the directories in /etc that
+    only the site's packages own. packages: those that must have the same version on both nodes
+    before config-sync copies anything.
+
+    machine: the units, packages and paths that belong to a machine, and stay on it. both: the
+    units that run on both nodes with the same configuration. local: by node, the units and paths
+    that only this node had when it joined, and that are not the site's.
+    """
+
+    group: str = ""
+    server: str = ""
+    address: str = ""
+    nodes: Sequence[str] = ()
+    units: Sequence[SiteUnit] = ()
+    guarded: Mapping[str, str] = {}
+    mounts: Mapping[str, str] = {}
+    files: Sequence[str] = ()
+    excluded: Sequence[str] = ()
+    owned: Sequence[str] = ()
+    packages: Sequence[str] = ()
+    machine: Sequence[str] = ()
+    both: Sequence[str] = ()
+    local: Mapping[str, Sequence[str]] = {}
+
+    def of_part(self, part: str) -> list[SiteUnit]:
+        """Return the units that the resource of one part starts."""
+        return [unit for unit in self.units if unit.part == part]
+
+    def resource(self, part: str) -> str:
+        """Return the name of the resource that runs one part."""
+        return f"{self.group}_site_{part}"
+
+    def to_json(self) -> str:
+        """Return the text of FILE."""
+        members = {**self._asdict(), "units": [unit._asdict() for unit in self.units]}
+        return json.dumps({"format": FORMAT, **members}, indent=1) + "\n"
+
+
+def parse(text: str) -> Contents:
+    """Return the contents in the text of FILE. Raises errors.Failed."""
+    try:
+        members: dict[str, Any] = json.loads(text)
+        if members["format"] != FORMAT:
+            raise errors.Failed(f"{FILE} has format {members['format']}, and this release of "
+                                f"mailha reads format {FORMAT}",
+                                remedy="install the same release on both nodes")
+        members["units"] = [SiteUnit(**_known(SiteUnit._fields, unit)) for unit in members["units"]]
+        return Contents(**_known(Contents._fields, members))
+    except (ValueError, KeyError, TypeError, AttributeError) as error:
+        raise errors.Failed(f"{FILE} is damaged: {error}",
+                            remedy="copy it from the other node") from None
+
+
+def read(machine: Machine) -> Contents:
+    """Return the contents on this node. Raises errors.NotInstalled and errors.Failed."""
+    try:
+        return parse(machine.files.read(FILE, LARGEST).decode("utf-8", "surrogateescape"))
+    except FileNotFoundError:
+        raise errors.NotInstalled(f"there is no {FILE} on this node",
+                                  remedy="copy it from the other node; 'mailha setup' writes it"
+                                  ) from None
+    except OSError as error:
+        raise errors.Failed(f"cannot read {FILE}: {error.strerror}") from None
+
+
+def directories(machine: Machine) -> list[str]:
+    """Return the directories that move with the mail; none if this node has no readable list."""
+    try:
+        return list(read(machine).mounts)
+    except errors.MailhaError:
+        return []
+
+
+def _known(fields: Sequence[str], members: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the members that this release knows; a later release may write more."""
+    return {name: value for name, value in members.items() if name in fields}

@@ -1,0 +1,39 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The guards of all units of the site, so that none of them starts on the standby."""
+
+from __future__ import annotations
+
+from mailha.node.machine import Machine
+from mailha.services import guards
+from mailha.services.contents import PARTS, Contents
+
+_RESTART = """\
+# systemd restarts it alone. When systemd gives up, the monitor of the resource starts it again.
+[Service]
+Restart=always
+RestartSec=1
+"""
+"""For daemons only: with Restart=always systemd refuses a unit of Type=oneshot."""
+
+
+def missing(machine: Machine, site: Contents) -> dict[str, str]:
+    """Return the text of each guard that has to be written, by unit. Raises errors.Failed.
+
+    The agents of the mail server, Postfix and MariaDB write their own guards at their first start.
+    Their units get one from here only until then.
+    """
+    own = {site.resource(part) for part in PARTS}
+    daemons = {unit.name for unit in site.units if unit.daemon and unit.part and not unit.oneshot}
+    wanted = {unit: guards.condition(resource) + (_RESTART if unit in daemons else "")
+              for unit, resource in site.guarded.items()}
+    return {unit: text for unit, text in wanted.items()
+            if (guards.content(machine, unit) != text if site.guarded[unit] in own
+                else guards.owner(machine, unit) != site.guarded[unit])}
+
+
+def install(machine: Machine, site: Contents) -> bool:
+    """Write the missing guards; return whether systemd must be reloaded. Raises errors.Failed."""
+    texts = missing(machine, site)
+    for unit, text in texts.items():
+        guards.write(machine, unit, text)
+    return bool(texts)

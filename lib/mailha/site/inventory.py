@@ -1,0 +1,221 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What on this machine is not the operating system, found by looking at the machine.
+
+No configuration of a mail program is parsed for it: the settings that name a path are endless, and
+the places where data can be are few.
+"""
+
+from __future__ import annotations
+
+import glob
+import os
+import re
+from dataclasses import dataclass, field
+from typing import Any, Iterable, Sequence
+
+from mailha import errors, loading
+from mailha.node import mounts
+from mailha.node.machine import Machine
+from mailha.site import units
+from mailha.site.packages import BASE, MACHINE, SITE, PackageDatabase
+from mailha.site.places import PARENTS, WHOLE, Places, has_users, is_volume, is_within, topmost
+from mailha.site.units import FoundUnit
+from mailha.sync import accounts
+
+_NO_DATA = ("/dev", "/proc", "/sys", "/run", "/tmp", "/etc", "/root", "/var/tmp", "/var/log",
+            "/var/cache", "/var/spool/postfix", "/var/lib/postfix", "/var/lib/mailha")
+"""A file that a service writes to in one of these places is no reason to move a directory."""
+
+_JOBS = ("/etc/crontab", "/etc/cron.*/*", "/var/spool/cron/root", "/var/spool/cron/*/root",
+         "/etc/systemd/system/*.service", "/etc/aliases")
+_IN_ROOT = re.compile(r"""(?<![\w/.-])/root"?/([\w.@+-]+)""")
+_OF_ROOT = (".my.cnf", ".pgpass")
+"""Files in /root that jobs use without naming them."""
+
+_CONTAINER = re.compile(r"(?:docker|libpod|crio|cri-containerd)[-/]([0-9a-f]{12})[0-9a-f]{52}|"
+                        r"lxc\.payload[./]([^/]+)")
+
+
+@dataclass
+class Inventory:
+    """The site on one machine.
+
+    units: the site's; staying: the machine's. related: the site's units and all others of their
+    packages. directories, files: see Places. volumes: disks of their own at or below these
+    directories. network: network mounts, which must be the same on both nodes. kept: the paths that
+    stay on the machine although they could be the site's. excluded, owned, packages: see Contents.
+    reassigned: the source packages that are treated as the machine's.
+
+    strays: listeners that no unit would start again. containers: the running ones. selinux: whether
+    it is enforcing.
+    """
+
+    units: list[FoundUnit] = field(default_factory=list)
+    staying: list[FoundUnit] = field(default_factory=list)
+    related: list[str] = field(default_factory=list)
+    directories: list[str] = field(default_factory=list)
+    files: list[str] = field(default_factory=list)
+    volumes: list[str] = field(default_factory=list)
+    network: list[str] = field(default_factory=list)
+    kept: list[str] = field(default_factory=list)
+    excluded: list[str] = field(default_factory=list)
+    owned: list[str] = field(default_factory=list)
+    packages: list[str] = field(default_factory=list)
+    reassigned: list[str] = field(default_factory=list)
+    strays: list[str] = field(default_factory=list)
+    containers: list[str] = field(default_factory=list)
+    selinux: bool = False
+
+    @classmethod
+    def of(cls, members: dict[str, Any]) -> Inventory:
+        """Return the inventory that dataclasses.asdict() has described."""
+        return cls(**{**members, **{name: [FoundUnit(**unit) for unit in members[name]]
+                                    for name in ("units", "staying")}})
+
+
+def take(machine: Machine, database: PackageDatabase, everything: Sequence[FoundUnit], *,
+         stays: Sequence[str] = (), both: Sequence[str] = (), moves: Sequence[str] = (),
+         taken: Sequence[str] = (), system_users: bool = False) -> Inventory:
+    """Return the inventory of this machine. Raises errors.Failed.
+
+    everything: all its units. stays: units, packages and paths that belong to the machine. both:
+    units that run on both nodes. moves: further directories that move. taken: directories that the
+    cluster mounts already. system_users: whether the mail server's users are those of the system.
+    """
+    result = Inventory(selinux=_text(machine, "/sys/fs/selinux/enforce").strip() == "1")
+    _sort_units(machine, database, everything, result, stays, both)
+    table = mounts.mounts(machine)
+    result.network = sorted({mount.mount_point for mount in table if mounts.kind_of(mount.fstype)
+                             in (mounts.NFS, mounts.NETWORK, mounts.CLUSTER)
+                             and not is_within(mount.mount_point, ["/run", "/proc", "/root"])})
+    programs = [os.path.realpath(loading.LIBRARY),
+                *(path for unit in result.staying for path in unit.programs)]
+    result.kept = sorted({*(name.rstrip("/") for name in stays if name.startswith("/")),
+                          *result.network, *_repositories(machine)})
+    try:
+        places = Places(machine, database, taken=taken, kept=result.kept, programs=programs)
+    except OSError as error:
+        raise errors.Failed(f"cannot read {error.filename}: {error.strerror}") from None
+    if not system_users and not has_users(machine, accounts.administrators(machine)):
+        places.directories = [path for path in places.directories if path != "/home"]
+    written = [path for path in _written(machine, result.units)
+               if not is_within(path, [*_NO_DATA, *taken, *result.kept])
+               and path not in PARENTS | WHOLE and database.kinds(path) <= {SITE}]
+    result.directories = sorted(topmost([*places.directories, *written, *(
+        path for path in moves if not is_within(path, taken))]))
+    # Such a program stays visible, and alive, below the directory that moves.
+    result.kept += {f"{directory}/{path[len(directory) + 1:].partition('/')[0]}"
+                    for directory in WHOLE.intersection(result.directories) for path in programs
+                    if path.startswith(f"{directory}/")}
+    result.files = [path for path in [*places.files, *_in_root(machine)]
+                    if not is_within(path.rstrip("/"), [*result.directories, *result.kept])]
+    below = [mount for mount in table if is_within(mount.mount_point, result.directories)
+             and not is_within(mount.mount_point, result.kept)]
+    result.volumes = sorted({mount.mount_point for mount in below if is_volume(mount)})
+    result.kept += topmost(mount.mount_point for mount in below if not is_volume(mount))
+    _sort_configuration(database, result)
+    _find_outsiders(machine, result)
+    return result
+
+
+def _sort_units(machine: Machine, database: PackageDatabase, everything: Sequence[FoundUnit],
+                result: Inventory, stays: Sequence[str], both: Sequence[str]) -> None:
+    """Separate the units of the site from those of the machine, and their packages with them."""
+    resolvers = {f"{address}:53" for address in re.findall(
+        r"^nameserver\s+(127\.\S+)", _text(machine, "/etc/resolv.conf"), re.MULTILINE)}
+    resolvers |= {"0.0.0.0:53"} if resolvers else set()
+    chosen = {unit.family for unit in everything if is_named(unit, stays)
+              or resolvers.intersection(unit.listens)}
+    shared = {unit.family for unit in everything if is_named(unit, both)}
+    moving = {unit.family for unit in everything if not unit.of_system} - chosen - shared
+    # A program of which only units of the early boot run is a part of the machine: a VPN, say.
+    chosen |= {unit.family for unit in everything if unit.of_system and unit.package
+               and database.packages[unit.package].kind == SITE} - moving - shared
+    chosen |= {database.packages[name].source for name in stays if name in database.packages}
+    result.reassigned = sorted(chosen)
+    database.reassign(chosen, MACHINE)
+    database.reassign(shared, BASE)
+    for unit in everything:
+        is_moving = not unit.of_system and unit.family in moving
+        (result.units if is_moving else result.staying).append(unit)
+    result.related = sorted(units.related(machine, database, result.units)
+                            - {unit.name for unit in result.staying})
+    result.excluded = [pattern for unit in result.staying
+                       if unit.file.startswith("/etc/") and unit.family not in shared
+                       for pattern in (glob.escape(unit.file),
+                                       glob.escape(f"/etc/systemd/system/{unit.name}.d"))]
+    result.packages = [unit.package for unit in everything
+                       if unit.package and unit.family in moving | shared]
+
+
+def is_named(unit: FoundUnit, names: Sequence[str]) -> bool:
+    """Return whether the administrator has named a unit, by its own name or its package."""
+    return any(name in (unit.name, unit.name.removesuffix(".service"), unit.package)
+               for name in names)
+
+
+def _sort_configuration(database: PackageDatabase, result: Inventory) -> None:
+    """Find what in /etc is the machine's or the site's, and the packages that must be equal."""
+    excluded, owned, packages = [], [], set(result.packages)
+    copied = {*result.directories, *result.files}
+    for path, names in database.owners.items():
+        if path.startswith("/etc/"):
+            kinds = database.kinds(path)
+            if kinds == {MACHINE} and database.kinds(os.path.dirname(path)) != {MACHINE}:
+                excluded.append(glob.escape(path))
+            elif kinds == {SITE}:
+                packages.update(names)
+                owned += [path] if path.count("/") == 2 else []
+        elif path in copied and database.kinds(path) == {SITE}:
+            packages.update(names)
+    result.excluded = sorted({*result.excluded, *excluded,
+                              *(glob.escape(path) for path in result.kept)})
+    result.owned, result.packages = sorted(owned), sorted(packages)
+
+
+def _find_outsiders(machine: Machine, result: Inventory) -> None:
+    """Find the containers, and the listeners that no unit has started."""
+    known = {unit.name for unit in (*result.units, *result.staying)} - {"rc-local.service"}
+    result.containers = sorted({
+        match[1] or match[2] for pid, _ in units.processes(machine)
+        for match in [_CONTAINER.search(machine.processes.cgroup_of(pid))] if match})
+    result.strays = sorted({
+        f"port {port} ({unit})" for unit, sockets in units.listeners(machine).items()
+        if unit and unit not in known for port in units.ports_of(sockets)})
+
+
+def _written(machine: Machine, site: Iterable[FoundUnit]) -> set[str]:
+    """Return the directories in which these units have a file open for writing."""
+    names = {unit.name for unit in site}
+    return {os.path.dirname(path) for pid, unit in units.processes(machine) if unit in names
+            for path, is_writable in units.open_files(machine, pid) if is_writable}
+
+
+def _repositories(machine: Machine) -> list[str]:
+    """Return the local directories from which this machine installs its packages."""
+    lists = [path for pattern in ("/etc/apt/sources.list", "/etc/apt/sources.list.d/*",
+                                  "/etc/yum.repos.d/*", "/etc/zypp/repos.d/*")
+             for path in _glob(machine, pattern)]
+    return [os.path.normpath(f"/{path}") for listing in lists for path in re.findall(
+        r"^[^#\n]*\bfile:/+(\S+)", _text(machine, listing), re.MULTILINE)]
+
+
+def _in_root(machine: Machine) -> list[str]:
+    """Return what jobs use in /root, which otherwise belongs to the machine."""
+    names = {name for pattern in _JOBS for path in _glob(machine, pattern)
+             for name in _IN_ROOT.findall(_text(machine, path))}
+    return [f"/root/{name}/" if os.path.isdir(f"{machine.root}/root/{name}") else f"/root/{name}"
+            for name in sorted({*names, *_OF_ROOT} - {".ssh", ".", ".."})
+            if machine.files.exists(f"/root/{name}")]
+
+
+def _glob(machine: Machine, pattern: str) -> list[str]:
+    return [path[len(machine.root):] for path in glob.glob(machine.root + pattern)]
+
+
+def _text(machine: Machine, path: str) -> str:
+    """Return the content of a file, "" if it cannot be read."""
+    try:
+        return os.fsdecode(machine.files.read(path))
+    except (OSError, errors.Failed):
+        return ""

@@ -1,0 +1,206 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The mail of a running site: its users with their message counts, and a test message.
+
+Dovecot is asked. Of any other mail server the files are counted that look like messages.
+"""
+
+from __future__ import annotations
+
+import glob
+import os
+import re
+import secrets
+import smtplib
+import time
+from email.utils import formatdate
+from typing import Any, Iterator, Sequence
+
+from mailha import errors
+from mailha.node.machine import Machine
+from mailha.site.node import in_time, remote
+
+SUBJECT = "mailha-rehearsal"
+"""How the subject of each test message begins."""
+
+LISTING = 1800.0
+"""Seconds for Dovecot to count all messages. It may have to build its indexes first."""
+
+SMTP_TIMEOUT = 90.0
+ARRIVAL = 60.0
+"""Seconds for a message to pass the filters. Without DNS some of them wait for their timeouts."""
+
+STORED, LEFT, QUEUED = "is stored in the mailbox", "has left the queue", "stays in the queue"
+
+_DBOX_OR_CYRUS = re.compile(r"[um]\.\d+|\d+\.")
+
+
+def walk(machine: Machine, directories: Sequence[str]) -> Iterator[tuple[str, list[str]]]:
+    """Yield each directory below these with the names of its files."""
+    for top in directories:
+        for directory, _, names in os.walk(machine.root + top):
+            yield directory[len(machine.root):], names
+
+
+def among(directory: str, names: Sequence[str]) -> Sequence[str]:
+    """Return the files of a directory that hold messages: Maildir, dbox, Cyrus and mbox."""
+    if directory.endswith(("/cur", "/new")) or directory in ("/var/mail", "/var/spool/mail"):
+        return names
+    return [name for name in names if _DBOX_OR_CYRUS.fullmatch(name)]
+
+
+@remote
+def count(machine: Machine, server: str, directories: Sequence[str]) -> dict[str, int]:
+    """Return the number of messages of each user; where users cannot be listed, of each folder."""
+    users = _doveadm(machine, "user", "*").split() if server == "dovecot" else []
+    if not users:
+        return {directory: len(among(directory, names))
+                for directory, names in walk(machine, directories) if among(directory, names)}
+    counts = dict.fromkeys(users, 0)
+    for line in _doveadm(machine, "-f", "tab", "mailbox", "status", "-A", "messages", "*"
+                         ).splitlines():
+        user, *_, number = line.split("\t")
+        if user in counts and number.isdigit():
+            counts[user] += int(number)
+    return counts
+
+
+@remote
+def count_tests(machine: Machine, mailbox: str) -> int:
+    """Return how many test messages a user or folder of count() has."""
+    return len(_headers(machine, mailbox, SUBJECT))
+
+
+@remote
+def count_queued(machine: Machine, queues: Sequence[str]) -> int:
+    """Return how many files in the queues belong to no test message."""
+    files = _queue_files(machine, queues)
+    # Exim and Courier keep one message in two files, whose names differ in one letter.
+    tests = {_queue_id(path) for path in files if _contains(path, SUBJECT)}
+    return len({_queue_id(path) for path in files} - tests)
+
+
+@remote
+def recipients(machine: Machine, server: str, address: str, directories: Sequence[str]
+               ) -> list[str]:
+    """Return up to three addresses of users that the running site accepts. Nothing is sent."""
+    users = _doveadm(machine, "user", "*").split() if server == "dovecot" else []
+    if server == "cyrus":
+        users = [os.path.basename(path).replace("^", ".") for top in directories
+                 for depth in ("", "*/", "*/*/") for path in glob.glob(f"{top}/{depth}user/*")]
+    homes = machine.files.names("/home")
+    # Dovecot lists accounts of the system, too, which have no mailbox.
+    users = sorted(users or homes, key=lambda user: "@" not in user and user not in homes)
+    candidates = [candidate for user in [*users[:10], "postmaster"]
+                  for candidate in addresses(machine, user)[:3]]
+    accepted: dict[str, str] = {}
+    try:
+        with _connect(address) as client:
+            client.mail("")
+            for candidate in candidates:
+                if len(accepted) < 3 and client.rcpt(candidate)[0] == 250:
+                    accepted.setdefault(candidate.partition("@")[0], candidate)
+    except OSError:
+        pass        # too many unknown recipients, or no SMTP at all
+    return list(accepted.values())
+
+
+def addresses(machine: Machine, account: str) -> list[str]:
+    """Return the addresses that an account may have: its name in each local domain."""
+    if "@" in account:
+        return [account]
+    try:
+        said = os.fsdecode(machine.children.run(
+            ["postconf", "-xh", "virtual_mailbox_domains", "mydestination"], timeout=10).stdout)
+    except errors.Failed:
+        said = "localhost"
+    # A domain may also stand in a table or a file, whose name has one of these.
+    domains = [word for word in re.split(r"[\s,]+", said) if word and not re.search("[:/]", word)]
+    return [f"{account}@{domain}" for domain in dict.fromkeys(domains)]
+
+
+@remote
+def send_test(machine: Machine, server: str, address: str, recipient: str,
+              directories: Sequence[str], queues: Sequence[str]) -> dict[str, Any]:
+    """Send a message through all filters; return what became of it, and its header names."""
+    subject, since = f"{SUBJECT}-{secrets.token_hex(8)}", time.time() - 2
+    try:
+        with _connect(address) as client:
+            # The null sender gets no vacation reply and no bounce.
+            client.sendmail("", [recipient], (
+                f"From: <{recipient}>\r\nTo: <{recipient}>\r\nDate: {formatdate()}\r\n"
+                f"Message-ID: <{subject}@{recipient.rpartition('@')[2]}>\r\nSubject: {subject}\r\n"
+                "\r\nThis message tests a copy of the site. The copy is discarded.\r\n"))
+    except smtplib.SMTPRecipientsRefused as error:
+        return _refused(*error.recipients[recipient])
+    except smtplib.SMTPResponseException as error:
+        return _refused(error.smtp_code, error.smtp_error)
+    except OSError as error:
+        return _refused(421, str(error))
+
+    def is_queued() -> bool:
+        time.sleep(0.3)
+        return any(_contains(path, subject) for path in _queue_files(machine, queues))
+
+    # Twice, because one look can miss a message that moves within the queue.
+    if not in_time(ARRIVAL, lambda: not is_queued() and not is_queued()):
+        return {"result": QUEUED, "code": 450, "headers": []}
+    names = [recipient, recipient.partition("@")[0]] if server == "dovecot" else []
+    stored = [header for name in names for header in _headers(machine, name, subject)] or [
+        header for directory, files in walk(machine, directories)
+        if among(directory, files) and os.stat(directory).st_mtime >= since
+        for header in _headers(machine, directory, subject, since)]
+    return {"result": STORED if stored else LEFT, "code": 250, "headers": sorted(
+        set(re.findall(r"^([A-Za-z][\w-]*):", stored[0] if stored else "", re.MULTILINE)))}
+
+
+def _refused(code: int, reply: bytes | str) -> dict[str, Any]:
+    text = reply.decode("utf-8", "replace") if isinstance(reply, bytes) else reply
+    return {"result": f"is refused: {code} {text}", "code": code, "headers": []}
+
+
+def _connect(address: str) -> smtplib.SMTP:
+    """Return a client of this node's MTA, which trusts the loopback address most."""
+    try:
+        client = smtplib.SMTP("127.0.0.1", 25, "localhost.localdomain", SMTP_TIMEOUT)
+    except ConnectionRefusedError:
+        client = smtplib.SMTP(address, 25, "localhost.localdomain", SMTP_TIMEOUT)
+    client.ehlo_or_helo_if_needed()
+    return client
+
+
+def _headers(machine: Machine, mailbox: str, subject: str, since: float = 0.0) -> list[str]:
+    """Return the header of each message with a subject, of a user or in a folder."""
+    if not mailbox.startswith("/"):
+        said = _doveadm(machine, "fetch", "-u", mailbox, "hdr", "savedsince", "2d", "subject",
+                        subject)
+        return re.split(r"^\f?hdr:\n", said, flags=re.MULTILINE)[1:]
+    paths = [f"{mailbox}/{name}" for name in among(mailbox, os.listdir(mailbox))]
+    return [re.split(r"\r?\n\r?\n", _head(path))[0] for path in paths
+            if os.lstat(path).st_ctime >= since and _contains(path, subject)]
+
+
+def _queue_files(machine: Machine, queues: Sequence[str]) -> list[str]:
+    tops = [path for pattern in queues for path in glob.glob(pattern)]
+    return [f"{directory}/{name}" for directory, names in walk(machine, tops) for name in names]
+
+
+def _queue_id(path: str) -> str:
+    return re.sub(r"-[HDJK]$|^[CD](?=\d)|^[qd]f", "", os.path.basename(path))
+
+
+def _contains(path: str, text: str) -> bool:
+    return text in _head(path)
+
+
+def _head(path: str) -> str:
+    try:
+        with open(path, "rb") as file:
+            return file.read(1 << 16).decode("latin-1")
+    except OSError:
+        return ""
+
+
+def _doveadm(machine: Machine, *arguments: str) -> str:
+    """Return what doveadm prints. It fails for a single user without a home, and goes on."""
+    return os.fsdecode(machine.children.run(["doveadm", *arguments], timeout=LISTING,
+                                            accept=range(256)).stdout)

@@ -1,0 +1,217 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The model of the pair. The questions of setup produce it, and a running cluster gives it back."""
+
+from __future__ import annotations
+
+import json
+import re
+from dataclasses import asdict, dataclass, field
+from typing import Any, NamedTuple
+
+from mailha import errors
+from mailha.cluster import cib, mirrors
+from mailha.cluster.cib import Cib, Resource, every
+from mailha.cluster.constraints import on_same_node
+from mailha.cluster.disks import filesystems
+from mailha.mariadb.product import PRODUCT as MARIADB
+from mailha.postfix.product import PRODUCT as POSTFIX
+from mailha.product import Primitive, Volume
+from mailha.products import mail_servers, of_resource
+from mailha.services import contents
+from mailha.services.contents import MTA, SERVICES_AGENT, Contents
+from mailha.site.devices import FencingDevice
+from mailha.site.node import SiteNode
+
+ADDRESS, SYNC, PING = "ocf:heartbeat:IPaddr2", "ocf:mailha:config-sync", "ocf:pacemaker:ping"
+STORAGE = "ocf:mailha:cyrus-storage"
+ALERT = "mailha_alert"
+
+_OF_THE_FENCER = ("pcmk_host_list", "pcmk_host_map", "pcmk_delay_base", "race_delay")
+
+
+@dataclass
+class Site:
+    """A mail site on two nodes.
+
+    title: the name of the mail server. nodes: their names. active: the one with the mail, "" while
+    it runs nowhere. address: the resource of the floating address. volumes: the mail disks.
+
+    server: the resources of the mail server in start order, the server itself last. database: the
+    resource of MariaDB. needs_database: whether the mail depends on it; only then may its failure
+    restart the mail. mta: the resource that accepts mail. sync: the name of config-sync's resource.
+
+    mirror: the DRBD resource, "" for a shared disk. backing: by node, the disks below DRBD.
+    fencing: by node, the devices that must all be off. gateway: what the nodes ping, "" for
+    nothing. recipient: the email address for alerts, "" for none.
+
+    contents: what moves. It has no group for a pair that an earlier release or the administrator
+    has made, where only what has a resource of its own moves.
+    """
+
+    title: str
+    nodes: list[str]
+    active: str
+    address: Primitive
+    volumes: list[Volume]
+    server: list[Primitive]
+    database: Primitive | None = None
+    needs_database: bool = False
+    mta: Primitive | None = None
+    sync: str = ""
+    mirror: str = ""
+    backing: dict[str, list[str]] = field(default_factory=dict)
+    fencing: dict[str, list[FencingDevice]] = field(default_factory=dict)
+    gateway: str = ""
+    recipient: str = ""
+    contents: Contents = Contents()
+
+    @property
+    def ip(self) -> str:
+        """The floating address."""
+        return self.address.parameters["ip"]
+
+    @property
+    def standby(self) -> str:
+        """The node without the mail."""
+        return next(name for name in self.nodes if name != self.active)
+
+    def to_json(self) -> str:
+        """Return the site for from_json()."""
+        return json.dumps({**asdict(self), "contents": self.contents.to_json()})
+
+    @classmethod
+    def from_json(cls, text: str) -> Site:
+        """Return the site that to_json() has described."""
+        members: dict[str, Any] = json.loads(text)
+        members.update(
+            {name: members[name] and Primitive(**members[name])
+             for name in ("address", "database", "mta")},
+            volumes=[Volume(**volume) for volume in members["volumes"]],
+            server=[Primitive(**primitive) for primitive in members["server"]],
+            fencing={node: [FencingDevice(**device) for device in devices]
+                     for node, devices in members["fencing"].items()},
+            contents=contents.parse(members["contents"]))
+        return cls(**members)
+
+
+class Pair(NamedTuple):
+    """A site and the connections to its nodes: what a step works on."""
+
+    site: Site
+    active: SiteNode
+    standby: SiteNode
+
+    @property
+    def nodes(self) -> tuple[SiteNode, SiteNode]:
+        """Both nodes, the active one first."""
+        return self.active, self.standby
+
+
+def configuration(node: SiteNode) -> Cib:
+    """Return the configuration of the running cluster. Raises errors.Failed."""
+    return cib.parse(node.run("cibadmin --query --local --scope configuration").encode())
+
+
+def locate(node: SiteNode, resource: str) -> str:
+    """Return the node on which a resource runs, "" if it runs on none or on several."""
+    places = node.ask(f"crm_resource --quiet --locate --resource {resource} 2>/dev/null").split()
+    return places[0] if len(places) == 1 else ""
+
+
+def read(node: SiteNode) -> Site:
+    """Return the site that the cluster of a node runs. Raises errors.Failed."""
+    running = configuration(node)
+    listed = node.ask(f"cat {contents.FILE}")
+    site = of_configuration(running, contents.parse(listed) if listed else Contents())
+    site.active = locate(node, site.server[-1].name)
+    if site.mirror:
+        site.backing = backing_disks(node.ask(f"cat /etc/drbd.d/{site.mirror}.res"))
+    return site
+
+
+def of_configuration(running: Cib, listed: Contents) -> Site:
+    """Return the site in a cluster's configuration, without an active node.
+
+    Raises errors.Failed unless that has two nodes and one mail server with a disk and an address.
+    """
+    servers, nodes = mail_servers(running), [node.name for node in running.members()]
+    if not servers:
+        raise errors.Failed("this cluster runs no mail server", remedy="call 'mailha setup'")
+    server, near = servers[-1], on_same_node(running, servers[-1].identifier)
+    # A database may have a disk and an address of its own on the same node.
+    members = sorted((resource for resource in every(running) if resource.identifier in near),
+                     key=lambda resource: resource.containers != server.containers)
+    addresses = [resource for resource in members if resource.agent == ADDRESS]
+    mounts = [resource for resource in filesystems(running) if resource.identifier in near]
+    if len(nodes) != 2 or not addresses or not mounts \
+            or not {resource.identifier for resource in servers} <= near:
+        raise errors.Failed("this cluster is not a pair of nodes with one mail server, its disk "
+                            "and its address", remedy="change it with crm or pcs")
+    product = of_resource(server)
+    database = next(filter(MARIADB.runs, members), None)
+    mta = next((resource for resource in every(running) if POSTFIX.runs(resource)
+                or resource.type == "postfix"
+                or resource.agent == SERVICES_AGENT and resource.value("part") == MTA), None)
+    return Site(
+        product.name if product else "the mail server", nodes, "", _primitive(addresses[0]),
+        _volumes(mounts, listed),
+        [*(_primitive(resource) for resource in members if resource.agent == STORAGE),
+         _primitive(server)],
+        database=_primitive(database) if database else None,
+        needs_database=database is not None and database.containers == server.containers,
+        mta=_primitive(mta) if mta else None,
+        sync=next((resource.identifier for resource in every(running) if resource.agent == SYNC),
+                  ""),
+        mirror=_parameter(running, mirrors.AGENT, "drbd_resource"), fencing=_fencing(running),
+        gateway=_parameter(running, PING, "host_list"),
+        recipient=next((element.get("value", "") for alert in running.section("alerts")
+                        if alert.get("id") == ALERT for element in alert.iter("recipient")), ""),
+        contents=listed)
+
+
+def backing_disks(resource_file: str) -> dict[str, list[str]]:
+    """Return the disks of each node in the text of a DRBD resource."""
+    names_and_bodies = re.split(r"^\s*on\s+(\S+)\s*\{", resource_file, flags=re.MULTILINE)[1:]
+    return {name: re.findall(r'(?<![\w-])disk\s+"?(/[^";]+)', body)
+            for name, body in zip(names_and_bodies[::2], names_and_bodies[1::2])}
+
+
+def _volumes(mounts: list[Resource], listed: Contents) -> list[Volume]:
+    """Return the disks among some Filesystem resources, each with what is bound from it."""
+    bound = {mount.value("directory"): mount.value("device") for mount in mounts
+             if "bind" in mount.value("options").split(",")}
+    return [Volume(mount.value("device"), place,
+                   [directory for directory, source in {**bound, **listed.mounts}.items()
+                    if source.startswith(f"{place}/")], mount.identifier)
+            for mount in mounts if mount.value("directory") not in bound
+            for place in [mount.value("directory").rstrip("/")]]
+
+
+def _primitive(resource: Resource) -> Primitive:
+    operations = [" ".join([operation.get("name", ""), *(
+        f"{name}={value}" for name in ("interval", "timeout")
+        for value in [operation.get(name, "0s")] if not cib.is_zero(value)), *(
+        f"{pair.get('name')}={pair.get('value')}" for pair in operation.iter("nvpair"))])
+        for operation in resource.operations()]
+    priority = cib.certain(resource.meta("priority"))
+    return Primitive(resource.identifier, resource.agent, operations, resource.parameters(),
+                     {"priority": priority} if priority else {})
+
+
+def _parameter(running: Cib, agent: str, name: str) -> str:
+    return next((resource.value(name) for resource in every(running) if resource.agent == agent),
+                "")
+
+
+def _fencing(running: Cib) -> dict[str, list[FencingDevice]]:
+    """Return the devices that are configured for exactly one node."""
+    devices: dict[str, list[FencingDevice]] = {}
+    for resource in every(running):
+        parameters = resource.parameters()
+        target = parameters.get("pcmk_host_map") or parameters.get("pcmk_host_list", "")
+        if resource.standard == "stonith" and target and not re.search(r"[ ,;]", target):
+            node, _, plug = target.partition(":")
+            devices.setdefault(node, []).append(FencingDevice(resource.type, node, {
+                name: value for name, value in parameters.items() if name not in _OF_THE_FENCER},
+                plug))
+    return devices

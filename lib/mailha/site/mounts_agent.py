@@ -1,0 +1,193 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The agent ocf:mailha:site-mounts: all directories of the site as one resource.
+
+Whether a directory is mounted is read from the mount table alone, so a monitor never touches a
+disk that may hang.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+from typing import Iterator, Mapping, Sequence
+
+from mailha import errors
+from mailha.agent.declaration import Action, Agent, Call
+from mailha.node import mounts
+from mailha.node.commands import ChildFailed
+from mailha.node.files import of_resource, pack, unpack
+from mailha.node.machine import Machine
+from mailha.node.mounts import Table, is_at_or_below
+from mailha.services import contents
+
+DIRECTORY = "/run/mailha/site-mounts"
+"""One file for each resource, with the directories that its start has mounted."""
+
+KILL_AFTER = 5.0
+"""Seconds between SIGTERM and SIGKILL for a process that keeps a directory busy."""
+
+PAUSE = 0.2
+
+
+def start(call: Call, machine: Machine) -> None:
+    """Mount each directory that is not mounted yet. Raises errors.MailhaError."""
+    site = contents.read(machine)
+    table = mounts.mounts(machine)
+    for source in site.mounts.values():
+        if not _is_on_own_disk(table, source):
+            raise errors.Failed(f"{source} is on the disk of this node, not on the mail disk",
+                                remedy="start the Filesystem resource of the mail disk first")
+    # The record comes first, so that a stop finds all that a failed start has mounted.
+    machine.files.make_directory(DIRECTORY)
+    machine.files.write_atomic(of_resource(DIRECTORY, call.resource), pack(
+        path for pair in {**_recorded(call, machine), **site.mounts}.items() for path in pair))
+    for directory, source in site.mounts.items():
+        if not _is_mounted(table, directory, source):
+            _mount(call, machine, directory, source, site.machine)
+
+
+def _mount(call: Call, machine: Machine, directory: str, source: str, kept: Sequence[str]) -> None:
+    """Mount one directory. What belongs to the machine below it stays visible."""
+    def run(*argv: str) -> None:
+        machine.children.run(argv, timeout=call.left())
+
+    if os.path.islink(machine.root + directory):
+        raise errors.NotAllowedHere(f"{directory} is a symbolic link on this node",
+                                    remedy="replace it with an empty directory")
+    if not os.path.isdir(machine.root + directory):
+        run("mkdir", "-p", directory)
+    for path in kept:
+        if path.startswith(f"{directory}/") and machine.files.exists(path):
+            place = source + path[len(directory):]
+            if not mounts.is_mountpoint(machine, place):
+                run(*(("mkdir", "-p") if os.path.isdir(machine.root + path) else ("touch",)), place)
+                # As a slave it gets later mounts there, and its unmount leaves the original alone.
+                run("mount", "--rbind", "--make-rslave", path, place)
+    run("mount", "--rbind", source, directory)
+
+
+def stop(call: Call, machine: Machine) -> None:
+    """Unmount all directories, and kill what keeps one busy. Raises errors.MailhaError.
+
+    Never lazily: that would succeed while a process still writes to the disk.
+    """
+    wanted = _known(call, machine)
+    kill_at = machine.clock.monotonic() + min(KILL_AFTER, call.left() / 3)
+    while points := _to_unmount(mounts.mounts(machine), wanted):
+        try:
+            machine.children.run(["umount", "--no-canonicalize", *points],
+                                 timeout=max(1.0, call.left()))
+        except ChildFailed as error:
+            busy = _to_unmount(mounts.mounts(machine), wanted)
+            if busy and call.left() < 2 * PAUSE:
+                raise errors.Failed(f"cannot unmount {busy[0]}: {error.reason}",
+                                    remedy=f"see what uses it: fuser -vm {busy[0]}") from None
+            is_late = machine.clock.monotonic() >= kill_at
+            _signal_users(call, machine, busy, signal.SIGKILL if is_late else signal.SIGTERM)
+            machine.clock.sleep(PAUSE if busy else 0)
+    try:
+        if machine.files.exists(of_resource(DIRECTORY, call.resource)):
+            machine.files.remove(of_resource(DIRECTORY, call.resource))
+    except errors.MailhaError as error:
+        call.log.warning(str(error))
+
+
+def monitor(call: Call, machine: Machine) -> None:
+    """Return if all directories that were mounted at the start still are."""
+    table = mounts.mounts(machine)
+    is_started = machine.files.exists(of_resource(DIRECTORY, call.resource))
+    wanted = _recorded(call, machine) if is_started else _known(call, machine)
+    missing = [directory for directory, source in wanted.items()
+               if not _is_mounted(table, directory, source)]
+    if len(missing) == len(wanted) and (wanted or not is_started):
+        raise errors.NotRunning("no directory of the site is mounted")
+    if missing:
+        raise errors.Failed(f"{errors.listed(missing)} is not mounted from the mail disk",
+                            remedy="Pacemaker mounts it again")
+
+
+def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
+    """Yield what would prevent a start on this node."""
+    try:
+        contents.read(machine)
+    except errors.MailhaError as error:
+        yield error
+
+
+def _recorded(call: Call, machine: Machine) -> dict[str, str]:
+    """Return the source of each directory that a start has mounted since the boot."""
+    try:
+        paths = unpack(machine.files.read(of_resource(DIRECTORY, call.resource)))
+    except (OSError, ValueError):
+        return {}
+    return dict(zip(paths[::2], paths[1::2]))
+
+
+def _known(call: Call, machine: Machine) -> dict[str, str]:
+    """Return the source of each directory that may be mounted."""
+    try:
+        listed = contents.read(machine).mounts
+    except errors.MailhaError:
+        listed = {}
+    return {**listed, **_recorded(call, machine)}
+
+
+def _is_on_own_disk(table: Table, source: str) -> bool:
+    """Return whether a source is on another disk than the operating system."""
+    return table.find(source).mount_point not in ("/", "/var", "/var/lib", "/srv")
+
+
+def _is_mounted(table: Table, directory: str, source: str) -> bool:
+    """Return whether the source is mounted at the directory."""
+    disk = table.find(source)
+    root = os.path.normpath(f"{disk.root}/{source[len(disk.mount_point):]}").replace("//", "/")
+    return any((mount.device, mount.root) == (disk.device, root) for mount in table.at(directory))
+
+
+def _to_unmount(table: Table, wanted: Mapping[str, str]) -> list[str]:
+    """Return the mount points of these directories and all below them, the deepest first."""
+    tops = [directory for directory, source in wanted.items()
+            if _is_mounted(table, directory, source)]
+    below = [mount.mount_point for top in (*tops, *wanted.values()) for mount in table.below(top)]
+    return sorted({*tops, *below}, reverse=True)
+
+
+def _signal_users(call: Call, machine: Machine, points: Sequence[str], number: int) -> None:
+    """Signal the processes that have a file, their directory or their program below a mount."""
+    for process in machine.processes.all():
+        proc = f"{machine.root}/proc/{process.pid}"
+        try:
+            links = [f"{proc}/cwd", f"{proc}/exe", *(
+                f"{proc}/{kind}/{name}" for kind in ("fd", "map_files")
+                for name in os.listdir(f"{proc}/{kind}"))]
+            path = next((path for link in links for path in [os.readlink(link)]
+                         if any(is_at_or_below(path, point) for point in points)), "")
+        except OSError:
+            continue        # it has ended, or it is a thread of the kernel
+        if path and process.pid not in (1, os.getpid()):
+            call.log.warning(f"process {process.pid} ({process.executable}) uses {path} and gets "
+                             f"{signal.Signals(number).name}")
+            machine.processes.signal(process, number)
+
+
+AGENT = Agent(
+    "site-mounts",
+    short="Mounts the directories of a mail site from the mail disk",
+    long=f"""\
+Mounts every directory that moves with the mail from the mail disk to its usual place, as a bind
+mount. Put it into the group after the Filesystem resource of the disk. 'mailha setup' does that,
+and writes the list of directories to {contents.FILE} on both nodes. The list is not a
+parameter, so a new directory restarts nothing.
+
+start mounts what is not mounted yet. Network mounts and other paths that belong to the machine stay
+visible below a directory that moves.
+
+monitor reads the mount table, and fails if a directory is no longer mounted.
+
+stop unmounts all directories. A process that keeps one busy, such as a shell in /home, gets SIGTERM
+and after five seconds SIGKILL. Nothing is unmounted lazily.""",
+    parameters=(),
+    actions=(Action("start", start, timeout=60), Action("stop", stop, timeout=60),
+             Action("monitor", monitor, timeout=40, interval=30)),
+    findings=findings,
+)

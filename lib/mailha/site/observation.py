@@ -1,0 +1,109 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What a running site shows from outside: listeners, banners and certificates.
+
+Only the standard ports of mail and the web are spoken to. Any other port is read from the socket
+table: an unknown program may store whatever it is sent.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+import socket
+import ssl
+from concurrent.futures import ThreadPoolExecutor
+from io import BufferedIOBase
+from typing import Sequence
+
+from mailha.node.machine import Machine
+from mailha.site import units
+from mailha.site.node import remote
+
+SMTP, IMAP, POP3, SIEVE = "smtp", "imap", "pop3", "sieve"
+PROTOCOLS = {25: SMTP, 465: SMTP, 587: SMTP, 143: IMAP, 993: IMAP, 110: POP3, 995: POP3,
+             4190: SIEVE, 443: ""}
+TLS_FIRST = (465, 993, 995, 443)
+STANDARD = (*PROTOCOLS, 80)
+
+_LAST_LINE = {SMTP: r"\d{3}(?!-)", IMAP: r"\* (OK|BYE|PREAUTH)|a ", POP3: r"[+-]",
+              SIEVE: r"OK|NO|BYE"}
+_START_TLS = {SMTP: ("EHLO localhost.localdomain", "STARTTLS"), IMAP: ("a STARTTLS",),
+              POP3: ("STLS",), SIEVE: ("STARTTLS",)}
+_CHANGING = re.compile(r"<[^<>]*>|\w{3}, +\d+ \w{3} \d{4} [\d:]+( [-+]\d+)?")
+"""The challenge of APOP, and the date."""
+
+CONNECT, ANSWER = 3.0, 30.0
+"""Seconds. postscreen sends its banner after six."""
+
+
+@remote
+def listeners(machine: Machine) -> dict[str, list[str]]:
+    """Return the listening sockets of each unit."""
+    return units.listeners(machine)
+
+
+@remote
+def reachable(machine: Machine, address: str, ports: Sequence[int]) -> list[int]:
+    """Return the ports at an address that accept a connection from this node."""
+    def accepts(port: int) -> bool:
+        try:
+            socket.create_connection((address, port), CONNECT).close()
+        except OSError:
+            return False
+        return True
+
+    with ThreadPoolExecutor(len(STANDARD)) as pool:
+        return [port for port, is_open in zip(ports, pool.map(accepts, ports)) if is_open]
+
+
+@remote
+def banners(machine: Machine, address: str, ports: Sequence[int]) -> dict[str, str]:
+    """Return the banner and the certificate of each port, by what they are."""
+    spoken = [port for port in ports if port in PROTOCOLS]
+    with ThreadPoolExecutor(len(PROTOCOLS)) as pool:
+        answers = list(pool.map(lambda port: _talk(address, port), spoken))
+    return {f"the {what} on port {port}": text for port, answer in zip(spoken, answers)
+            for what, text in zip(("banner", "certificate"), answer)}
+
+
+def _talk(address: str, port: int) -> tuple[str, str]:
+    """Return the banner and the fingerprint of the certificate; "none" for what is missing."""
+    protocol, banner, certificate = PROTOCOLS[port], "none", "none"
+    # The certificate is compared, not trusted.
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    try:
+        with socket.create_connection((address, port), ANSWER) as plain:
+            if port not in TLS_FIRST:
+                with plain.makefile("rb") as stream:
+                    banner = reply = _reply(stream, protocol)
+                    for command in _START_TLS[protocol]:
+                        plain.sendall(f"{command}\r\n".encode())
+                        reply = _reply(stream, protocol)
+                if not re.match(r"220|a OK|\+OK|OK", reply):
+                    return _plain(banner, protocol), certificate
+            with context.wrap_socket(plain) as secure:
+                certificate = hashlib.sha256(secure.getpeercert(True) or b"").hexdigest()[:16]
+                if protocol and port in TLS_FIRST:
+                    with secure.makefile("rb") as stream:
+                        banner = _reply(stream, protocol)
+    except OSError:
+        pass        # what was seen up to here is the answer
+    return _plain(banner, protocol), certificate
+
+
+def _reply(stream: BufferedIOBase, protocol: str) -> str:
+    """Return the last line of a reply. Raises OSError."""
+    while line := stream.readline(4096).decode("utf-8", "replace"):
+        if re.match(_LAST_LINE[protocol], line):
+            return line.strip()
+    raise ConnectionResetError
+
+
+def _plain(banner: str, protocol: str) -> str:
+    """Return a banner without what may differ. An MTA's name may not: it decides what is local."""
+    if protocol != SMTP:
+        node = re.escape(os.uname().nodename.partition(".")[0])
+        banner = re.sub(rf"\b{node}\b[\w.-]*", "NODE", banner)
+    return " ".join(_CHANGING.sub("", banner).split())

@@ -1,0 +1,180 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The directories and files of the site.
+
+The place decides, not the content: a directory in /, /var, /var/lib, /var/spool, /opt or /mnt that
+no package of the operating system owns moves as a whole, and is not entered. So the time that the
+search takes does not depend on the amount of mail.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+from typing import Collection, Iterable
+
+from mailha.node import mounts
+from mailha.node.machine import Machine
+from mailha.node.mounts import Mount, is_at_or_below
+from mailha.site.packages import SITE, PackageDatabase, kind_of, matcher
+
+PARENTS = frozenset("/ /var /var/lib /var/lib/private /var/spool /opt /mnt /media".split())
+"""Each directory in one of these either moves or belongs to the machine."""
+
+WHOLE = frozenset("/home /srv /var/www /var/mail /var/spool/mail /var/local /var/opt".split())
+"""These move even if they are empty, so that what is created in them later follows."""
+
+_IGNORED = matcher("""
+    /proc /sys /dev /run /tmp /boot /efi /etc /root /snap /cdrom /media/cdrom* /media/floppy*
+    /bin /sbin /lib /lib32 /lib64 /libx32 /*.usr-is-merged /vmlinuz* /initrd.img* /.* /afs
+    */lost+found *.before-mailha */.updated */__pycache__ *.pyc *.cache *.dpkg-*
+    /var/tmp /var/log /var/backups /var/run /var/lock /var/crash /var/snap /var/adm /var/db
+    /var/lib/shells.state /var/lib/dhcp /var/lib/cloud /var/lib/nfs /var/lib/iscsi /var/lib/cni
+    /var/lib/containers /var/lib/machines /var/lib/portables /var/lib/PackageKit /var/lib/tpm
+    /usr/src /usr/include /usr/lib/ocf /usr/lib/modules /usr/lib/firmware /usr/lib/locale
+    /usr/lib/udev /usr/lib/sysimage /usr/lib/.build-id /usr/lib/jvm /usr/share/doc /usr/share/man
+    /usr/share/info /usr/share/locale /usr/share/mime /usr/share/icons /usr/share/fonts
+    /usr/share/keyrings /usr/share/glib-2.0 /usr/sbin/policy-rc.d /usr/sbin/mailha*
+    /usr/sbin/fence_* /usr/lib/systemd/system/mailha-*
+""".split())
+"""Places of the machine, caches that packages generate, and mailha after `make install`."""
+
+_PROGRAMS = frozenset("bin etc games include lib lib64 libexec man sbin share src".split())
+"""The standard directories in /usr/local."""
+
+MAILBOXES = ("Maildir", ".maildir", "mail", "Mail", "mbox", "mdbox", "sdbox")
+"""What a mailbox in a home directory is called."""
+
+
+class Places:
+    """The result of one search. Raises OSError.
+
+    taken: directories that the cluster mounts already. kept: paths that belong to the machine.
+    programs: paths that the machine's own services execute; the stop of a moving directory would
+    kill them.
+
+    directories: what moves to the mail disk. files: what config-sync copies besides /etc and
+    /usr/local; a directory ends with "/".
+    """
+
+    def __init__(self, machine: Machine, database: PackageDatabase, *, taken: Collection[str],
+                 kept: Collection[str], programs: Collection[str]) -> None:
+        self._root = machine.root
+        self._database = database
+        self._taken = taken
+        self._kept = kept
+        self._programs = programs
+        self._foreign = {mount.mount_point for mount in mounts.mounts(machine)
+                         if not is_volume(mount)}
+        self._of_site = _ancestors(path for path in database.owners
+                                   if path.startswith("/usr/") and SITE in database.kinds(path))
+        self.directories: list[str] = []
+        self.files: list[str] = []
+        self._search("/")
+
+    def _entries(self, directory: str) -> Iterable[tuple[str, os.stat_result]]:
+        """Yield path and status of what is in a directory and may be the site's."""
+        for name in sorted(os.listdir(self._root + directory)):
+            path = os.path.join(directory, name)
+            # A network mount is not even looked at: its server may be down.
+            if _IGNORED(path) or path in self._taken or path in self._kept or path in self._foreign:
+                continue
+            try:
+                yield path, os.lstat(self._root + path)
+            except FileNotFoundError:
+                continue
+
+    def _search(self, directory: str) -> None:
+        """Decide about each entry of a directory that does not move as a whole."""
+        for path, status in self._entries(directory):
+            if not stat.S_ISDIR(status.st_mode):
+                if directory != "/" or stat.S_ISLNK(status.st_mode):
+                    self._add_file(path, status)
+            elif path == "/usr":
+                self._search_software(path)
+            elif path == "/var/cache":
+                self.directories += [below for below, owned in self._entries(path)
+                                     if self._is_service_directory(below, owned)]
+            elif path in PARENTS or _contains(path, self._taken):
+                self._search(path)
+            elif path in WHOLE or self._is_the_sites(path) and not _contains(path, self._programs):
+                self.directories.append(path)
+
+    def _search_software(self, directory: str) -> None:
+        """Find plugins, patched programs and data among the files of the site's packages."""
+        for path, status in self._entries(directory):
+            if not stat.S_ISDIR(status.st_mode):
+                self._add_file(path, status)
+            elif path == "/usr/local":
+                self.directories += [
+                    below for below, owned in self._entries(path)
+                    if below == "/usr/local/var" or os.path.basename(below) not in _PROGRAMS
+                    and self._is_service_directory(below, owned)]
+            elif path in self._of_site or self._database.kinds(path) == {SITE}:
+                self._search_software(path)
+            elif self._is_service_directory(path, status):
+                self.directories.append(path)
+            elif path not in self._database.owners:
+                self.files.append(f"{path}/")
+
+    def _add_file(self, path: str, status: os.stat_result) -> None:
+        """Add a file or link that no package has, or that differs from that of its package."""
+        if stat.S_ISLNK(status.st_mode):
+            if path not in self._database.owners and path != "/var/spool/mail" \
+                    and not os.readlink(self._root + path).startswith("/etc/alternatives/"):
+                self.files.append(path)
+        elif stat.S_ISREG(status.st_mode):
+            kinds = self._database.kinds(path)
+            if kinds == {SITE} and self._database.is_modified(path, status) or not kinds \
+                    and self._is_the_sites(path):
+                self.files.append(path)
+
+    def _is_the_sites(self, path: str) -> bool:
+        """Return whether no package of the operating system owns a path, or has its name."""
+        kinds = self._database.kinds(path)
+        if kinds or not path.startswith("/var/"):
+            return kinds <= {SITE}
+        name = os.path.basename(path)
+        package = self._database.packages.get(name)
+        return (package.kind if package else kind_of(name, name)) == SITE
+
+    def _is_service_directory(self, path: str, status: os.stat_result) -> bool:
+        """Return whether the administrator has given a directory to the user of a service."""
+        return stat.S_ISDIR(status.st_mode) and status.st_uid != 0 \
+            and path not in self._database.owners and self._is_the_sites(path) \
+            and not _contains(path, self._programs)
+
+
+def is_volume(mount: Mount) -> bool:
+    """Return whether a mount is a local disk, whose files are copied like any directory."""
+    return mounts.kind_of(mount.fstype) in (mounts.DISK, mounts.POOL)
+
+
+def has_users(machine: Machine, administrators: Collection[str]) -> bool:
+    """Return whether /home holds mail, or anything besides the homes of the administrators."""
+    return any(name not in administrators
+               or any(machine.files.exists(f"/home/{name}/{box}") for box in MAILBOXES)
+               for name in machine.files.names("/home") if not _IGNORED(f"/home/{name}"))
+
+
+def topmost(paths: Iterable[str]) -> list[str]:
+    """Return directories without those that are in another one."""
+    unique = list(dict.fromkeys(paths))
+    return [path for path in unique
+            if not any(path != other and is_at_or_below(path, other) for other in unique)]
+
+
+def is_within(path: str, directories: Iterable[str]) -> bool:
+    """Return whether a path is at or below one of some directories."""
+    return any(is_at_or_below(path, directory.rstrip("/")) for directory in directories)
+
+
+def _contains(directory: str, paths: Iterable[str]) -> bool:
+    return any(is_at_or_below(path, directory) for path in paths)
+
+
+def _ancestors(paths: Iterable[str]) -> set[str]:
+    found: set[str] = set()
+    for path in paths:
+        while (path := path.rpartition("/")[0]) and path not in found:
+            found.add(path)
+    return found

@@ -1,0 +1,265 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What single programs need beyond the rule that everything moves with the mail: one row each.
+
+Most programs need no row: databases, directories, filters and web servers run from the mail disk as
+they are. The scripts are for sh, and may run several times. They get the floating address in
+$address, and the fixed addresses of both nodes in $nodes.
+"""
+
+from __future__ import annotations
+
+import shlex
+from fnmatch import fnmatch
+from typing import Iterable, NamedTuple, Sequence
+
+from mailha.services.contents import Contents
+
+
+class Program(NamedTuple):
+    """One row.
+
+    units: patterns; the row applies if the site has such a unit. agent: or if this resource runs
+    one of the site's units.
+
+    configure: a script for the active node, before the site stops for its move. It prints a warning
+    if it has one. files: patterns of what it may change. standby: a script for both nodes, once the
+    cluster runs the site. queues: patterns of the directories in which messages wait. note: what
+    the administrator must know.
+    """
+
+    units: Sequence[str] = ()
+    agent: str = ""
+    configure: str = ""
+    files: Sequence[str] = ()
+    standby: str = ""
+    queues: Sequence[str] = ()
+    note: str = ""
+
+
+POSTFIX_FILES = ("/etc/postfix/main.cf", "/etc/postfix/master.cf")
+
+POSTFIX_NAME = Program(
+    units=("postfix*.service",), files=("/etc/postfix*/main.cf",),
+    configure="""\
+# Without myhostname, Postfix takes its name and its local domains from the node.
+for directory in $(postconf -h config_directory multi_instance_directories); do
+    [ "$(postconf -c "$directory" -n myhostname)" ] ||
+        postconf -c "$directory" -e "myhostname = $(postconf -c "$directory" -h myhostname)"
+done
+""",
+    queues=[f"/var/spool/postfix*/{part}"
+            for part in ("maildrop", "incoming", "active", "deferred", "hold")])
+
+POSTFIX = Program(
+    agent="postfix", files=(*POSTFIX_FILES, "/etc/postfix/mailha-nodes.cidr"),
+    configure="""\
+# Other mail servers check the address from which mail comes.
+postconf -P "smtp/unix/smtp_bind_address=$address" "relay/unix/smtp_bind_address=$address" || :
+# By default one refused connection holds all mail back for five minutes, and then 20 sessions at
+# once leave no room for others. Each LMTP transport has settings with its own name. They do not
+# apply to mailbox_transport, which the transport "local" calls: that holds nothing back.
+for setting in minimal_backoff_time=30s maximal_backoff_time=300s queue_run_delay=30s \\
+        $(postconf -M | awk '$8 == "lmtp" {
+            print $1 "_destination_concurrency_failed_cohort_limit=0"
+            print $1 "_destination_concurrency_limit=8" }') \\
+        $(postconf -h mailbox_transport mailbox_transport_maps | grep -q . &&
+            echo local_destination_recipient_limit=2 local_destination_concurrency_limit=8); do
+    # What the administrator has set stays.
+    [ "$(postconf -n "${setting%%=*}")" ] || postconf -e "$setting"
+done
+# The standby relays the mail of its own programs through the floating address.
+table=/etc/postfix/mailha-nodes.cidr
+{ echo "# Made by 'mailha setup': machines that may send mail anywhere."
+  printf '%s OK\\n' $address $nodes; } >$table
+networks=$(postconf -h mynetworks)
+if [ -z "$(postconf -n mynetworks)" ]; then
+    # The default has the addresses of this node.
+    networks="127.0.0.0/8 [::1]/128 $(echo "$networks" | tr ' ' '\\n' |
+        grep -vE '^(127\\.|\\[::1\\]|\\[fe80)|/(32|128)$' | xargs)"
+fi
+case $networks in *$table*) ;; *) postconf -e "mynetworks = $networks cidr:$table" ;; esac
+""",
+    standby="""\
+mkdir -p /etc/mailha/postfix; cd /etc/mailha/postfix
+cat >main.cf <<END
+# Made by 'mailha setup': Postfix for the mail of this node's own programs while it is the standby.
+# It accepts no mail from outside, and relays everything to the floating address.
+compatibility_level = 2
+inet_interfaces = loopback-only
+mydestination =
+local_transport = error:this node has no mailboxes
+alias_maps =
+relayhost = [$address]
+END
+cat >master.cf <<END
+pickup   unix n - n 60    1 pickup
+cleanup  unix n - n -     0 cleanup
+qmgr     unix n - n 300   1 qmgr
+rewrite  unix - - n -     - trivial-rewrite
+tlsmgr   unix - - n 1000? 1 tlsmgr
+bounce   unix - - n -     0 bounce
+defer    unix - - n -     0 bounce
+trace    unix - - n -     0 bounce
+smtp     unix - - n -     - smtp
+showq    unix n - n -     - showq
+error    unix - - n -     - error
+retry    unix - - n -     - error
+END
+systemctl enable --quiet --now --no-block mailha-postfix.service
+""")
+
+
+def _defers(name: str, reply: str) -> str:
+    """Return a script that lets Postfix keep a message whose recipient LMTP does not find."""
+    return f"""\
+# While its user database is away, the mail server refuses users who exist, and Postfix would bounce
+# their mail. Where Postfix itself knows the users, such a reply can mean "later".
+if [ "$(postconf -h virtual_mailbox_maps 2>/dev/null)" ] &&
+        [ -z "$(postconf -n lmtp_reply_filter)" ]; then
+    printf '%s\\n' '/^{reply} 5\\.1\\.1 (.*)/ 450 4.1.1 $1' >/etc/postfix/{name}-replies
+    postconf -e 'lmtp_reply_filter = regexp:/etc/postfix/{name}-replies'
+fi
+"""
+
+
+DOVECOT = Program(
+    agent="dovecot_imapd", files=(*POSTFIX_FILES, "/etc/postfix/dovecot-replies"),
+    configure=_defers("dovecot", "550") + """\
+# If Postfix asks Dovecot for logins, its smtpd exits while Dovecot is away. Postfix would then
+# accept no mail for a minute.
+if [ "$(postconf -h smtpd_sasl_type 2>/dev/null)" = dovecot ] &&
+        [ -z "$(postconf -n service_throttle_time)" ]; then
+    postconf -e 'service_throttle_time = 5s'
+fi
+""")
+
+KOPANO = Program(agent="kopano_services", files=(*POSTFIX_FILES, "/etc/postfix/kopano-replies"),
+                 configure=_defers("kopano", "503"))
+
+CYRUS = Program(
+    agent="cyrus_imapd", files=("/etc/imapd.conf",),
+    configure="""\
+# The passwords in sasldb2 are valid under this name, which by default is that of the node.
+grep -qi '^servername *:' /etc/imapd.conf ||
+    printf '\\nservername: %s\\n' "$(uname -n)" >>/etc/imapd.conf
+""")
+
+_EXIM = """\
+exim=$(command -v exim4 || command -v exim)
+value() { $exim -bP "$1" | sed 's/^[^=]*= *//'; }
+spool=$(value spool_directory)
+"""
+
+EXIM = Program(
+    units=("exim4.service", "exim.service"),
+    files=("/etc/exim4/exim4.conf", "/etc/exim4/exim4.conf.localmacros",
+           "/etc/exim4/conf.d/main/000_mailha", "/etc/exim/exim.conf"),
+    configure=_EXIM + """\
+config=$($exim -bP config_file)
+add() {
+    # Exim refuses an option or macro that is set twice.
+    if $exim -bP config | grep -qE "^ *$1 *=" || $exim -bP macros | grep -q "^$1="; then
+        return
+    elif [ "$config" = /var/lib/exim4/config.autogenerated ]; then
+        echo "$1 = $2" | tee -a /etc/exim4/exim4.conf.localmacros \\
+            >>/etc/exim4/conf.d/main/000_mailha
+        update-exim4.conf
+    else
+        sed -i "1i $1 = $2" "$config"
+    fi
+}
+# Without it, Exim takes its name and its local domains from the node.
+add primary_hostname "$(value primary_hostname)"
+# This file exists only below the mount point, so the standby queues the mail of its own programs.
+add queue_only_file "$spool/mailha-standby"
+# Other mail servers check the address from which mail comes. Debian's transport has this macro.
+add REMOTE_SMTP_INTERFACE "$address"
+""",
+    standby=_EXIM + """\
+cat >/etc/mailha/exim.conf <<END
+# Made by 'mailha setup': relays the mail of this node's own programs while it is the standby.
+spool_directory = $spool
+keep_environment =
+begin routers
+active_node:
+  driver = manualroute
+  route_list = * $address
+  self = defer
+  transport = relay
+begin transports
+relay:
+  driver = smtp
+  hosts_avoid_tls = *
+begin retry
+* * F,30d,1m
+END
+# In a private mount namespace the node's own directories can be reached on the active node, too.
+unshare --mount sh -ec '
+    for directory in "$1" /var/lib/exim4; do umount "$directory" 2>/dev/null || :; done
+    touch "$1/mailha-standby"
+    ! command -v update-exim4.conf >/dev/null || update-exim4.conf' - "$spool"
+systemctl enable --quiet --now --no-block mailha-exim.service
+""",
+    queues=("/var/spool/exim4/input", "/var/spool/exim/input"))
+
+REDIS = Program(
+    units=("redis*.service", "valkey*.service"),
+    files=("/etc/redis/redis.conf", "/etc/redis.conf", "/etc/valkey/valkey.conf"),
+    configure="""\
+# By default Redis saves up to an hour late. The running server must write the first append-only
+# file: after a restart with only the setting changed, it would be empty.
+config=$(ls /etc/redis/redis.conf /etc/redis.conf /etc/valkey/valkey.conf 2>/dev/null | head -n 1)
+setting() { sed -n "s/^$1  *//p" "${config:-/dev/null}" | tail -n 1 | tr -d '"'; }
+password=$(setting requirepass); socket=$(setting unixsocket); port=$(setting port)
+[ -z "$password" ] || export REDISCLI_AUTH="$password"
+client="$(command -v redis-cli || command -v valkey-cli || echo false) -p ${port:-6379}"
+[ -z "$socket" ] || client="$client -s $socket"
+if [ "$(setting appendonly)" = yes ]; then
+    :
+elif [ "$config" ] && [ "$($client config set appendonly yes 2>&1)" = OK ]; then
+    while $client info persistence | grep -qE '^aof_rewrite_(in_progress|scheduled):1'; do
+        sleep 0.2
+    done
+    sed -i '/^appendonly /d' "$config"; echo 'appendonly yes' >>"$config"
+else
+    echo "Redis loses its latest changes in a power cut: 'CONFIG SET appendonly yes', then" \\
+        "'CONFIG REWRITE'"
+fi
+""")
+
+POSTGRESQL = Program(
+    units=("postgresql*.service",),
+    configure="""\
+[ "$(runuser -u postgres -- psql -Atc 'show fsync' 2>/dev/null)" != off ] ||
+    echo "PostgreSQL has fsync = off, so a power cut can destroy its data"
+""")
+
+FAIL2BAN = Program(
+    units=("fail2ban.service",), files=("/etc/logrotate.d/fail2ban",),
+    configure="""\
+# Else logrotate fails every night on the standby.
+[ ! -e /etc/logrotate.d/fail2ban ] ||
+    sed -i '/fail2ban-client flushlogs/ { /||/! s/$/ || true/ }' /etc/logrotate.d/fail2ban
+""",
+    note="fail2ban runs on the active node only, and does not guard SSH on the standby.")
+
+OTHER_MTAS = Program(
+    units=("courier-mta.service", "sendmail.service", "opensmtpd.service"),
+    queues=("/var/lib/courier/msgs", "/var/lib/courier/msgq", "/var/spool/mqueue*",
+            "/var/spool/smtpd/queue"),
+    note="Mail from the standby's own programs, such as smartd, waits there: mailha can relay it "
+         "only with Postfix or Exim.")
+
+TABLE = (POSTFIX_NAME, POSTFIX, DOVECOT, KOPANO, CYRUS, EXIM, REDIS, POSTGRESQL, FAIL2BAN,
+         OTHER_MTAS)
+
+
+def of_site(site: Contents) -> list[Program]:
+    """Return the rows that apply to a site."""
+    return [row for row in TABLE if row.agent in site.guarded.values() or any(
+        fnmatch(unit.name, pattern) for unit in site.units for pattern in row.units)]
+
+
+def script(text: str, address: str, nodes: Iterable[str]) -> str:
+    """Return a script of the table with its variables. nodes: their fixed addresses."""
+    return f"address={shlex.quote(address)}; nodes={shlex.quote(' '.join(nodes))}\n{text}"

@@ -1,0 +1,348 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The cluster's configuration for a site, as XML.
+
+It says what the configurations in examples/ say, and the reason for each value stands there. The
+result is always a patch: `cibadmin --modify` merges it, and leaves all else in the CIB alone.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Mapping, Sequence
+
+from mailha import errors
+from mailha.cluster.guard import AGENT as FENCING_GUARD
+from mailha.loading import FENCE_AGENTS
+from mailha.product import Primitive, Volume, operations
+from mailha.services.contents import JOBS, MOUNTS_AGENT, SERVICES, SERVICES_AGENT, Contents
+from mailha.site import mounts_agent, services_agent
+from mailha.site.devices import FencingDevice
+from mailha.site.model import ADDRESS, ALERT, PING, SYNC, Site
+
+try:
+    from lxml import etree
+except ImportError:     # only setup needs it, and says so in Patch()
+    etree = None
+
+SCHEMAS = "/usr/share/pacemaker"
+ALERT_PROGRAM = "/usr/sbin/mailha-alert"
+
+PROPERTIES = {"stonith-enabled": "true", "stonith-timeout": "120s"}
+PACEMAKER_WAITS = {"priority-fencing-delay": "8s"}
+"""Who wins where both nodes live and have lost each other. The fence agents of mailha have
+race_delay for that, and do not wait for a node without power."""
+DEFAULTS = {"resource-stickiness": "200", "migration-threshold": "3", "failure-timeout": "10min",
+            "multiple-active": "stop_unexpected"}
+CLONE = {"promotable": "true", "promoted-max": "1", "promoted-node-max": "1", "clone-max": "2",
+         "clone-node-max": "1", "notify": "true", "interleave": "true"}
+"""One of the two disks that DRBD mirrors is primary."""
+
+_OF_OPERATION = ("interval", "timeout", "role", "on-fail")
+
+
+class Patch:
+    """Resources, constraints and options to be added to a CIB. Raises errors.Failed without lxml.
+
+    old: whether it is for Pacemaker 2.0, which has other names for roles and no "critical".
+    """
+
+    def __init__(self, *, old: bool) -> None:
+        if etree is None:
+            raise errors.Failed("the Python module lxml is missing",
+                                remedy="install python3-lxml on both machines")
+        self.old = old
+        self.promoted = "Master" if old else "Promoted"
+        self.root = etree.Element("configuration")
+
+    def __str__(self) -> str:
+        return str(etree.tostring(self.root, encoding="unicode", pretty_print=True))
+
+    def agents(self) -> list[str]:
+        """Return the paths of the programs that the resources need on each node."""
+        return sorted({f"/usr/sbin/{element.get('type')}" if element.get("class") == "stonith" else
+                       f"/usr/lib/ocf/resource.d/{element.get('provider')}/{element.get('type')}"
+                       for element in self.root.iter("primitive") if element.get("class")})
+
+    def resources(self) -> list[str]:
+        """Return the names of the resources."""
+        return [element.get("id") for element in self.root.iter("primitive")]
+
+    def add(self, parent: Any, tag: str, identifier: str, **attributes: str) -> Any:
+        """Add an element to another one, or to the section with that name."""
+        if isinstance(parent, str):
+            section = self.root.find(parent)
+            parent = etree.SubElement(self.root, parent) if section is None else section
+        named = {name.replace("_", "-").rstrip("-"): value for name, value in attributes.items()}
+        return etree.SubElement(parent, tag, {"id": identifier, **named})
+
+    def pairs(self, parent: Any, tag: str, values: Mapping[str, str], identifier: str = "") -> None:
+        """Add a set of attributes, unless it is empty."""
+        if values:
+            identifier = identifier or f"{parent.get('id')}-{tag}"
+            element = self.add(parent, tag, identifier)
+            for name, value in values.items():
+                self.add(element, "nvpair", f"{identifier}-{name}", name=name, value=value)
+
+    def primitive(self, resource: Primitive, parent: Any = "resources") -> None:
+        """Add a resource."""
+        standard, *provider, kind = resource.agent.split(":")
+        element = self.add(parent, "primitive", resource.name, class_=standard,
+                           **({"provider": provider[0]} if provider else {}), type=kind)
+        self.pairs(element, "instance_attributes", resource.parameters)
+        self.pairs(element, "meta_attributes", resource.meta)
+        listing = self.add(element, "operations")
+        for words in resource.operations:
+            name, *settings = words.split()
+            values = {"interval": "0s", **dict(word.split("=") for word in settings)}
+            if self.old and "role" in values:
+                values["role"] = "Master" if values["role"] == "Promoted" else "Slave"
+            operation = self.add(listing, "op", f"{resource.name}-{name}-{values['interval']}",
+                                 name=name, **{key: values.pop(key) for key in _OF_OPERATION
+                                               if key in values})
+            self.pairs(operation, "instance_attributes", values)
+
+    def companion(self, resource: Primitive) -> None:
+        """Add a resource whose failures never move the mail."""
+        meta = {**({} if self.old else {"critical": "false"}), "migration-threshold": "INFINITY",
+                "failure-timeout": "2min"}
+        self.primitive(Primitive(resource.name, resource.agent, resource.operations,
+                                 resource.parameters, meta))
+
+    def colocate(self, resource: str, other: str, score: str = "INFINITY", **roles: str) -> None:
+        """Let a resource run only where another one does."""
+        self.add("constraints", "rsc_colocation", f"{resource}_with_{other}", score=score,
+                 rsc=resource, with_rsc=other, **roles)
+
+    def order(self, first: str, then: str, kind: str = "Mandatory", **actions: str) -> None:
+        """Let a resource start after another one. With "Optional" it is not restarted with it."""
+        self.add("constraints", "rsc_order", f"{then}_after_{first}", kind=kind, first=first,
+                 then=then, **actions)
+
+    def follow(self, resource: str, other: str) -> None:
+        """Let a resource run where another one does, and only while that one runs."""
+        self.colocate(resource, other)
+        self.order(other, resource)
+
+
+# The resources that every site has
+
+def address(group: str, ip: str, prefix: int, card: str) -> Primitive:
+    """Return the floating address. card: "" where the nodes have different names for theirs."""
+    return Primitive(f"{group}_ip", ADDRESS,
+                     ["start timeout=20s", "stop timeout=20s", "monitor interval=10s timeout=20s"],
+                     {"cidr_netmask": str(prefix), "ip": ip, **({"nic": card} if card else {})})
+
+
+def disk(volume: Volume) -> Primitive:
+    """Return the resource that mounts a mail disk."""
+    return Primitive(volume.resource, "ocf:heartbeat:Filesystem",
+                     ["start timeout=60s", "stop timeout=60s", "monitor interval=20s timeout=40s"],
+                     {"device": volume.device, "directory": volume.place, "fstype": "ext4",
+                      "options": "noatime"})
+
+
+def mounts(listed: Contents) -> Primitive:
+    """Return the resource that mounts the directories of the site."""
+    return Primitive(listed.resource("mounts"), MOUNTS_AGENT, operations(mounts_agent.AGENT))
+
+
+def part(listed: Contents, name: str) -> Primitive:
+    """Return the resource that runs one part of the site."""
+    return Primitive(listed.resource(name), SERVICES_AGENT, operations(services_agent.AGENT),
+                     {"part": name})
+
+
+def start_order(site: Site) -> list[Primitive]:
+    """Return the resources that make the site serve, in their order."""
+    return [*map(disk, site.volumes), mounts(site.contents), site.address,
+            *filter(None, [site.database]), part(site.contents, SERVICES), *site.server,
+            *filter(None, [site.mta])]
+
+
+# Whole configurations
+
+def new_pair(site: Site, *, old: bool) -> Patch:
+    """Return the configuration of a cluster that has no resources yet."""
+    patch, group = Patch(old=old), site.contents.group
+    has_race_delay = all(device.agent in FENCE_AGENTS for devices in site.fencing.values()
+                         for device in devices)
+    patch.pairs("crm_config", "cluster_property_set",
+                {**PROPERTIES, **({} if has_race_delay else PACEMAKER_WAITS)},
+                "cib-bootstrap-options")
+    for node in (site.active, site.standby):
+        delay = {"race_delay": "8s"} if has_race_delay else \
+            {} if node == site.active else {"pcmk_delay_base": "3s"}
+        _fencing(patch, node, site.fencing[node], delay)
+    members = patch.add("resources", "group", group)
+    patch.primitive(_guard(group), members)
+    outside = [site.mta, None if site.needs_database else site.database]
+    for resource in start_order(site):
+        if resource not in outside:
+            patch.primitive(resource, members)
+    patch.add("constraints", "rsc_location", f"{group}_prefers_{site.active}", rsc=group,
+              score="50", node=site.active)
+    if site.database and not site.needs_database:
+        add_database(patch, site)
+    if site.mta:
+        add_mta(patch, site)
+    _jobs(patch, site)
+    if site.mirror:
+        _mirror(patch, group, site.mirror)
+    _sync(patch, site)
+    if site.gateway:
+        _ping(patch, group, site.gateway)
+    if site.recipient:
+        alert = patch.add("alerts", "alert", ALERT, path=ALERT_PROGRAM)
+        patch.pairs(alert, "instance_attributes", {"service": site.server[-1].name})
+        patch.add(alert, "recipient", f"{ALERT}-recipient", value=site.recipient)
+    patch.pairs("rsc_defaults", "meta_attributes", DEFAULTS, "rsc-options")
+    return patch
+
+
+def conversion(site: Site, *, old: bool) -> Patch:
+    """Return what a running pair needs so that the whole site moves.
+
+    All of it is outside the group: a new member would restart the members after it.
+    """
+    patch = Patch(old=old)
+    directories, services = mounts(site.contents), part(site.contents, SERVICES)
+    patch.primitive(directories)
+    for volume in site.volumes:
+        patch.follow(directories.name, volume.resource)
+    patch.companion(services)
+    patch.follow(services.name, directories.name)
+    patch.order(site.address.name, services.name, "Optional")
+    if site.database:
+        patch.order(site.database.name, services.name, "Optional")
+    for resource in filter(None, [site.server[-1], site.mta]):
+        patch.order(services.name, resource.name, "Optional")
+    _jobs(patch, site)
+    return patch
+
+
+def add_mta(patch: Patch, site: Site) -> None:
+    """Add the MTA. It keeps accepting mail while only the mail server is restarted."""
+    assert site.mta is not None
+    patch.primitive(site.mta)
+    patch.follow(site.mta.name, site.address.name)
+    patch.order(site.server[-1].name, site.mta.name, "Optional")
+
+
+def add_database(patch: Patch, site: Site) -> None:
+    """Add a MariaDB that the mail does not need, such as that of a webmail."""
+    assert site.database is not None
+    patch.companion(site.database)
+    patch.follow(site.database.name, site.contents.resource("mounts"))
+    patch.order(site.database.name, site.contents.resource(SERVICES), "Optional")
+
+
+def first_start(patch: Patch, site: Site, until: str) -> None:
+    """Keep the mail on the original node until a time in ISO 8601.
+
+    DNS still names that node, and the other one may show its DRBD disk first.
+    """
+    name = first_start_name(site)
+    location = patch.add("constraints", "rsc_location", name,
+                         rsc=f"drbd_{site.mirror}_clone" if site.mirror else site.contents.group)
+    rule = patch.add(location, "rule", f"{name}-rule", score="-INFINITY", boolean_op="and",
+                     **({"role": patch.promoted} if site.mirror else {}))
+    patch.add(rule, "expression", f"{name}-node", attribute="#uname", operation="ne",
+              value=site.active)
+    patch.add(rule, "date_expression", f"{name}-date", operation="lt", end=until)
+
+
+def first_start_name(site: Site) -> str:
+    """Return the name of the constraint of first_start()."""
+    return f"{site.contents.group}_begins_at_home"
+
+
+def validate(document: str) -> None:
+    """Raise errors.Failed unless a whole CIB is valid by the schema that it names."""
+    root = etree.fromstring(document.encode())
+    name = root.get("validate-with", "")
+    if not re.fullmatch(r"pacemaker-[\d.]+", name):
+        return      # the administrator has switched validation off
+    try:
+        schema = etree.RelaxNG(file=f"{SCHEMAS}/{name}.rng")
+    except etree.LxmlError as error:
+        raise errors.Failed(f"cannot read Pacemaker's schema {name}: {error}",
+                            remedy="install Pacemaker again") from None
+    if not schema.validate(root):
+        raise errors.Failed(f"the configuration is not valid for {name}: "
+                            f"{schema.error_log.last_error.message}",
+                            remedy="'cibadmin --upgrade' may help; else report it as a defect")
+
+
+def _guard(name: str) -> Primitive:
+    return Primitive(f"{name}_guard", "ocf:mailha:fencing-guard", operations(FENCING_GUARD))
+
+
+def _jobs(patch: Patch, site: Site) -> None:
+    jobs = part(site.contents, JOBS)
+    patch.companion(jobs)
+    patch.follow(jobs.name, site.contents.resource("mounts"))
+    for resource in filter(None, [part(site.contents, SERVICES), site.server[-1], site.mta]):
+        patch.order(resource.name, jobs.name, "Optional")
+
+
+def _fencing(patch: Patch, node: str, devices: Sequence[FencingDevice], delay: Mapping[str, str]
+             ) -> None:
+    """Add the devices of one node. delay: the parameter for the first of them, if any."""
+    names = [f"fence_{node}{f'_{number + 1}' if number else ''}" for number in range(len(devices))]
+    for name, device in zip(names, devices):
+        target = {"pcmk_host_map": f"{node}:{device.plug}"} if device.plug else \
+            {"pcmk_host_list": node}
+        patch.primitive(Primitive(
+            name, f"stonith:{device.agent}",
+            ["start timeout=60s", "monitor interval=120s timeout=60s"],
+            {**device.parameters, **target, **(delay if name == names[0] else {})},
+            {"migration-threshold": "INFINITY", "failure-timeout": "2min"}))
+        patch.add("constraints", "rsc_location", f"{name}_not_on_{node}", rsc=name,
+                  score="-INFINITY", node=node)
+    if len(names) > 1:
+        # A node is off when none of its power supplies has power.
+        patch.add("fencing-topology", "fencing-level", f"fencing_{node}", target=node, index="1",
+                  devices=",".join(names))
+
+
+def _mirror(patch: Patch, group: str, resource: str) -> None:
+    """Add DRBD. Its fencing-guard starts before the promotion."""
+    name, guard = f"drbd_{resource}_clone", _guard("drbd")
+    clone = patch.add("resources", "clone", name)
+    patch.pairs(clone, "meta_attributes", CLONE)
+    patch.primitive(Primitive(
+        f"drbd_{resource}", "ocf:linbit:drbd",
+        ["start timeout=240s", "promote timeout=90s", "demote timeout=90s", "stop timeout=100s",
+         "notify timeout=90s", "monitor interval=29s role=Promoted timeout=30s",
+         "monitor interval=31s role=Unpromoted timeout=30s"], {"drbd_resource": resource}), clone)
+    patch.primitive(guard)
+    for dependent in (guard.name, group):
+        patch.colocate(dependent, name, with_rsc_role=patch.promoted)
+    patch.order(guard.name, name, first_action="start", then_action="promote")
+    patch.order(name, group, first_action="promote", then_action="start")
+
+
+def _sync(patch: Patch, site: Site) -> None:
+    group = site.contents.group
+    patch.companion(Primitive(
+        site.sync, SYNC, ["start timeout=60s", "stop timeout=40s on-fail=ignore",
+                          "monitor interval=30s timeout=60s"],
+        {"profile": "site", "generation_dir": site.volumes[0].place}))
+    # Without "critical", an infinite score would let it pull the group to the other node.
+    patch.colocate(site.sync, group, "100" if patch.old else "INFINITY")
+    patch.order(group, site.sync)
+
+
+def _ping(patch: Patch, group: str, gateway: str) -> None:
+    """Move the mail away from a node that does not reach the gateway."""
+    clone = patch.add("resources", "clone", "network_clone")
+    patch.pairs(clone, "meta_attributes", {"interleave": "true"})
+    patch.primitive(Primitive(
+        "network", PING, ["start timeout=60s", "stop timeout=20s on-fail=ignore",
+                          "monitor interval=10s timeout=60s"],
+        {"host_list": gateway, "attempts": "2", "timeout": "2", "dampen": "20s"}), clone)
+    name = f"{group}_reachable"
+    rule = patch.add(patch.add("constraints", "rsc_location", name, rsc=group), "rule",
+                     f"{name}-rule", score="10000", boolean_op="or")
+    patch.add(rule, "expression", f"{name}-unknown", attribute="pingd", operation="not_defined")
+    patch.add(rule, "expression", f"{name}-reached", attribute="pingd", operation="gt", value="0")

@@ -1,0 +1,311 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The agent ocf:mailha:site-services: any number of systemd units as one resource.
+
+It knows nothing about the programs. A unit is started when it listens again on a socket that it had
+on the single server, and is dead when it has no process.
+
+A systemd target would not do: its start succeeds although a member has failed, and its stop returns
+while a member still has files open on the mail disk.
+"""
+
+from __future__ import annotations
+
+from typing import Iterator, Mapping, Sequence
+
+from mailha import errors
+from mailha.agent.declaration import Action, Agent, Call, Parameter
+from mailha.agent.values import Choice
+from mailha.node.cgroups import usual
+from mailha.node.commands import ChildFailed
+from mailha.node.machine import Machine
+from mailha.node.systemd import Unit
+from mailha.services import contents, records, updating
+from mailha.services.contents import MAILSERVER, MTA, PARTS, SERVICES, Contents, SiteUnit
+from mailha.services.lasting import Lasting
+from mailha.services.service import SYSTEMD, Group, Service
+from mailha.site import guarding, mounts_agent
+from mailha.sync import accounts
+
+READY = 60.0
+"""Promise: a service that is slow or dead delays the start of the mail by these seconds at most."""
+
+RESTART = 15.0
+"""Seconds that the monitor waits for a service that it has started again."""
+
+STOPPED = 60.0
+"""Seconds for which the monitor leaves a service alone that was stopped by hand. Backups and
+certbot stop a service for a moment."""
+
+RECOVER = 120.0
+"""Seconds for which a mail server or MTA may be down before Pacemaker has to recover it."""
+
+KILL_AFTER = 90.0
+"""Seconds that the units have to stop, as in systemd."""
+
+DOWN_DIRECTORY = "/run/mailha/site-down"
+"""One file for each unit that is down: since when."""
+
+PAUSE = 0.2
+
+
+def start(call: Call, machine: Machine) -> None:
+    """Start the units of one part, and wait until they listen.
+
+    Only a mail server or MTA that does not come up fails the start: a typo in the configuration of
+    a web server must not stop the mail on both nodes.
+    """
+    site, part = contents.read(machine), call.parameters["part"]
+    if part == SERVICES:
+        try:
+            for warning in accounts.merge(machine, site):
+                call.log.warning(warning)
+        except errors.MailhaError as error:
+            call.log.warning(f"the accounts may be out of date: {error}")
+    units = _wanted(machine, site, part)
+    # Generators, such as that of PostgreSQL, read files that config-sync may have changed.
+    if guarding.install(machine, site) or part == SERVICES:
+        machine.systemd.reload(timeout=call.left() / 4)
+    records.write(machine, Group(call.resource, SYSTEMD, [
+        Service(name, name) for name in [unit.name for unit in units] or [f"{part}.none"]]))
+    _order(call, machine, "reset-failed", [unit.name for unit in units])
+    _order(call, machine, "start", [unit.name for unit in units])
+    is_essential = part in (MAILSERVER, MTA)
+    late = _wait(call, machine, units, call.left() - 2 if is_essential
+                 else min(READY, call.left() - 2))
+    if late and is_essential and any(unit.listens for unit in units if unit.name in late):
+        raise errors.Failed(_describe(late), remedy=_journal(late))
+    if late:
+        call.log.warning(f"{_describe(late)}; {_journal(late)}")
+
+
+def _wait(call: Call, machine: Machine, units: Sequence[SiteUnit], seconds: float
+          ) -> dict[str, str]:
+    """Wait until each unit is up or has given up; return why not, by unit."""
+    deadline = machine.clock.monotonic() + seconds
+    given_up: dict[str, str] = {}
+    waiting = list(units)
+    while waiting:
+        states = machine.systemd.units([unit.name for unit in waiting],
+                                       timeout=max(1.0, call.left() / 4))
+        sockets = _sockets(machine)
+        late = {}
+        for unit in waiting:
+            state = states[unit.name]
+            if state.job or state.active == "activating" and state.sub != "auto-restart":
+                late[unit.name] = "is still starting"
+            elif unit.daemon and not _has_process(machine, state):
+                given_up[unit.name] = _state(state)
+            elif unit.listens and state.active == "active" \
+                    and sockets.isdisjoint(map(_socket, unit.listens)):
+                late[unit.name] = f"does not listen on {unit.listens[0]}"
+        if machine.clock.monotonic() >= deadline:
+            return {**given_up, **late}
+        waiting = [unit for unit in waiting if unit.name in late]
+        machine.clock.sleep(PAUSE if waiting else 0)
+    return given_up
+
+
+def stop(call: Call, machine: Machine) -> None:
+    """Stop the units of one part and all other units of their packages; kill what is left."""
+    patterns = _to_stop(call, machine)
+    records.remove_or_warn(call, machine)
+    kill_at = machine.clock.monotonic() + min(KILL_AFTER, call.left() * 0.75)
+    is_ordered = False
+    while running := _running(call, machine, patterns):
+        if call.left() < 1:
+            raise errors.Failed(f"{errors.listed(running)} does not stop, even after SIGKILL",
+                                remedy=f"see 'systemctl status {running[0]}'")
+        if machine.clock.monotonic() >= kill_at:
+            call.log.warning(f"{errors.listed(running)} does not stop, and is killed")
+            _order(call, machine, "kill", running, "--signal=SIGKILL")
+            _order(call, machine, "stop", running, "--job-mode=ignore-dependencies")
+            machine.clock.sleep(1)
+        elif not is_ordered:
+            # At a shutdown each stop job waits for that of Pacemaker, which waits for this agent.
+            is_shutdown = machine.systemd.state(timeout=call.left() / 4) == "stopping"
+            _order(call, machine, "stop", running,
+                   *(["--job-mode=ignore-dependencies"] if is_shutdown else []))
+            is_ordered = True
+        machine.clock.sleep(PAUSE)
+    for name in patterns:
+        _down(call, machine, name).end()
+
+
+def _to_stop(call: Call, machine: Machine) -> list[str]:
+    """Return the units of the resource as patterns; a template stands for its instances."""
+    names: set[str] = set()
+    try:
+        record = records.read(machine, call.resource)
+        names.update(service.unit for service in (record.services if record else ()))
+    except errors.MailhaError as error:
+        call.log.warning(str(error))
+    try:
+        names.update(unit for unit, resource in contents.read(machine).guarded.items()
+                     if resource == call.resource)
+    except errors.MailhaError as error:
+        call.log.warning(str(error))
+    return sorted(name.replace("@.", "@*.") for name in names)
+
+
+def _running(call: Call, machine: Machine, patterns: Sequence[str]) -> list[str]:
+    """Return the units that are not inactive, or that have left a process behind."""
+    if not patterns:
+        return []
+    said = machine.children.run(
+        ["systemctl", "list-units", "--all", "--plain", "--no-legend", "--full", "--", *patterns],
+        timeout=max(1.0, call.left())).stdout.decode("utf-8", "replace")
+    states = {row[0]: row[2] for row in map(str.split, said.splitlines()) if len(row) > 2}
+    return [name for name in dict.fromkeys([*states, *patterns])
+            if states.get(name, "inactive") not in ("inactive", "failed")
+            or machine.cgroups.populated(usual(name))]
+
+
+def monitor(call: Call, machine: Machine) -> None:
+    """Start a dead service again, alone. Raises errors.Degraded while one stays down."""
+    if not records.is_active(machine, call.resource):
+        # A process counts only where it can touch the mail disk: a failed probe on the standby
+        # would restart the mail on the active node.
+        if call.is_probe and machine.files.names(mounts_agent.DIRECTORY) and (
+                running := [name for name in _to_stop(call, machine)
+                            if machine.cgroups.populated(usual(name))]):
+            raise errors.Failed(f"{errors.listed(running)} runs outside of the cluster")
+        raise errors.NotRunning("it is stopped")
+    if call.is_probe:
+        return
+    try:
+        units = _wanted(machine, contents.read(machine), call.parameters["part"])
+        down = _restart(call, machine, [unit for unit in units if unit.daemon or unit.listens
+                                        or not unit.name.endswith(".service")])
+    except errors.MailhaError as error:
+        raise errors.Degraded(error.reason, remedy=error.remedy) from None
+    if not down:
+        return
+    if call.parameters["part"] in (MAILSERVER, MTA) and not _is_updating(machine) and any(
+            unit.listens and _down(call, machine, unit.name).seconds() >= RECOVER
+            for unit in units if unit.name in down):
+        raise errors.Failed(_describe(down), remedy=_journal(down))
+    raise errors.Degraded(_describe(down), remedy=_journal(down))
+
+
+def _restart(call: Call, machine: Machine, units: Sequence[SiteUnit]) -> dict[str, str]:
+    """Start the units again that are down; return the state of those that stay down."""
+    suspects = [unit for unit in units if not machine.cgroups.populated(usual(unit.name))]
+    active = machine.systemd.active([unit.name for unit in suspects], timeout=call.left() / 4) \
+        if suspects else {}
+    suspects = [unit for unit in suspects if unit.daemon or unit.name not in active]
+    states = machine.systemd.units([unit.name for unit in suspects], timeout=call.left() / 4)
+    dead = [unit for unit in suspects
+            if not (unit.daemon and _has_process(machine, states[unit.name]))]
+    for unit in units:
+        if unit not in dead:
+            _down(call, machine, unit.name).end()
+    down = {unit.name: _state(states[unit.name]) for unit in dead}
+    if not dead or _is_updating(machine):
+        return {name: f"{state} while packages are installed" for name, state in down.items()}
+    again = [unit for unit in dead for state in [states[unit.name]]
+             for lasted in [_down(call, machine, unit.name).seconds()]
+             if state.load == "loaded" and (state.active != "inactive" or lasted >= STOPPED)]
+    names = [unit.name for unit in again]
+    if names:
+        call.log.warning(f"{_describe({name: down.pop(name) for name in names})}; starting again")
+        _order(call, machine, "reset-failed", names)
+        _order(call, machine, "restart", names)
+        down.update(_wait(call, machine, again, min(RESTART, call.left() / 2)))
+    return down
+
+
+def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
+    """Yield what would prevent a start on this node."""
+    try:
+        contents.read(machine)
+    except errors.MailhaError as error:
+        yield error
+
+
+def _wanted(machine: Machine, site: Contents, part: str) -> list[SiteUnit]:
+    """Return the units to run. A rehearsal leaves out what fetches or deletes mail by itself."""
+    is_rehearsal = machine.files.exists(contents.REHEARSAL)
+    return [unit for unit in site.of_part(part) if unit.listens or not is_rehearsal]
+
+
+def _order(call: Call, machine: Machine, verb: str, names: Sequence[str], *options: str) -> None:
+    """Give systemd an order for some units without waiting. One that it refuses stops no other."""
+    if names:
+        try:
+            machine.children.run(["systemctl", verb, "--no-block", *options, "--", *names],
+                                 timeout=max(1.0, call.left() / 2))
+        except ChildFailed as error:
+            call.log.debug(error.reason)
+
+
+def _has_process(machine: Machine, state: Unit) -> bool:
+    return machine.cgroups.populated(state.control_group)
+
+
+def _is_updating(machine: Machine) -> bool:
+    return any(map(machine.files.is_locked, updating.LOCKS))
+
+
+def _sockets(machine: Machine) -> set[str]:
+    """Return the TCP ports and unix sockets on which anything listens."""
+    return {*(str(listener.port) for listener in machine.sockets.listeners()),
+            *machine.sockets.unix_listeners()}
+
+
+def _socket(listener: str) -> str:
+    return listener if listener.startswith("/") else listener.rpartition(":")[2]
+
+
+def _down(call: Call, machine: Machine, unit: str) -> Lasting:
+    return Lasting(call, machine, DOWN_DIRECTORY, f"{call.resource}-{unit}")
+
+
+def _state(unit: Unit) -> str:
+    """Return what is wrong with a unit that is down."""
+    if unit.load != "loaded":
+        return "is masked" if unit.load == "masked" else "is not installed"
+    return {"inactive": "is stopped", "failed": "has failed"}.get(unit.active, "has no process")
+
+
+def _describe(down: Mapping[str, str]) -> str:
+    return ", ".join(f"{name} {state}" for name, state in down.items())
+
+
+def _journal(down: Mapping[str, str]) -> str:
+    return f"see 'journalctl -u {next(iter(down))}'; if it was removed, call 'mailha setup'"
+
+
+AGENT = Agent(
+    "site-services",
+    short="Runs the services or the jobs of a mail site",
+    long=f"""\
+Runs systemd units that move with the mail and have no agent of their own: databases, directories,
+filters, webmail, cron and timers. 'mailha setup' finds them, and writes the list to
+{contents.FILE} on both nodes. The list is not a parameter, so a new service restarts
+nothing. A guard keeps each unit from starting on the standby.
+
+start starts all units of its part together, and waits until each listens on a socket that it had on
+the single server, for one minute at most. A service that does not come up is a warning.
+
+monitor starts a dead service again, alone, and reports "degraded" (190) if it stays down. A service
+that the administrator has stopped is started again after a minute. While dpkg or rpm works, nothing
+is started. A dead service never restarts or moves the mail.
+
+The parts mailserver and mta are the exception: they fail if a listening unit does not start, or is
+down for two minutes. Pacemaker then restarts or moves the mail.
+
+stop stops the units, and all other units of their packages. What still runs after 90 seconds is
+killed.
+
+The agent does not talk to a service, so it does not notice one that hangs.""",
+    parameters=(
+        Parameter("part", Choice(*PARTS), default=SERVICES, unique_group="part",
+                  short="which units of the site it runs",
+                  long="""\
+services: all that starts before the mail server. mailserver, mta: the units of an IMAP server or an
+MTA for which mailha has no agent. jobs: cron, timers and path units, which start last."""),
+    ),
+    actions=(Action("start", start, timeout=180), Action("stop", stop, timeout=180),
+             Action("monitor", monitor, timeout=60, interval=10)),
+    findings=findings,
+)

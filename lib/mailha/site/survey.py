@@ -1,0 +1,228 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""From the inventory of a machine to the contents of its site: which resource runs which unit."""
+
+from __future__ import annotations
+
+import os
+import re
+import time
+from dataclasses import asdict, dataclass, field
+from typing import Any, Collection, Iterator, Mapping, Sequence
+
+from mailha import errors
+from mailha.mariadb.product import PRODUCT as MARIADB
+from mailha.node.machine import Machine
+from mailha.postfix.agent import USUAL_QUEUE
+from mailha.postfix.product import PRODUCT as POSTFIX
+from mailha.product import Primitive, Product, Volume
+from mailha.products import MAIL_SERVERS, PRODUCTS, independent
+from mailha.services.contents import JOBS, MAILSERVER, MTA, SERVICES, Contents, SiteUnit
+from mailha.site import inventory, messages, units
+from mailha.site.inventory import Inventory
+from mailha.site.node import SiteNode, remote
+from mailha.site.packages import PackageDatabase
+from mailha.site.units import FoundUnit
+
+MAILBOX_PORTS = {110, 143, 993, 995}
+SMTP = 25
+
+OF_POSTFIX = (USUAL_QUEUE, "/var/lib/postfix")
+"""These stay with Postfix's agent, because the standby's own Postfix uses both."""
+
+_SCHEDULERS = re.compile(r"(crond?|cronie|anacron|atd|incron|fcron)\.service")
+
+TIMEOUT = 30.0
+LONGEST = 600.0
+"""Seconds for the inventory of a busy machine with a cold cache."""
+
+COUNT_FOR = 10.0
+"""Seconds for which messages are counted to see which machine has the mail."""
+
+
+@dataclass
+class Survey:
+    """A machine with a mail server.
+
+    products: the names of the agents of mailha that run a part of the site; the mail server's is
+    first, and "" if there is none for it. title: the name of the mail server, "" if the machine
+    runs none. claimed: for each unit that one of these agents runs, its resource.
+
+    needs_database: whether the mail depends on MariaDB. address: see Product.address. databases:
+    see Product.databases.
+    """
+
+    inventory: Inventory
+    products: list[str] = field(default_factory=list)
+    title: str = ""
+    claimed: dict[str, str] = field(default_factory=dict)
+    needs_database: bool = False
+    address: str = ""
+    databases: list[str] = field(default_factory=list)
+
+
+def product(agent: str) -> Product | None:
+    """Return the product whose agent has this name."""
+    return next((known for known in PRODUCTS if known.agent.name == agent), None)
+
+
+def of_node(node: SiteNode, **arguments: Any) -> Survey:
+    """Return the survey of a node. arguments: those of take(). Raises errors.Failed."""
+    members = node.call(describe, timeout=LONGEST, **arguments)
+    return Survey(Inventory.of(members.pop("inventory")), **members)
+
+
+@remote
+def describe(machine: Machine, **arguments: Any) -> dict[str, Any]:
+    """Return take() as JSON."""
+    return asdict(take(machine, **arguments))
+
+
+def take(machine: Machine, *, moves: Sequence[str] = (), taken: Sequence[str] = (),
+         stays: Sequence[str] = (), both: Sequence[str] = (), strict: bool = False) -> Survey:
+    """Return the survey of this machine. Raises errors.Failed.
+
+    strict: refuse settings with which a failover would lose mail. For the rest see inventory.take.
+    """
+    database = PackageDatabase(machine)
+    found = units.find(machine, database)
+    server, title = _mail_server(machine, [unit for unit in found if not unit.of_system])
+    chosen = [server] if server else []
+    chosen += [helper for helper in (MARIADB, POSTFIX)
+               if not (server and helper.name in server.contains) and _runs(helper, found, stays)
+               or server and helper in server.needs]
+    databases = [path for known in chosen for path in known.databases(machine)] if strict else []
+    site = inventory.take(
+        machine, database, found, stays=stays, both=both, moves=[*moves, *databases],
+        taken=[*taken, *(OF_POSTFIX if POSTFIX in chosen else ())],
+        system_users=bool(server and server.accounts(machine, TIMEOUT).system)
+        or bool(title) and not server)
+    names = {*site.related, *_unit_files(machine, chosen)}
+    return Survey(
+        site, [server.agent.name if server else "",
+               *(known.agent.name for known in chosen if known is not server)], title,
+        {name: known.resource for name in sorted(names) for known in chosen
+         if known.runs_unit(name) and name.endswith((".service", ".socket"))},
+        needs_database=MARIADB in chosen and _needs_database(machine, server, strict),
+        address=server.address(machine) if server else "", databases=databases)
+
+
+def _mail_server(machine: Machine, found: Sequence[FoundUnit]) -> tuple[Product | None, str]:
+    """Return the mail server if mailha has an agent for it, and its name; "" if there is none."""
+    holders = [unit for unit in found if unit.ports & MAILBOX_PORTS]
+    servers = independent([server for server in MAIL_SERVERS if _is_installed(machine, server)
+                           and any(server.runs_unit(unit.name) for unit in found)])
+    # Dovecot may be there only to check passwords for Postfix.
+    serving = [server for server in servers
+               if any(unit.ports for unit in found if server.runs_unit(unit.name))]
+    if serving or servers and not holders:
+        server = max(serving or servers, key=lambda known: any(
+            known.runs_unit(unit.name) for unit in holders))
+        return server, server.name
+    return None, holders[0].family.capitalize() if holders else ""
+
+
+def _is_installed(machine: Machine, known: Product) -> bool:
+    try:
+        known.installed_version(machine, TIMEOUT)
+    except errors.NotInstalled:
+        return False
+    return True
+
+
+def _runs(helper: Product, found: Sequence[FoundUnit], stays: Sequence[str]) -> bool:
+    """Return whether the agent for MariaDB or Postfix can run what the machine has of it."""
+    own = [unit for unit in found if helper.runs_unit(unit.name)]
+    if not own or any(inventory.is_named(unit, stays) for unit in own):
+        return False
+    if helper is POSTFIX:
+        return not any(unit.daemon for unit in own) or any(SMTP in unit.ports for unit in own)
+    return True
+
+
+def _needs_database(machine: Machine, server: Product | None, strict: bool) -> bool:
+    """Return whether the mail server has its users or its mail in the local MariaDB."""
+    return strict and server is not None and MARIADB in (*server.needs, *server.needed(machine))
+
+
+def _unit_files(machine: Machine, products: Sequence[Product]) -> list[str]:
+    """Return the units of these products, also those that only a target starts."""
+    patterns = [pattern for known in products for pattern in (*known.units, *known.other_units)]
+    said = machine.children.run(["systemctl", "list-unit-files", "--plain", "--no-legend", "--",
+                                 *patterns], timeout=TIMEOUT, accept=(0, 1)).stdout \
+        if patterns else b""
+    return [row[0] for row in map(str.split, os.fsdecode(said).splitlines())
+            if row[1:] and row[1] not in ("alias", "masked")]
+
+
+@remote
+def amount(machine: Machine, directories: Sequence[str]) -> list[int]:
+    """Return how many messages and how many files are in some directories, within a few seconds."""
+    deadline, counts = time.monotonic() + COUNT_FOR, [0, 0]
+    for directory, names in messages.walk(machine, directories):
+        counts[0] += len(messages.among(directory, names))
+        counts[1] += len(names)
+        if time.monotonic() > deadline:
+            break
+    return counts
+
+
+@remote
+def primitives(machine: Machine, agent: str, volumes: Sequence[dict[str, Any]],
+               names: Sequence[str]) -> list[dict[str, Any]]:
+    """Return the resources of a product. names: of the units of the site."""
+    known = product(agent)
+    assert known is not None
+    resources = known.resources(machine, [Volume(**volume) for volume in volumes], names)
+    if known is MARIADB and "mariadb.service" not in names:
+        resources[0].parameters = {"unit": next(filter(known.runs_unit, names), "mariadb")}
+    return [asdict(resource) for resource in resources]
+
+
+def resources(node: SiteNode, agent: str, volumes: Sequence[Volume], survey: Survey
+              ) -> list[Primitive]:
+    """Return the resources of a product on a node, in their order. Raises errors.Failed."""
+    return [Primitive(**members) for members in node.call(
+        primitives, agent=agent, volumes=[asdict(volume) for volume in volumes],
+        names=[unit.name for unit in survey.inventory.units])]
+
+
+def contents(survey: Survey, before: Contents, mounts: Mapping[str, str],
+             parts: Collection[str] = (MAILSERVER, MTA)) -> Contents:
+    """Return what moves.
+
+    before: has the names, the address and the administrator's answers. mounts: the source of each
+    new directory. parts: those that have a resource besides services and jobs.
+    """
+    site = survey.inventory
+    listed = list(_units(survey, parts))
+    guarded = {name: before.resource(SERVICES) for name in site.related}
+    for unit in listed:
+        if unit.part:
+            guarded[unit.name] = before.resource(unit.part)
+    guarded.update(survey.claimed)
+    return before._replace(
+        units=listed, guarded={name: resource for name, resource in guarded.items() if resource},
+        mounts={**before.mounts, **mounts}, files=sorted({*before.files, *site.files}),
+        excluded=site.excluded, owned=site.owned, packages=site.packages,
+        machine=sorted({*before.machine, *site.kept}))
+
+
+def _units(survey: Survey, parts: Collection[str]) -> Iterator[SiteUnit]:
+    """Yield the units that the site starts, each with its part."""
+    found = [unit for unit in survey.inventory.units if unit.name not in survey.claimed]
+    taken = {port for unit in survey.inventory.units if unit.name in survey.claimed
+             for port in unit.ports}
+    mailboxes = {unit.family for unit in found if unit.ports & MAILBOX_PORTS
+                 and not survey.products[0] and MAILSERVER in parts}
+    mtas = {unit.family for unit in found if SMTP in unit.ports - taken and MTA in parts}
+    for unit in survey.inventory.units:
+        if unit.name in survey.claimed:
+            part = ""
+        elif unit.name.endswith((".timer", ".path")) or _SCHEDULERS.fullmatch(unit.name):
+            part = JOBS
+        elif unit.triggered and not (unit.daemon and unit.enabled):
+            continue        # its socket or timer starts it
+        else:
+            part = MAILSERVER if unit.family in mailboxes else \
+                MTA if unit.family in mtas else SERVICES
+        yield SiteUnit(unit.name, part, unit.daemon, unit.listens, unit.oneshot)

@@ -1,0 +1,315 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A running pair takes in services and directories, one service at a time, on the active node."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shlex
+from typing import Collection, Iterator, Sequence
+
+from mailha import errors
+from mailha.node.machine import Machine
+from mailha.services import contents
+from mailha.services.contents import Contents
+from mailha.site import messages, render
+from mailha.site import units as found_units
+from mailha.site.model import Pair
+from mailha.site.node import BEFORE, SiteNode, remote
+from mailha.site.places import is_within
+from mailha.site.programs import Program
+from mailha.steps import cluster, configuration, data, rehearsal, units
+from mailha.steps.step import Step
+
+HOLD = "zz-mailha-hold.conf"
+"""A drop-in in /run that keeps a unit from being started while its data move."""
+
+MAIL = ""
+"""Stands for the mail server and the MTA among the users of a directory."""
+
+
+@remote
+def users_of(machine: Machine, directories: Sequence[str], names: Sequence[str]
+             ) -> dict[str, list[str]]:
+    """Return for each directory those of some units that use it, and MAIL if it holds messages."""
+    users: dict[str, set[str]] = {directory: set() for directory in directories}
+    owners = {directory: os.stat(directory).st_uid for directory in directories}
+    for pid, unit in found_units.processes(machine):
+        with contextlib.suppress(OSError):
+            if unit in names:
+                uid = os.stat(f"/proc/{pid}").st_uid
+                paths = [os.readlink(f"/proc/{pid}/cwd"),
+                         *(path for path, _ in found_units.open_files(machine, pid))]
+                for directory in directories:
+                    if 0 != uid == owners[directory] \
+                            or any(is_within(path, [directory]) for path in paths):
+                        users[directory].add(unit)
+    for directory in directories:
+        if any(messages.among(*folder) for folder in messages.walk(machine, [directory])):
+            users[directory].add(MAIL)
+    return {directory: sorted(names) for directory, names in users.items()}
+
+
+def current(node: SiteNode) -> Contents:
+    """Return the list of what moves as a node has it; an empty one if it has none."""
+    return contents.parse(node.run(f"cat {contents.FILE}")) if node.exists(contents.FILE) \
+        else Contents()
+
+
+def publish(pair: Pair, listed: Contents) -> None:
+    """Give both nodes a list, and the active one its guards.
+
+    The standby is first. With the older list it would run a new service on its own empty data.
+    """
+    for node in (pair.standby, pair.active):
+        node.write(contents.FILE, listed.to_json())
+    units.guard(pair.active, listed)
+
+
+class BeginList(Step):
+    """Give a pair that converts an empty list, so that the new resources start and do nothing."""
+
+    title = "begin the list of what moves with the mail"
+
+    def __init__(self, pair: Pair) -> None:
+        super().__init__(pair.active)
+        self._pair = pair
+
+    def done(self) -> bool:
+        """Return whether both nodes have a list."""
+        return all(node.exists(contents.FILE) for node in self._pair.nodes)
+
+    def apply(self) -> None:
+        """Write the list."""
+        publish(self._pair, self._pair.site.contents._replace(units=(), guarded={}, mounts={}))
+
+
+class ConfigurePrograms(Step):
+    """Apply rows of the table of programs, and copy the configuration to the standby."""
+
+    title = "adjust the settings that a pair needs, and copy them to the other node"
+
+    def __init__(self, pair: Pair, rows: Sequence[Program]) -> None:
+        super().__init__(pair.active)
+        self._pair = pair
+        self._rows = rows
+
+    def done(self) -> bool:
+        """Return False: the scripts see for themselves what is left to do."""
+        return False
+
+    def apply(self) -> str:
+        """Keep the files, change them, and copy."""
+        configuration.keep(self.node, self._rows)
+        return "\n".join(filter(None, [configuration.configure(self._pair, self._rows),
+                                       configuration.copy(self._pair, self._pair.site.contents)]))
+
+
+class Adoption:
+    """Directories that move together, because the same units use them.
+
+    begun: when their first copy began.
+    """
+
+    def __init__(self, pair: Pair, directories: Sequence[str], users: Collection[str]) -> None:
+        self.pair = pair
+        self.sources = {path: pair.site.contents.mounts[path] for path in directories}
+        self.users = users
+        self.begun = 0
+
+    def is_listed(self) -> bool:
+        """Return whether the directories are in the active node's list."""
+        return current(self.pair.active).mounts.keys() >= self.sources.keys()
+
+
+class CopyDirectories(Step):
+    """Copy directories to the mail disk while their services run."""
+
+    def __init__(self, adoption: Adoption) -> None:
+        super().__init__(adoption.pair.active)
+        self._adoption = adoption
+        self.title = f"copy {errors.listed(list(adoption.sources))} to the mail disk"
+
+    def done(self) -> bool:
+        """Return whether the directories have moved."""
+        return self._adoption.is_listed()
+
+    def apply(self) -> None:
+        """Copy them. Raises errors.Failed if that would leave the mail too little room."""
+        adoption, site = self._adoption, self._adoption.pair.site
+        place = _require_disk(adoption.pair)
+        free = int(self.node.run(f"df --output=avail --block-size=1M {place} | tail -n 1"))
+        needed = data.size(self.node, list(adoption.sources), site.contents.machine)
+        if free * 0.9 < needed < data.UNKNOWN:
+            raise errors.Failed(f"{errors.listed(list(adoption.sources))} needs {needed} MiB, and "
+                                f"{place} has {free} MiB free", remedy="make room on the mail "
+                                "disk, or say that the directory belongs to the machine")
+        adoption.begun = data.clock(self.node)
+        data.copy(self.node, adoption.sources, site.contents.machine)
+
+
+class MountDirectories(Step):
+    """Stop the users of some directories, mount the copies in their place, and start them again."""
+
+    interruptible = False
+
+    def __init__(self, adoption: Adoption) -> None:
+        super().__init__(adoption.pair.active)
+        self._adoption = adoption
+        self._site = site = adoption.pair.site
+        # Only Pacemaker stops a unit that has a resource of its own, unless it is just taken in.
+        new = site.contents.guarded.keys() - current(self.node).guarded.keys()
+        managed = {MAIL, *(unit.name for unit in site.contents.units if not unit.part)} - new
+        self._stops_mail = not managed.isdisjoint(adoption.users)
+        self._units = [name for name in adoption.users if name not in managed]
+        stopped = [*self._units, *([site.title] if self._stops_mail else [])]
+        self.title = f"mount {errors.listed(list(adoption.sources))} from the mail disk" + (
+            f"; {errors.listed(stopped)} stops for a moment" if stopped else "")
+
+    def done(self) -> bool:
+        """Return whether the directories have moved."""
+        return self._adoption.is_listed()
+
+    def apply(self) -> None:
+        """Move the directories. Until they are in the list, the originals count."""
+        adoption, site, node = self._adoption, self._site, self.node
+        with self._mail_stopped(), self._units_stopped():
+            _require_disk(adoption.pair)
+            last = data.clock(node)
+            data.copy(node, adoption.sources, site.contents.machine, since=adoption.begun)
+            publish(adoption.pair, self._with_these(current(node)))
+            renamed = node.call(data.set_aside, directories=list(adoption.sources),
+                                timeout=data.COPY)
+            rehearsal.call_agent(node, render.mounts(site.contents), "start")
+            for directory in renamed:
+                # A program that has no file open there may have written one in between.
+                old = shlex.quote(directory + BEFORE)
+                node.run(f"find {old} -mindepth 1 -type f -newerct @{last - 1} -printf '%P\\0' | "
+                         f"rsync -aAX --numeric-ids --update --from0 --files-from=- {old}/ "
+                         f"{shlex.quote(directory)}/", timeout=data.COPY)
+        adoption.pair.standby.call(data.set_aside, timeout=data.COPY, directories=[
+            directory for directory in adoption.sources if directory != "/home"])
+
+    def _with_these(self, listed: Contents) -> Contents:
+        """Return a list with these directories and their units in it."""
+        final = self._site.contents
+        added = [unit for unit in final.units if unit.name in self._units and unit.part]
+        names = {unit.name for unit in added}
+        return listed._replace(
+            units=[*(unit for unit in listed.units if unit.name not in names), *added],
+            guarded={**listed.guarded, **{name: final.guarded[name] for name in names}},
+            mounts={**listed.mounts, **self._adoption.sources}, machine=final.machine)
+
+    @contextlib.contextmanager
+    def _units_stopped(self) -> Iterator[None]:
+        """Keep the units stopped, against their sockets, their timers and the monitor."""
+        active = units.running(self.node, self._units)
+        try:
+            self.node.run(f"""for unit in {shlex.join(self._units)}; do
+    mkdir -p "/run/systemd/system/$unit.d"
+    printf '[Unit]\\nConditionPathExists=!/\\n' >"/run/systemd/system/$unit.d/{HOLD}"
+done; systemctl daemon-reload""", timeout=units.RELOAD)
+            units.stop(self.node, self._units)
+            yield
+        finally:
+            release(self.node)
+            units.start(self.node, active)
+
+    @contextlib.contextmanager
+    def _mail_stopped(self) -> Iterator[None]:
+        """Let Pacemaker stop the mail. The order expires, in case this node dies meanwhile."""
+        site = self._site
+        names = [resource.name for resource in filter(None, [
+            site.server[-1], site.mta, site.database]) if self._stops_mail
+            and cluster.has(self.node, resource.name)]
+        try:
+            until = self.node.run("date -u -d '30 minutes' +%FT%TZ")
+            for name in names:
+                self.node.run("cibadmin --modify --xml-pipe --scope resources", stdin=(
+                    f'<primitive id="{name}"><meta_attributes id="{name}-hold" score="INFINITY">'
+                    f'<rule id="{name}-hold-rule" score="0"><date_expression id="{name}-hold-date" '
+                    f'operation="lt" end="{until}"/></rule><nvpair id="{name}-hold-role" '
+                    'name="target-role" value="Stopped"/></meta_attributes></primitive>'))
+            if names:
+                cluster.settle(self.node)
+            yield
+        finally:
+            for name in names:
+                self.node.run("cibadmin --delete --xml-text "
+                              f"'<meta_attributes id=\"{name}-hold\"/>'")
+            if names:
+                cluster.settle(self.node)
+
+
+def release(node: SiteNode) -> None:
+    """Let the units start again that were kept stopped."""
+    node.run(f"rm -f /run/systemd/system/*.d/{HOLD}; systemctl daemon-reload", timeout=units.RELOAD)
+
+
+def _require_disk(pair: Pair) -> str:
+    """Return where the last mail disk is mounted. Raises errors.Failed after a failover."""
+    place = pair.site.volumes[-1].place
+    if not pair.active.test(f"mountpoint -q {place}"):
+        raise errors.Failed(f"the mail disk is no longer mounted on {pair.active.name}",
+                            remedy="call 'mailha setup' again")
+    return place
+
+
+class FinishList(Step):
+    """Give both nodes the whole list: also the units without data, the jobs and the files."""
+
+    title = "give both nodes the list of what moves with the mail"
+
+    def __init__(self, pair: Pair) -> None:
+        super().__init__(pair.active)
+        self._pair = pair
+
+    def done(self) -> bool:
+        """Return False: a call that was killed may have left a directory unmounted."""
+        return False
+
+    def apply(self) -> None:
+        """Write the list, and free the units that have left it."""
+        listed = self._pair.site.contents
+        dropped = current(self.node).guarded.keys() - listed.guarded.keys()
+        publish(self._pair, listed)
+        rehearsal.call_agent(self.node, render.mounts(listed), "start")
+        release(self.node)
+        for node in self._pair.nodes:
+            units.unguard(node, dropped)
+
+
+class SyncWholeSite(Step):
+    """Let config-sync copy /etc and /usr/local as a whole."""
+
+    title = "let config-sync copy all of /etc and /usr/local"
+
+    def __init__(self, pair: Pair) -> None:
+        super().__init__(pair.active)
+        self._command = f"crm_resource --resource {pair.site.sync}"
+
+    def done(self) -> bool:
+        """Return whether the resource has the profile of the site."""
+        return self.node.run(f"{self._command} --get-parameter profile") == "site"
+
+    def apply(self) -> None:
+        """Change the parameter. config-sync takes it over without a restart of the mail."""
+        self.node.run(f"{self._command} --set-parameter profile --parameter-value site")
+        cluster.settle(self.node)
+
+
+class SwitchoverTest(cluster.Switchover):
+    """Prove that the whole site runs on the standby. If it does not, the mail goes back."""
+
+    def __init__(self, pair: Pair) -> None:
+        super().__init__(pair.standby, pair.site)
+        self._pair = pair
+
+    def apply(self) -> None:
+        """Switch over, and compare the listeners with those that the other node had."""
+        super().apply()
+        try:
+            rehearsal.require_listeners(self.node, self._pair.site.contents)
+        except errors.Failed as error:
+            cluster.Switchover(self._pair.active, self._pair.site).apply()
+            raise errors.Failed(f"{error}. The mail is back on {self._pair.active.name}") from None

@@ -1,0 +1,223 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The cluster's configuration. It is only ever patched, and only after a simulation.
+
+A whole CIB is never loaded: that would delete the constraints of DRBD's handler and all that the
+administrator has added.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Callable, Sequence
+from xml.etree import ElementTree
+
+from mailha import errors
+from mailha.cluster.cib import every
+from mailha.prove import scheduler
+from mailha.site import model, render
+from mailha.site.model import Pair, Site
+from mailha.site.node import DIRECTORY, SiteNode, how_to_install, in_time
+from mailha.site.render import Patch
+from mailha.steps import drbd
+from mailha.steps.state import STOPPED
+from mailha.steps.step import Step
+
+DRAFT = f"{DIRECTORY}/new.xml"
+"""A copy of the CIB with the patch in it."""
+
+MODIFY = "cibadmin --modify --allow-create --scope configuration --xml-pipe"
+
+SERVING = 900.0
+"""Seconds until the site runs in the cluster: databases may have to recover first."""
+
+SIMULATION = 120.0
+
+
+def is_old(node: SiteNode) -> bool:
+    """Return whether Pacemaker is older than 2.1."""
+    version = re.search(r"(\d+)\.(\d+)", node.run("crm_mon --version || :"))
+    return version is not None and (int(version[1]), int(version[2])) < (2, 1)
+
+
+def require_agents(nodes: Sequence[SiteNode], patch: Patch) -> None:
+    """Raise errors.Failed if a node lacks a resource agent or fence agent of a patch."""
+    for node in nodes:
+        for path in patch.agents():
+            if not node.test(f"[ -x {path} ]"):
+                package = "mailha" if "/mailha/" in path else "drbd-utils" if "/linbit/" in path \
+                    else "pacemaker" if "/pacemaker/" in path else "resource-agents"
+                raise errors.Failed(
+                    f"{node.name} has no {path}", remedy=f"{how_to_install(node, package)} (Ubuntu "
+                    "has resource-agents-extra, and LINBIT drbd-pacemaker)")
+
+
+def draft(node: SiteNode, patch: Patch) -> str:
+    """Return the CIB of a node's cluster with a patch in it, and leave that in DRAFT.
+
+    Raises errors.Failed if it is not valid.
+    """
+    document = node.run(f"umask 077; mkdir -p {DIRECTORY}; cibadmin --query >{DRAFT}\n"
+                        f"CIB_file={DRAFT} {MODIFY}; cat {DRAFT}", stdin=str(patch),
+                        timeout=SIMULATION)
+    render.validate(document)
+    return document
+
+
+def require_harmless(node: SiteNode, patch: Patch) -> None:
+    """Raise errors.Failed if, with a patch, Pacemaker would touch anything that it has already."""
+    draft(node, patch)
+    graph = f"{DIRECTORY}/graph"
+    said = node.run(f"umask 077; crm_simulate --quiet --run --xml-file {DRAFT} --save-graph {graph}"
+                    f" >/dev/null 2>&1 || :\ncat {graph}; rm -f {graph} {DRAFT}",
+                    timeout=SIMULATION)
+    others = {action.resource or f"{action.operation} {action.node}"
+              for action in scheduler.parse(said.encode()).actions
+              if not action.pseudo and action.operation not in ("monitor", "notify", "cancel")
+              } - set(patch.resources())
+    if others:
+        raise errors.Failed(
+            f"Pacemaker would also start, stop or move {errors.listed(sorted(others))}",
+            remedy="see 'crm_mon -1rf' and 'mailha check', and call 'mailha setup' again when the "
+                   "cluster is at rest")
+
+
+def settle(node: SiteNode) -> None:
+    """Wait until Pacemaker has nothing left to do. Raises errors.Failed."""
+    node.run(f"crm_resource --wait --timeout {SERVING:.0f}", timeout=SERVING + 30)
+
+
+def has(node: SiteNode, identifier: str) -> bool:
+    """Return whether the configuration has an element. Raises errors.Failed without a cluster."""
+    return model.configuration(node).by_id(identifier) is not None
+
+
+class ApplyPatch(Step):
+    """Add resources to the cluster. patch: makes the patch when it is needed."""
+
+    def __init__(self, node: SiteNode, title: str, patch: Callable[[], Patch]) -> None:
+        super().__init__(node)
+        self.title = title
+        self._patch = patch
+
+    def done(self) -> bool:
+        """Return whether the cluster has all resources of the patch."""
+        present = {resource.identifier for resource in every(model.configuration(self.node))}
+        return present.issuperset(self._patch().resources())
+
+    def apply(self) -> None:
+        """Simulate the patch, apply it, and wait for Pacemaker."""
+        patch = self._patch()
+        require_harmless(self.node, patch)
+        self.node.run(MODIFY, stdin=str(patch), timeout=SIMULATION)
+        settle(self.node)
+
+
+class LoadSite(Step):
+    """Give an empty cluster the whole site, which starts on the original node."""
+
+    title = "load the configuration into the cluster"
+
+    def __init__(self, pair: Pair) -> None:
+        super().__init__(pair.active)
+        self._site = pair.site
+
+    def done(self) -> bool:
+        """Return whether the cluster has the group. After a boot it is waited for."""
+        in_time(SIMULATION, lambda: self.node.test("cibadmin --query --scope nodes | grep uname"))
+        return has(self.node, self._site.contents.group)
+
+    def apply(self) -> None:
+        """Apply the patch."""
+        patch = render.new_pair(self._site, old=is_old(self.node))
+        render.first_start(patch, self._site, self.node.run("date -u -d '1 hour' +%FT%TZ"))
+        self.node.run(MODIFY, stdin=str(patch), timeout=SIMULATION)
+
+
+def serves(node: SiteNode, site: Site) -> str:
+    """Return the node on which all resources of a site run, "" while they do not."""
+    wanted = {resource.name for resource in render.start_order(site)
+              if site.needs_database or resource is not site.database} | {site.sync}
+    status = ElementTree.fromstring(node.ask("crm_mon -1r --output-as=xml") or "<none/>")
+    started = {element.get("id"): place.get("name", "") for element in status.iter("resource")
+               for place in element.findall("node") if element.get("id") in wanted
+               and element.get("role") == "Started" and element.get("failed") != "true"
+               and element.get("pending") in (None, "Monitoring")}
+    places = set(started.values())
+    return places.pop() if len(started) == len(wanted) and len(places) == 1 else ""
+
+
+class WaitForSite(Step):
+    """Wait until the cluster runs the site, and let it run on either node from then on."""
+
+    title = "wait until the cluster runs the site"
+
+    def __init__(self, pair: Pair) -> None:
+        super().__init__(pair.active)
+        self._site = pair.site
+
+    def done(self) -> bool:
+        """Return whether the constraint of the first start is gone."""
+        return not has(self.node, render.first_start_name(self._site))
+
+    def apply(self) -> str:
+        """Wait, and remove the constraint."""
+        if not in_time(SERVING, lambda: serves(self.node, self._site)):
+            raise errors.Failed(f"{self._site.title} does not run in the cluster after "
+                                f"{SERVING:.0f} s",
+                                remedy="'mailha check' and 'crm_mon -1rf' say why")
+        self.node.run(f"rm -f {STOPPED}; cibadmin --delete --xml-text "
+                      f"'<rsc_location id=\"{render.first_start_name(self._site)}\"/>'")
+        return f"Clients are served again, at {self._site.ip}."
+
+
+class GuardProducts(Step):
+    """Let the agents of the mail server, Postfix and MariaDB write their guards on a node."""
+
+    title = "check the guards of the mail server, the database and the MTA"
+
+    def __init__(self, node: SiteNode, resources: Sequence[str]) -> None:
+        super().__init__(node)
+        self._resources = resources
+
+    def done(self) -> bool:
+        """Return whether there is no such resource: writing a guard again changes nothing."""
+        return not self._resources
+
+    def apply(self) -> None:
+        """Write the guards, and see that systemd obeys them."""
+        for resource in self._resources:
+            self.node.run(f"mailha guards on {resource}")
+
+
+class Switchover(Step):
+    """Move the mail to the other node, and leave no constraint behind.
+
+    It is a preference with a lifetime and no ban, so the mail comes back if it cannot start there.
+    """
+
+    title = "take over the mail, as a test; clients are disconnected for a moment"
+    interruptible = False
+
+    def __init__(self, node: SiteNode, site: Site) -> None:
+        super().__init__(node)
+        self._site = site
+
+    def done(self) -> bool:
+        """Return whether the site runs on this node."""
+        return serves(self.node, self._site) == self.node.name
+
+    def apply(self) -> None:
+        """Move the mail, and wait. Raises errors.Failed if it does not run here then."""
+        if behind := self._site.mirror and drbd.behind(self.node):
+            raise errors.Failed(f"the mirrored disk is not up to date ({behind})",
+                                remedy="call 'mailha setup' again when it is")
+        resource = f"crm_resource --quiet --resource {self._site.server[-1].name}"
+        try:
+            self.node.run(f"{resource} --move --node {self.node.name} --lifetime PT30M")
+            settle(self.node)
+        finally:
+            self.node.run(f"{resource} --clear")
+        settle(self.node)
+        if not self.done():
+            raise errors.Failed(f"the site does not start on {self.node.name}",
+                                remedy="'mailha check' says where it runs, and 'mailha why' why")

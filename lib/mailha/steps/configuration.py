@@ -1,0 +1,313 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The configuration of the site: the settings that a pair needs, and its first copy to the standby.
+
+After the first copy config-sync keeps the nodes equal. It must not run before the commit, because
+it could overwrite the original.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import shutil
+from typing import Iterator, Sequence
+
+from mailha import errors
+from mailha.node.machine import Machine
+from mailha.services import contents
+from mailha.services.contents import Contents
+from mailha.site import programs
+from mailha.site.model import Pair
+from mailha.site.node import BEFORE, KEY, KNOWN_HOSTS, SiteNode, remote, rsync
+from mailha.site.packages import matcher
+from mailha.site.places import is_within
+from mailha.site.programs import Program
+from mailha.steps import corosync, units
+from mailha.steps.data import COPY
+from mailha.steps.state import REPLACED, Uncommitted
+from mailha.steps.step import Step
+from mailha.sync import accounts, never, peers, selection
+from mailha.sync.scanning import FILE, Scanner
+
+OVERWRITTEN = "/var/lib/mailha/before-setup"
+"""Where the standby keeps its files that the first copy has replaced or removed."""
+
+SCAN = 600.0
+LARGEST = 1 << 20
+
+_SKELETONS = ("/var/log", "/var/cache", "/var/spool/postfix")
+"""These do not move, but a service may need a directory in them that was made by hand."""
+
+_COMMENT = re.compile(rb"(^|\s)#.*$|^\s*(;|//).*$", re.MULTILINE)
+_is_unused = matcher(("*.bak", "*.orig", "*.old", "*.save", "*.dist", "*.sample", "*.example",
+                      "*.20[0-9][0-9]*", "*.log", "/root/*", "/var/lib/mailha*"))
+_SERVER = re.compile(rb"(?:\bldaps?://|(?:\b|_)hosts?\s*=\s*[\"']?(?:inet:)?)([\w.-]+)")
+
+
+def _texts(machine: Machine, listed: str) -> Iterator[tuple[str, bytes]]:
+    """Yield each text file that is copied to the standby, without its comments."""
+    chosen = selection.of_site(machine, contents.parse(listed))
+    for path, entry in Scanner(machine, chosen).scan().entries.items():
+        if entry.kind == FILE and entry.size <= LARGEST and not _is_unused(path):
+            text = machine.files.read(path, LARGEST)
+            if b"\0" not in text:
+                yield path, _COMMENT.sub(b"", text)
+
+
+@remote
+def bound_files(machine: Machine, listed: str, others: Sequence[str]) -> dict[str, str]:
+    """Return the files that have an address of this node and none of the other one, each with it.
+    """
+    own = never.Identity("", never.gather(machine, [contents.parse(listed).address]).addresses)
+    other = never.Identity("", others)
+    # With a prefix length other than /32 it means a whole network.
+    return {path: address for path, text in _texts(machine, listed)
+            for address in [own.found_in(re.sub(rb"[\d.]+/(?!32)\d\d?\b", b"", text))]
+            if address and not other.found_in(text)}
+
+
+@remote
+def remote_servers(machine: Machine, listed: str) -> list[str]:
+    """Return the addresses of the LDAP and SQL servers elsewhere that the site asks.
+
+    Connections come and go, so the settings of the mail programs are searched as well.
+    """
+    names = {os.fsdecode(name) for path, text in _texts(machine, listed)
+             if re.match(r"/etc/(dovecot|postfix|exim|kopano|courier|saslauthd|sssd|nslcd)", path)
+             and re.search(rb"ldap|sql|dbname|search_base", os.fsencode(path) + text)
+             for name in _SERVER.findall(text)}
+    ports = " or ".join(f"dport = :{port}" for port in (88, 389, 636, 3268, 3306, 5432, 6379))
+    table = machine.children.run(["ss", "-Htna", f"( {ports} )"], timeout=30).stdout
+    names |= {row.split()[-1].rpartition(":")[0].strip("[]").removeprefix("::ffff:")
+              for row in os.fsdecode(table).splitlines()}
+    found = {row.split()[0] for name in names for row in os.fsdecode(machine.children.run(
+        ["getent", "ahosts", "--", name], timeout=60, accept=(0, 2)).stdout).splitlines()}
+    return sorted(address for address in found - machine.sockets.local_addresses()
+                  if not address.startswith(("127.", "0.")))
+
+
+def fixed_addresses(pair: Pair) -> list[str]:
+    """Return the IPv4 addresses of both nodes."""
+    return [address for node in pair.nodes for card in corosync.cards(node)
+            for address in [str(card.interface.ip)] if address != pair.site.ip]
+
+
+def configure(pair: Pair, rows: Sequence[Program]) -> str:
+    """Apply rows of the table of programs on the active node; return their warnings."""
+    nodes = fixed_addresses(pair)
+    return "\n".join(filter(None, (
+        pair.active.run(programs.script(row.configure, pair.site.ip, nodes), timeout=SCAN)
+        for row in rows if row.configure)))
+
+
+def files_of(rows: Sequence[Program]) -> str:
+    """Return the patterns of the files that some rows change, for a shell."""
+    return " ".join(dict.fromkeys(pattern for row in rows for pattern in row.files))
+
+
+def keep(node: SiteNode, rows: Sequence[Program]) -> None:
+    """Keep the files that some rows change, unless an earlier setup has."""
+    node.run(f"""for file in {files_of(rows)}; do
+    case $file in */*.d/*) continue ;; esac
+    [ ! -e "$file" ] || [ -e "$file{BEFORE}" ] || cp -a "$file" "$file{BEFORE}"
+done""")
+
+
+class Configure(Uncommitted):
+    """Change the settings that would tie the site to the original node."""
+
+    title = "adjust the settings that a pair needs"
+
+    def apply(self) -> str:
+        """Keep the files for the way back, and change them."""
+        rows = programs.of_site(self.site.contents)
+        units.note_running(self.node, self.site.contents)
+        # The list is written last: the way back restores nothing without it.
+        self.node.run(f"""rm -rf {REPLACED}; mkdir -p {REPLACED}
+for file in {files_of(rows)}; do
+    [ ! -e "$file" ] || cp -a --parents "$file" {REPLACED}
+    echo "$file"
+done >{REPLACED}/new; sync -f {REPLACED}; mv {REPLACED}/new {REPLACED}/list; sync {REPLACED}""")
+        return configure(self.pair, rows)
+
+
+def restore(node: SiteNode) -> None:
+    """Take back what Configure has changed. Raises errors.Failed."""
+    node.run(f"""[ -e {REPLACED}/list ] || exit 0
+while read -r file; do
+    if [ -e "{REPLACED}$file" ]; then cp -a "{REPLACED}$file" "$file"; else rm -f "$file"; fi
+done <{REPLACED}/list; sync; rm -r {REPLACED}""")
+
+
+class KeepReplaced(Step):
+    """Leave each file that Configure has changed next to the new one."""
+
+    title = f"keep the changed configuration files as *{BEFORE}"
+
+    def done(self) -> bool:
+        """Return whether the files have left the directory of setup."""
+        return not self.node.exists(f"{REPLACED}/list")
+
+    def apply(self) -> None:
+        """Copy the files. One in a directory that its program reads as a whole is left out."""
+        self.node.run(f"""while read -r file; do
+    case $file in */*.d/*) continue ;; esac
+    [ ! -e "{REPLACED}$file" ] || cmp -s "{REPLACED}$file" "$file" ||
+        cp -a "{REPLACED}$file" "$file{BEFORE}"
+done <{REPLACED}/list; rm -r {REPLACED}""")
+
+
+@remote
+def _selected(machine: Machine, listed: str) -> dict[str, list[str]]:
+    """Return the paths that are copied, and the directories and logs that must only exist."""
+    scan = Scanner(machine, selection.of_site(machine, contents.parse(listed))).scan()
+    large = [path for path, reason in scan.left_out.items() if reason.endswith("MiB")]
+    skeleton, logs = [], []
+    for top in _SKELETONS:
+        for directory, below, names in os.walk(top):
+            # Deeper ones are made by the services: hashed queues, caches, the journal.
+            if directory.count("/") > top.count("/") + 2 or directory == "/var/log/journal":
+                below.clear()
+            skeleton.append(directory)
+            logs += [path for name in names for path in [f"{directory}/{name}"]
+                     if top == "/var/log" and not re.search(r"\d$|\.(gz|xz|bz2|zst)$", name)
+                     and os.path.isfile(path) and os.stat(path).st_uid]
+    return {"paths": [*scan.entries, *large], "skeleton": skeleton, "logs": logs}
+
+
+@remote
+def _remove_others(machine: Machine, listed: str, paths: Sequence[str]) -> None:
+    """Set aside what only this node has in the directories of the site's packages."""
+    site, wanted = contents.parse(listed), set(paths)
+    own = Scanner(machine, selection.of_site(machine, site)).scan().entries
+    for path in sorted(own):
+        if path not in wanted and is_within(path, site.owned) and os.path.lexists(path):
+            os.makedirs(os.path.dirname(OVERWRITTEN + path), exist_ok=True)
+            machine.children.run(["mv", "-T", "--backup=numbered", path, OVERWRITTEN + path],
+                                 timeout=SCAN)
+
+
+@remote
+def _make_way_for_links(machine: Machine, links: Sequence[str]) -> None:
+    """Remove the directory that a package has made where the other node has a symbolic link."""
+    for path in links:
+        if os.path.isdir(path) and not os.path.islink(path):
+            os.makedirs(os.path.dirname(OVERWRITTEN + path), exist_ok=True)
+            shutil.rmtree(OVERWRITTEN + path, ignore_errors=True)
+            machine.children.run(["mv", "-T", path, OVERWRITTEN + path], timeout=SCAN)
+
+
+@remote
+def _accounts(machine: Machine, listed: str) -> str:
+    return accounts.snapshot(machine, contents.parse(listed))
+
+
+@remote
+def _receive_accounts(machine: Machine, listed: str, text: str) -> list[str]:
+    return accounts.receive(machine, contents.parse(listed), text)
+
+
+def copy(pair: Pair, site: Contents) -> str:
+    """Give the standby the configuration and the accounts of the site; return warnings."""
+    active, standby, listed = pair.active, pair.standby, site.to_json()
+    selected = active.call(_selected, listed=listed, timeout=SCAN)
+    standby.run(f"mkdir -p -m 700 {OVERWRITTEN}")
+    standby.call(_remove_others, listed=listed, paths=selected["paths"], timeout=SCAN)
+    standby.call(_make_way_for_links, timeout=SCAN,
+                 links=[path for path in site.files if not path.endswith("/")])
+    # Owners travel by name, because accounts of the operating system keep their own ids.
+    for paths, options in ((selected["paths"], ["--checksum", "--force", "--backup",
+                                                f"--backup-dir={OVERWRITTEN}"]),
+                           (selected["skeleton"], ["--ignore-existing", "--keep-dirlinks"])):
+        rsync(active, standby, ["-dlptgoAXR", "--from0", "--files-from=-", "--ignore-missing-args",
+                                *options], "/", "/", stdin="\0".join(paths), timeout=COPY)
+    if selected["logs"]:
+        owners = active.ask(f"stat -c '%U %G %a %n' -- {shlex.join(selected['logs'])}")
+        standby.run('while read -r user group mode path; do [ -e "$path" ] || install -o "$user" '
+                    '-g "$group" -m "$mode" /dev/null "$path" || :; done', stdin=f"{owners}\n")
+    warnings = standby.call(_receive_accounts, listed=listed,
+                            text=active.call(_accounts, listed=listed))
+    standby.run("systemctl daemon-reload; systemd-tmpfiles --create >/dev/null 2>&1 || :\n"
+                "ldconfig || :; ! systemctl is-active --quiet apparmor || systemctl reload apparmor"
+                " || :", timeout=SCAN)
+    return "\n".join(warnings)
+
+
+class CopyConfiguration(Uncommitted):
+    """Copy /etc, /usr/local, the accounts and the site's other files to the standby."""
+
+    title = "copy /etc, /usr/local and the accounts from the other node"
+
+    def apply(self) -> str:
+        """Copy them."""
+        return copy(self.pair, self.site.contents)
+
+
+class PairNodes(Step):
+    """Exchange the keys of config-sync. node: this machine."""
+
+    title = "exchange the keys of config-sync with the other node"
+
+    def __init__(self, node: SiteNode, other: SiteNode) -> None:
+        super().__init__(node)
+        self._other = other
+
+    def done(self) -> bool:
+        """Return whether each node reaches the other one with its key."""
+        return all(one.exists(f"{peers.PEERS}/{other.name}")
+                   and one.test(f"mailha sync pair {other.name} --list")
+                   for one, other in ((self.node, self._other), (self._other, self.node)))
+
+    def apply(self) -> None:
+        """Pair the nodes over the login of setup."""
+        options = ("BatchMode=yes", f"IdentityFile={KEY}", "StrictHostKeyChecking=accept-new",
+                   f"UserKnownHostsFile={KNOWN_HOSTS} /root/.ssh/known_hosts")
+        self.node.run(shlex.join(["mailha", "sync", "pair", self._other.name, "--address",
+                                  self._other.address,
+                                  *(f"--ssh-option={option}" for option in options)]))
+
+
+class RelayOwnMail(Step):
+    """Let a node relay the mail of its own programs while it is the standby."""
+
+    title = "relay the mail of the node's own programs through the floating address"
+
+    def __init__(self, node: SiteNode, address: str, rows: Sequence[Program]) -> None:
+        super().__init__(node)
+        self._address = address
+        self._rows = [row for row in rows if row.standby]
+
+    def done(self) -> bool:
+        """Return whether there is nothing to relay with, or its unit is enabled."""
+        return not self._rows or self.node.test("systemctl is-enabled --quiet mailha-postfix || "
+                                                "systemctl is-enabled --quiet mailha-exim")
+
+    def apply(self) -> None:
+        """Configure and enable the null client."""
+        for row in self._rows:
+            self.node.run(programs.script(row.standby, self._address, []))
+
+
+class PushConfiguration(Step):
+    """Wait until config-sync has found the nodes equal."""
+
+    title = "let config-sync compare the nodes"
+
+    def __init__(self, pair: Pair) -> None:
+        super().__init__(pair.active)
+        self._resource = pair.site.sync
+
+    def done(self) -> bool:
+        """Return False: only a comparison shows it."""
+        return False
+
+    def apply(self) -> str | None:
+        """Compare, and send what differs. The mail runs, so a failure is only a warning."""
+        try:
+            self.node.run(f"mailha sync push {self._resource} --timeout {SCAN:.0f}",
+                          timeout=SCAN + 30)
+        except errors.Failed as error:
+            return f"warning: the standby lacks a part of the configuration: {error}; 'mailha " \
+                "sync status' says more"
+        return None

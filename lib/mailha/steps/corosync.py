@@ -1,0 +1,218 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Two machines become a cluster: one corosync.conf, one key, and a link in each common network."""
+
+from __future__ import annotations
+
+import ipaddress
+import json
+import re
+import secrets
+from typing import NamedTuple, Sequence
+
+from mailha import errors
+from mailha.site.node import SiteNode, in_time
+from mailha.steps.step import Step
+
+FILE = "/etc/corosync/corosync.conf"
+KEY = "/etc/corosync/authkey"
+
+CIB = "/var/lib/pacemaker/cib"
+"""Where each node keeps the configuration of the cluster."""
+
+MOST_LINKS = 2
+"""Networks over which Corosync talks, at most."""
+
+INSIDE = ("veth", "tun", "dummy")
+"""Kinds of cards that lead to a container or a virtual machine, or nowhere."""
+
+VIRTUAL = 10000
+"""Milliseconds without a word after which a node is lost, where one is a virtual machine."""
+
+STOP = 300.0
+START = 120.0
+"""Seconds until both nodes see each other. The first election waits 20 s for others."""
+
+
+class Card(NamedTuple):
+    """A network card and its address, as in "192.0.2.11/24"."""
+
+    name: str
+    interface: ipaddress.IPv4Interface
+
+
+class CommonNetwork(NamedTuple):
+    """A network that both machines are in. cards: of each machine, in the order of the hosts."""
+
+    network: ipaddress.IPv4Network
+    cards: tuple[Card, ...]
+
+
+def cards(host: SiteNode) -> list[Card]:
+    """Return the addresses of a machine, that of the default route's card first."""
+    found = [Card(each["ifname"], ipaddress.IPv4Interface(f"{info['local']}/{info['prefixlen']}"))
+             for each in json.loads(host.run("ip -json -4 address show scope global"))
+             for info in each.get("addr_info", []) if info.get("local")
+             and not info.get("secondary")]
+    first = _default_route(host).get("dev", "")
+    return sorted(found, key=lambda card: card.name != first)
+
+
+def common(hosts: Sequence[SiteNode]) -> list[CommonNetwork]:
+    """Return the networks in which all machines have an address, that of the users first.
+
+    The bridges of Docker and libvirt connect none. Mostly they have the same address everywhere.
+    """
+    by_host = [{card.interface.network: card for card in reversed(_connected(host))}
+               for host in hosts]
+    found = [CommonNetwork(card.interface.network,
+                           tuple(each[card.interface.network] for each in by_host))
+             for card in cards(hosts[0]) if all(card.interface.network in each for each in by_host)]
+    return [each for each in found if len({card.interface for card in each.cards}) == len(hosts)]
+
+
+def _connected(host: SiteNode) -> list[Card]:
+    """Return the addresses of a machine, but for those of bridges without a real card."""
+    links = json.loads(host.run("ip -json -details link show"))
+    kinds = {each["ifname"]: each.get("linkinfo", {}).get("info_kind") for each in links}
+    # In a container the real card is a veth, too.
+    outwards = {_default_route(host).get("dev"),
+                *(each.get("master") for each in links if kinds[each["ifname"]] not in INSIDE)}
+    return [card for card in cards(host)
+            if kinds.get(card.name) != "bridge" or card.name in outwards]
+
+
+def gateway(host: SiteNode) -> str:
+    """Return the gateway of a machine's default route, "" if it has none."""
+    return _default_route(host).get("gateway", "")
+
+
+def _default_route(host: SiteNode) -> dict[str, str]:
+    """Return what `ip` says of a machine's default route, nothing if it has none."""
+    routes: list[dict[str, str]] = json.loads(host.run("ip -json -4 route show default") or "[]")
+    return routes[0] if routes else {}
+
+
+def text(hosts: Sequence[SiteNode], links: Sequence[CommonNetwork]) -> str:
+    """Return corosync.conf. What it does not say is as Corosync has it."""
+    token = ""
+    if any(host.ask("systemd-detect-virt --vm") not in ("", "none") for host in hosts):
+        token = f"    # A busy host stops a virtual machine for seconds.\n    token: {VIRTUAL}\n"
+    nodes = ""
+    for number, host in enumerate(hosts):
+        addresses = "".join(f"        ring{ring}_addr: {link.cards[number].interface.ip}\n"
+                            for ring, link in enumerate(links[:MOST_LINKS]))
+        nodes += (f"    node {{\n        name: {host.name}\n        nodeid: {number + 1}\n"
+                  f"{addresses}    }}\n")
+    return f"""# Made by 'mailha setup'; the same on both nodes.
+totem {{
+    version: 2
+    cluster_name: mail
+    transport: knet
+{token}    crypto_cipher: aes256
+    crypto_hash: sha256
+}}
+nodelist {{
+{nodes}}}
+quorum {{
+    provider: corosync_votequorum
+    # The survivor of two goes on; a lonely node starts nothing after a cold boot.
+    two_node: 1
+}}
+logging {{
+    to_syslog: yes
+    timestamp: on
+}}
+"""
+
+
+def members(host: SiteNode) -> set[str]:
+    """Return the nodes that a machine sees online, none where no cluster runs."""
+    said = host.ask("timeout 10 crm_mon -1 --output-as=text 2>/dev/null "
+                    "| sed -n 's/.*Online: \\[ *\\(.*\\) *\\].*/\\1/p'")
+    return set(said.split())
+
+
+def is_up(hosts: Sequence[SiteNode]) -> bool:
+    """Tell whether the machines are a cluster already."""
+    names = {host.name for host in hosts}
+    return all(members(host) == names for host in hosts)
+
+
+class ConfigureCorosync(Step):
+    """Make a machine a member of the pair. nodes: both; the first one makes the key."""
+
+    title = "configure Corosync"
+
+    def __init__(self, node: SiteNode, nodes: Sequence[SiteNode], links: Sequence[CommonNetwork]
+                 ) -> None:
+        super().__init__(node)
+        self._nodes = nodes
+        self._links = links
+
+    def done(self) -> bool:
+        """Return whether the node has both nodes' addresses, and the key of the first one."""
+        configured = set(re.findall(r"^\s*ring\d_addr:\s*(\S+)", self.node.ask(f"cat {FILE}"),
+                                    re.MULTILINE))
+        wanted = {str(card.interface.ip) for link in self._links[:MOST_LINKS]
+                  for card in link.cards}
+        own, first = (node.ask(f"sha256sum {KEY}") for node in (self.node, self._nodes[0]))
+        return configured == wanted and own == first != ""
+
+    def apply(self) -> None:
+        """Write key and configuration. Raises errors.Failed on a node of another cluster."""
+        require_no_resources(self.node)
+        first = self._nodes[0]
+        key, configuration = (secrets.token_hex(128), text(self._nodes, self._links)) \
+            if self.node is first else (first.run(f"cat {KEY}"), first.run(f"cat {FILE}") + "\n")
+        self.node.keep(FILE)
+        # Debian starts a cluster of one node, "node1", when the packages are installed.
+        self.node.run(f"systemctl stop pacemaker corosync; rm -f {CIB}/cib*", timeout=STOP)
+        self.node.write(KEY, key, 0o400)
+        self.node.write(FILE, configuration)
+
+
+def require_no_resources(node: SiteNode) -> None:
+    """Raise errors.Failed if a node is in a cluster with resources."""
+    if node.test(f"grep -q '<primitive' {CIB}/cib.xml"):
+        raise errors.Failed(f"{node.name} has resources of another cluster",
+                            remedy="if that is its mail cluster, start Pacemaker; else add the "
+                                   "mail to it by hand: /usr/share/doc/mailha/examples")
+
+
+class StartCluster(Step):
+    """Start Corosync and Pacemaker, now and at each boot."""
+
+    title = "start Corosync and Pacemaker"
+
+    def done(self) -> bool:
+        """Return whether both units are enabled and active."""
+        return self.node.test("for unit in corosync pacemaker; do systemctl is-enabled --quiet "
+                              "$unit; systemctl is-active --quiet $unit; done")
+
+    def apply(self) -> None:
+        """Enable and start both units."""
+        self.node.run("for unit in corosync pacemaker; do systemctl is-enabled --quiet $unit "
+                      "|| systemctl enable --quiet $unit; done\nsystemctl start corosync pacemaker",
+                      timeout=STOP)
+
+
+class WaitForCluster(Step):
+    """Wait until the nodes see each other."""
+
+    title = "wait until the nodes see each other"
+
+    def __init__(self, nodes: Sequence[SiteNode]) -> None:
+        super().__init__(nodes[0])
+        self._nodes = nodes
+
+    def done(self) -> bool:
+        """Return whether each node has both online."""
+        return is_up(self._nodes)
+
+    def apply(self) -> None:
+        """Wait."""
+        if not in_time(START, self.done):
+            raise errors.Failed(
+                f"{' and '.join(node.name for node in self._nodes)} do not see each other within "
+                f"{START:.0f} s", remedy="see 'journalctl -u corosync -u pacemaker' on both, and "
+                "whether a firewall lets UDP 5405 and 5406 through; then call 'mailha setup' again")

@@ -1,0 +1,310 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The directories of the site are copied to the mail disk. The originals are the way back."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import shlex
+import shutil
+import stat
+from typing import Iterator, Mapping, Sequence
+
+from mailha import errors
+from mailha.node import mounts
+from mailha.node.machine import Machine
+from mailha.product import Volume
+from mailha.site.model import Pair, Site
+from mailha.site.node import BEFORE, SiteNode, remote
+from mailha.site.packages import PackageDatabase
+from mailha.steps import drbd
+from mailha.steps.state import COMMITTED, Uncommitted
+from mailha.steps.step import Step
+
+UNKNOWN = 1 << 40
+"""The size of what takes long to count."""
+
+COPY = 7 * 24 * 3600.0
+"""Seconds for copying the mail: as long as it takes."""
+
+DIRTY = 60
+"""Seconds for which a program may write through a memory map without changing the file's times."""
+
+MOVED = ".mailha-moved"
+"""The file on a disk that says that the mail on it counts, and which setup has put it there."""
+
+
+def size(node: SiteNode, directories: Sequence[str], kept: Sequence[str] = ()) -> int:
+    """Return how many MiB a node has in these directories, or UNKNOWN. kept: what stays."""
+    excludes = [f"--exclude={path}" for path in kept if path.startswith("/")]
+    said = node.ask("timeout 20 du --total --summarize --block-size=1M "
+                    f"{shlex.join([*excludes, '--', *directories])} 2>/dev/null "
+                    "| sed -n 's/\\ttotal$//p'") if directories else "0"
+    return int(said) if said.isdigit() else UNKNOWN
+
+
+def require_space(node: SiteNode, volumes: Sequence[Volume], rooms: Sequence[int],
+                  kept: Sequence[str]) -> None:
+    """Raise errors.Failed for a disk that is too small. rooms: the bytes of each."""
+    for volume, room in zip(volumes, rooms):
+        needed = size(node, volume.directories, kept)
+        if room >> 20 < needed < UNKNOWN:
+            raise errors.Failed(
+                f"{volume.device} has {room >> 20} MiB, and {node.name} has {needed} MiB in "
+                f"{errors.listed(list(volume.directories))}", remedy="name a larger disk, or "
+                "several; or say that a large directory belongs to the machine")
+
+
+def clock(node: SiteNode) -> int:
+    """Return the time on a node in seconds since 1970."""
+    return int(node.run("date +%s"))
+
+
+def copy(node: SiteNode, sources: Mapping[str, str], kept: Sequence[str], *, since: int = 0
+         ) -> None:
+    """Make each source on the mail disk equal to its directory. Raises errors.Failed.
+
+    kept: the paths that stay on the machine. since: when an earlier copy began while the services
+    ran. rsync compares size and time, which may be equal although a file was written to meanwhile.
+    """
+    for directory, source in sources.items():
+        excludes = [f"--exclude={_literal(path[len(directory):])}/**" for path in kept
+                    if path.startswith(f"{directory}/")]
+        rsync = shlex.join(["rsync", "-aHAXS", "--numeric-ids", *excludes])
+        ends = shlex.join([f"{directory}/", f"{source}/"])
+        prune = "".join(f"-path {shlex.quote(path)} -prune -o " for path in kept
+                        if path.startswith(f"{directory}/"))
+        # The exit code 24 is for files that have vanished meanwhile. One that was truncated is an
+        # error, and the second time it is not. rsync's first line has the cause.
+        node.run(f"""mkdir -p {shlex.quote(source)}
+copy() {{ said=$({'' if since else 'ionice -c 3 '}{rsync} "$@" {ends} 2>&1) || [ $? = 24 ]; }}
+fail() {{ echo "$said" | head -n 1 >&2; exit 1; }}
+copy --delete || copy --delete || fail
+""" + (f"""find {shlex.quote(directory)} {prune} -type f -newerct @{since - DIRTY} -printf '%P\\0' |
+    {{ copy --ignore-times --from0 --files-from=- || fail; }}
+sync -f {shlex.quote(source)}""" if since else ""), timeout=COPY)
+
+
+def _literal(path: str) -> str:
+    """Return a pattern of rsync that matches only this path."""
+    return re.sub(r"([*?\[\\])", r"\\\1", path)
+
+
+@contextlib.contextmanager
+def mounted(pair: Pair) -> Iterator[None]:
+    """Have the mail disks mounted on the original node. After an error the way back unmounts them.
+    """
+    claim(pair, pair.active)
+    for volume in pair.site.volumes:
+        pair.active.run(f"mkdir -p {volume.place}; mountpoint -q {volume.place} || "
+                        f"mount {shlex.quote(volume.device)} {volume.place}")
+    yield
+    unmount(pair.site, pair.active)
+
+
+def claim(pair: Pair, node: SiteNode) -> None:
+    """Make sure that only this node can write to the mail disks. No cluster sees to that yet."""
+    other = pair.standby if node is pair.active else pair.active
+    for volume in pair.site.volumes:
+        if other.ask(f"findmnt --noheadings --source {shlex.quote(volume.device)}"):
+            raise errors.Failed(f"{volume.device} is mounted on {other.name}",
+                                remedy="unmount it there")
+    if pair.site.mirror:
+        drbd.make_primary(node, other)
+
+
+def unmount(site: Site, node: SiteNode) -> None:
+    """Unmount the mail disks on a node, if they are mounted. Raises errors.Failed."""
+    for volume in site.volumes:
+        node.run(f"! mountpoint -q {volume.place} || umount {volume.place}", timeout=COPY)
+
+
+class Copy:
+    """What the steps of one move know about the copy.
+
+    begun: when the first copy began. rehearsals: for each, when it began and ended, by the clock of
+    its node.
+    """
+
+    def __init__(self) -> None:
+        self.begun = 0
+        self.rehearsals: list[tuple[int, int]] = []
+
+
+class CopyStep(Uncommitted):
+    """A step that works on the copy."""
+
+    def __init__(self, pair: Pair, state: Copy) -> None:
+        super().__init__(pair.active, pair)
+        self.copy = state
+
+
+class FirstCopy(CopyStep):
+    """Copy the data while the site runs."""
+
+    title = "copy the data to the mail disk while the site runs"
+
+    def apply(self) -> None:
+        """Copy all directories."""
+        self.copy.begun = clock(self.node)
+        with mounted(self.pair):
+            copy(self.node, self.site.contents.mounts, self.site.contents.machine)
+
+
+class LastCopy(CopyStep):
+    """Copy what has changed since, and empty the queues of the copy.
+
+    queues: patterns of their directories. A rehearsal must not deliver what waits there, or it
+    would be delivered twice.
+    """
+
+    title = "copy what has changed meanwhile"
+
+    def __init__(self, pair: Pair, state: Copy, queues: Sequence[str]) -> None:
+        super().__init__(pair, state)
+        self._queues = queues
+
+    def apply(self) -> None:
+        """Copy all directories again."""
+        with mounted(self.pair):
+            copy(self.node, self.site.contents.mounts, self.site.contents.machine,
+                 since=self.copy.begun)
+            for volume in self.site.volumes:
+                _clear(self.node, volume)
+                queues = " ".join(volume.place + pattern for pattern in self._queues)
+                self.node.run(f"for queue in {queues}; do\n"
+                              '[ ! -d "$queue" ] || find "$queue" -type f -delete; done',
+                              timeout=COPY)
+
+
+class DiscardRehearsal(CopyStep):
+    """Make the copy equal to the stopped original again."""
+
+    title = "discard what the rehearsal wrote"
+
+    def apply(self) -> None:
+        """Delete each file that a rehearsal has changed, and copy what is missing."""
+        changed = " -o ".join(f"-newerct @{begin - 1} ! -newerct @{end + 1}"
+                              for begin, end in self.copy.rehearsals)
+        listed = self.site.contents
+        with mounted(self.pair):
+            for volume in self.site.volumes:
+                _clear(self.node, volume)
+                self.node.run(f"find {volume.place} -type f \\( {changed} \\) -delete",
+                              timeout=COPY)
+            copy(self.node, listed.mounts, listed.machine, since=self.copy.rehearsals[0][0])
+
+
+def _clear(node: SiteNode, volume: Volume) -> None:
+    """Remove all from a disk that is no copy of a directory, such as the records of the agents."""
+    tops = {"lost+found", *(directory.split("/")[1] for directory in volume.directories)}
+    others = " ".join(f"! -name {shlex.quote(name)}" for name in tops)
+    node.run(f"find {volume.place} -mindepth 1 -maxdepth 1 {others} -exec rm -rf {{}} +",
+             timeout=COPY)
+
+
+class Commit(Uncommitted):
+    """Pass the point of no return. mark: what tells this setup from earlier ones."""
+
+    title = "commit: from now on the mail disk counts"
+
+    def __init__(self, pair: Pair, mark: str) -> None:
+        super().__init__(pair.active, pair)
+        self._mark = mark
+
+    def apply(self) -> None:
+        """Mark the disks, leave them to Pacemaker, and write the mark on the node's own disk."""
+        with mounted(self.pair):
+            _add_own_homes(self.pair)
+            for volume in self.site.volumes:
+                self.node.write(f"{volume.place}/{MOVED}", f"{self._mark}\n")
+        if self.site.mirror:
+            drbd.stop(self.pair.nodes, self.node)
+        self.node.write(COMMITTED, "")
+
+
+def _add_own_homes(pair: Pair) -> None:
+    """Let accounts that only the standby has log in there while /home is that of the mail disk."""
+    source = pair.site.contents.mounts.get("/home")
+    for name in pair.standby.ask("ls /home").splitlines() if source else ():
+        home = shlex.quote(f"{source}/{name}")
+        keys = pair.standby.ask(f"cat {shlex.quote(f'/home/{name}/.ssh/authorized_keys')}")
+        owner = pair.standby.ask(f"stat -c %u:%g {shlex.quote(f'/home/{name}')}")
+        if keys:
+            pair.active.run(f"[ ! -e {home} ] || exit 0; umask 077; mkdir -p {home}/.ssh\n"
+                            f"cat >{home}/.ssh/authorized_keys; chown -R {owner} {home}",
+                            stdin=f"{keys}\n")
+
+
+@remote
+def set_aside(machine: Machine, directories: Sequence[str]) -> list[str]:
+    """Rename each directory with data to *.before-mailha; return those that were.
+
+    Below a mount point, old data would be served by whatever starts there by mistake. In their
+    place is what package scripts and administrators need on the standby: the files of the packages,
+    and the SSH keys in /home. A directory with a mount at or below it stays as it is.
+    """
+    database, table, renamed = PackageDatabase(machine), mounts.mounts(machine), []
+    for directory in directories:
+        old, new = directory + BEFORE, f"{directory}.new{BEFORE}"
+        if not os.path.lexists(old):
+            if table.at(directory) or table.below(directory) or not _has_data(database, directory):
+                continue
+            shutil.rmtree(new, ignore_errors=True)
+            _copy_skeleton(database, directory, new)
+            machine.children.run(["mv", "-T", directory, old], timeout=COPY)
+            renamed.append(directory)
+        if not os.path.lexists(directory):
+            os.rename(new, directory)
+    os.sync()
+    return renamed
+
+
+def _has_data(database: PackageDatabase, directory: str) -> bool:
+    return any(f"{parent}/{name}" not in database.owners
+               for parent, _, names in os.walk(directory) for name in names)
+
+
+def _copy_skeleton(database: PackageDatabase, directory: str, new: str) -> None:
+    """Copy of a directory what its place needs on the standby."""
+    paths = {directory, *(path for path in database.owners if path.startswith(f"{directory}/"))}
+    for name in os.listdir(directory) if directory == "/home" else ():
+        keys = f"/home/{name}/.ssh/authorized_keys"
+        if os.path.realpath(keys) == keys and os.path.isfile(keys):
+            paths |= {f"/home/{name}", os.path.dirname(keys), keys}
+    for path in sorted(paths):
+        target = new + path[len(directory):]
+        if os.path.realpath(os.path.dirname(target)) != os.path.dirname(target) \
+                or not os.path.lexists(path) or not os.path.isdir(os.path.dirname(target)):
+            continue
+        status = os.lstat(path)
+        if stat.S_ISDIR(status.st_mode):
+            os.mkdir(target)
+        else:
+            shutil.copy2(path, target, follow_symlinks=False)
+        # Mail must not be delivered to a directory that the administrator has made for it.
+        if path != directory or path in database.owners or path.startswith("/var/lib/"):
+            os.chown(target, status.st_uid, status.st_gid, follow_symlinks=False)
+        if not stat.S_ISLNK(status.st_mode):
+            os.chmod(target, stat.S_IMODE(status.st_mode))
+
+
+class SetAside(Step):
+    """Set the original directories aside before the cluster mounts their copies."""
+
+    title = f"rename the original directories to *{BEFORE}"
+
+    def __init__(self, pair: Pair) -> None:
+        super().__init__(pair.active)
+        self._listed = pair.site.contents
+
+    def done(self) -> bool:
+        """Return whether the cluster has the site. It may have mounted the directories by now."""
+        # Not by cibadmin: after a power cut the cluster may not answer yet.
+        return self.node.test(f"grep -q 'id=\"{self._listed.resource('mounts')}\"' "
+                              "/var/lib/pacemaker/cib/cib.xml")
+
+    def apply(self) -> None:
+        """Rename the directories."""
+        self.node.call(set_aside, directories=list(self._listed.mounts), timeout=COPY)

@@ -1,0 +1,157 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Postfix joins a cluster that has run without it.
+
+The mail server is not restarted. Postfix starts on the mail disk while the cluster does not know it
+yet: if that fails, no mail moves, and Postfix goes on as before. The cluster then finds it running.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import shlex
+from dataclasses import replace
+
+from mailha import errors
+from mailha.postfix.agent import STANDBY, USUAL_QUEUE
+from mailha.postfix.product import PRODUCT
+from mailha.site import model, programs, render
+from mailha.site.model import Pair
+from mailha.site.node import how_to_install, rsync
+from mailha.steps import cluster, configuration, data, rehearsal, units
+from mailha.steps.step import Step
+
+COPIED = ("/etc/postfix", "/etc/aliases", "/etc/aliases.db")
+"""What Postfix needs on the standby of a cluster without config-sync."""
+
+MOVED = "moved"
+"""How the names of messages from the standby begin: no queue id looks like that."""
+
+TO_MAILDROP = f"""\
+[ ! -e /etc/postfix/main.cf ] || postsuper -r ALL incoming active deferred
+cd {USUAL_QUEUE}/maildrop 2>/dev/null || exit 0
+for file in *; do
+case $file in '*'|{MOVED}*) continue ;; esac
+# One that is still written has no such permission yet.
+[ ! -x "$file" ] || mv "$file" "{MOVED}$file"
+done
+ls | grep ^{MOVED} | head -n 1 || :"""
+"""Prints the name of a message if any waits."""
+
+BACK = f"""\
+if [ -d {{queue}} ]; then
+mount --bind {{queue}} {USUAL_QUEUE}
+postsuper -r ALL incoming active deferred || :
+umount {USUAL_QUEUE}
+for part in maildrop hold; do
+[ ! -d {{queue}}/$part ] || find {{queue}}/$part -type f \
+-exec mv -t {USUAL_QUEUE}/$part {{{{}}}} +
+done
+fi"""
+"""Messages that a start has taken along go back into the node's own queue."""
+
+
+class AddPostfix(Step):
+    """Let Postfix move with the mail, with the messages that wait on both nodes.
+
+    It cannot be interrupted: no later call would recognise a Postfix that is half way.
+    """
+
+    title = "let Postfix move with the mail; it accepts no mail for some seconds"
+    interruptible = False
+
+    def __init__(self, pair: Pair) -> None:
+        super().__init__(pair.active)
+        self._pair = pair
+        # The disk with most room: messages wait there while the mail server does not run.
+        places = shlex.join(volume.place for volume in pair.site.volumes)
+        roomiest = self.node.run(f"df --output=avail,target {places} | tail -n +2 | sort -rn "
+                                 "| head -n 1").partition(" ")[2].strip()
+        volume = next((volume for volume in pair.site.volumes if volume.place == roomiest), None)
+        if volume is None:
+            raise errors.Failed(f"no mail disk is mounted on {self.node.name}",
+                                remedy="'mailha check' may know why")
+        self.queue = f"{volume.place}/{PRODUCT.resource}"
+        self._resource = PRODUCT.primitive({"queue_dir": self.queue})
+        self._patch = render.Patch(old=cluster.is_old(self.node))
+        render.add_mta(self._patch, replace(pair.site, mta=self._resource))
+        self._patch.order(volume.resource, PRODUCT.resource)
+
+    def done(self) -> bool:
+        """Return whether the cluster has the resource."""
+        return cluster.has(self.node, PRODUCT.resource)
+
+    def apply(self) -> str:
+        """Start Postfix on the mail disk, and give it to the cluster."""
+        standby = self._pair.standby
+        if not standby.test(f"command -v postconf && [ -e {USUAL_QUEUE} ]"):
+            raise errors.Failed(f"{standby.name} has no Postfix",
+                                remedy=how_to_install(standby, "postfix"))
+        cluster.require_harmless(self.node, self._patch)
+        try:
+            self._start_on_the_disk()
+            self._load()
+        except errors.Failed as error:
+            if self.node.test("postfix status"):
+                raise
+            raise errors.Failed(
+                str(error), remedy=f"Postfix is off on {self.node.name}: if 'crm_mon -1rf' does "
+                "not show it, call 'systemctl start postfix' there") from None
+        return f"Postfix is in the cluster, on {self.node.name}. The MX record must lead to " \
+            f"{self._pair.site.ip}."
+
+    def _start_on_the_disk(self) -> None:
+        """Start Postfix with the queue that moves. After a failure it is started as before."""
+        pair, rows = self._pair, [programs.POSTFIX]
+        try:
+            self._hand_over()
+            units.stop(self.node, PRODUCT.units)
+            configuration.keep(self.node, rows)
+            configuration.configure(pair, rows)
+            rehearsal.call_agent(self.node, self._resource, "start")
+            for node in pair.nodes:
+                configuration.RelayOwnMail(node, pair.site.ip, rows).apply()
+        except errors.Failed:
+            self._take_back()
+            raise
+
+    def _hand_over(self) -> None:
+        """Stop Postfix on the standby, and move its messages. Each is on one node at any time."""
+        standby, drop = self._pair.standby, f"{USUAL_QUEUE}/maildrop"
+        units.stop(standby, PRODUCT.units)
+        if standby.run(TO_MAILDROP, timeout=units.STOP):
+            rsync(standby, self.node, ["--archive", f"--include={MOVED}*", "--exclude=*"],
+                  f"{drop}/", f"{drop}/", timeout=data.COPY)
+            standby.run(f"find {drop} -name '{MOVED}*' -delete")
+
+    def _take_back(self) -> None:
+        """Let Postfix run on both nodes as before."""
+        with contextlib.suppress(errors.Failed):
+            rehearsal.call_agent(self.node, self._resource, "stop")
+        self.node.ask(f"systemctl stop {STANDBY}\n" + BACK.format(queue=shlex.quote(self.queue)),
+                      timeout=units.STOP)
+        for node in self._pair.nodes:
+            node.ask(f"systemctl disable --now {STANDBY}; mailha guards off {PRODUCT.resource}\n"
+                     "for unit in $(systemctl list-unit-files --plain --no-legend --state=enabled "
+                     f"{shlex.join(PRODUCT.units)} | cut -d ' ' -f 1); do systemctl start $unit; "
+                     "done", timeout=units.STOP)
+
+    def _load(self) -> None:
+        """Give the cluster the Postfix that runs, and the standby its configuration."""
+        pair = self._pair
+        # config-sync of an earlier profile withholds a file that has the address of its node.
+        table = programs.POSTFIX.files[-1]
+        pair.standby.write(table, self.node.run(f"cat {table}") + "\n")
+        self.node.run(cluster.MODIFY, stdin=str(self._patch), timeout=cluster.SIMULATION)
+        cluster.settle(self.node)
+        if model.locate(self.node, PRODUCT.resource) != self.node.name:
+            raise errors.Failed("Postfix does not run in the cluster",
+                                remedy="'crm_mon -1rf' says why")
+        for node in pair.nodes:
+            node.run(f"mailha guards on {PRODUCT.resource}\n"
+                     f"systemctl disable --quiet {shlex.join(PRODUCT.units)} 2>/dev/null || :")
+        if pair.site.sync:
+            self.node.run(f"mailha sync push {pair.site.sync} --timeout 600", timeout=630)
+            return
+        for path in filter(self.node.exists, COPIED):
+            pair.standby.keep(path)
+            rsync(self.node, pair.standby, ["--archive"], path, "/etc/")

@@ -1,0 +1,345 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The rehearsal: the site runs from the copy on each node, and the two are compared.
+
+The resource agents are called directly, in the order in which Pacemaker will call them. So the
+cluster has no resources yet, and the way back does not need it. All that a rehearsal changes on a
+node besides the guards is in /run or is a mount, and a power cut removes it.
+
+Clients are locked out by IPAddressDeny= on each unit. It works in both directions, so no message
+leaves either, and it leaves SSH, Corosync and the firewall alone.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from dataclasses import dataclass, field
+from typing import Any, Mapping, Sequence
+
+from mailha import errors
+from mailha.product import Primitive
+from mailha.services.contents import JOBS, REHEARSAL, Contents
+from mailha.site import messages, observation, programs, render
+from mailha.site.model import Pair, Site
+from mailha.site.node import CommandFailed, SiteNode, in_time
+from mailha.site.units import ports_of
+from mailha.steps import configuration, data, units
+from mailha.steps.data import Copy
+from mailha.steps.state import Uncommitted
+
+LOCKOUT = "zz-mailha-lockout.conf"
+
+LISTEN = 60.0
+"""Seconds after the start in which all listeners must be there."""
+
+REACH = 15.0
+"""Seconds for the other node to learn where the floating address is."""
+
+
+@dataclass
+class Findings:
+    """What the steps of one rehearsal hand on to each other.
+
+    reached: the standard ports at which the standby reaches the single server. allowed: the
+    addresses that are not locked out. recipients: addresses that the single server accepts; none if
+    no test message may be sent. seen: by node, what is compared. counts: the messages of each user
+    when the last node was stopped.
+    """
+
+    reached: list[int] = field(default_factory=list)
+    allowed: list[str] = field(default_factory=list)
+    recipients: list[str] = field(default_factory=list)
+    seen: dict[str, dict[str, Any]] = field(default_factory=dict)
+    counts: dict[str, int] = field(default_factory=dict)
+
+
+def queues(site: Site) -> list[str]:
+    """Return the patterns of the directories in which messages of the site wait."""
+    return [pattern for row in programs.of_site(site.contents) for pattern in row.queues]
+
+
+def require_lockout(node: SiteNode, other: SiteNode, address: str) -> None:
+    """Raise errors.Failed unless systemd can cut a unit off the network.
+
+    Without support in the kernel, systemd accepts IPAddressDeny= and does nothing. address: that of
+    the other node.
+    """
+    connect = shlex.quote(f"import socket; socket.create_connection(('{address}', 22), 1)")
+    if node.test(f"systemd-run --quiet --wait --collect -p IPAddressDeny=any /usr/bin/python3 -c "
+                 f"{connect}"):
+        raise errors.Failed(
+            f"systemd on {node.name} cannot lock clients out: a unit with IPAddressDeny=any still "
+            f"reaches {other.name}", remedy="setup needs a kernel with CONFIG_CGROUP_BPF and "
+            "control groups of version 2, as the kernels of the distributions have them")
+
+
+class Baseline(Uncommitted):
+    """Note what the single server shows, as the measure for the rehearsal.
+
+    address: of the original node. network: its network mounts.
+    """
+
+    title = "look at the single server"
+
+    def __init__(self, pair: Pair, findings: Findings, address: str, network: Sequence[str]
+                 ) -> None:
+        super().__init__(pair.active, pair)
+        self._findings = findings
+        self._address = address
+        self._network = network
+
+    def apply(self) -> str | None:
+        """Read the listeners again, and find out whom the rehearsal may talk to."""
+        site, findings = self.site, self._findings
+        # A slow service may not have listened yet when the inventory was taken after a boot.
+        held = self.node.call(observation.listeners)
+        site.contents = listed = site.contents._replace(units=[
+            unit._replace(listens=held.get(unit.name, unit.listens)) if unit.daemon else unit
+            for unit in site.contents.units])
+        ports = sorted(_ports(site).intersection(observation.STANDARD))
+        findings.reached = self.pair.standby.call(observation.reachable, address=self._address,
+                                                  ports=ports)
+        findings.recipients = self.node.call(
+            messages.recipients, server=listed.server, address=self._address,
+            directories=list(listed.mounts), timeout=messages.LISTING)
+        servers = self.node.call(configuration.remote_servers, listed=listed.to_json(),
+                                 timeout=configuration.SCAN)
+        resolvers = [address for node in self.pair.nodes for address in node.ask(
+            "cat /etc/resolv.conf /run/systemd/resolve/resolv.conf 2>/dev/null "
+            "| awk '$1 == \"nameserver\" && $2 !~ /%/ { print $2 }'").split()]
+        findings.allowed = [site.ip, *configuration.fixed_addresses(self.pair), *resolvers,
+                            *servers]
+        if servers or self._network:
+            findings.recipients = []
+            return "No test message will be sent: it could leave traces on " \
+                f"{errors.listed([*servers, *self._network])}, which cannot be discarded."
+        return None if findings.recipients else \
+            "No test message will be sent: port 25 accepts none of the users that were tried."
+
+
+class ClientGotIn(errors.Failed):
+    """The copy has mail that the original lacks."""
+
+
+class Rehearse(Uncommitted):
+    """Start the site from the copy on one node, look at it, and stop it."""
+
+    title = "rehearse: run the site from the copy, with clients locked out"
+
+    def __init__(self, node: SiteNode, pair: Pair, findings: Findings, copy: Copy) -> None:
+        super().__init__(node, pair)
+        self._other = pair.standby if node is pair.active else pair.active
+        self._findings = findings
+        self._copy = copy
+        self._directories = list(pair.site.contents.mounts)
+
+    def apply(self) -> str:
+        """Rehearse. After an error the way back stops what runs."""
+        data.claim(self.pair, self.node)
+        begin = data.clock(self.node)
+        self._lock_out()
+        for resource in render.start_order(self.site):
+            call_agent(self.node, resource, "start")
+        require_listeners(self.node, self.site.contents)
+        self._require_ports()
+        seen = self._findings.seen[self.node.name] = self.node.call(
+            observation.banners, address=self.site.ip, ports=sorted(_ports(self.site)),
+            timeout=4 * observation.ANSWER)
+        before = self._count()
+        self._compare_counts(before)
+        result = self._send_test(seen)
+        self._findings.counts = self._require_no_new_mail(before)
+        end(self.node, self.site)
+        self._copy.rehearsals.append((begin, data.clock(self.node)))
+        self._compare()
+        listeners = sum(len(ports_of(unit.listens)) for unit in self.site.contents.units)
+        return f"{listeners} ports listen; {sum(before.values())} messages in {len(before)} " \
+            f"mailboxes{result}"
+
+    def _lock_out(self) -> None:
+        allowed = " ".join(["localhost", *dict.fromkeys(self._findings.allowed)])
+        names = [name for name in self.site.contents.guarded
+                 if name.endswith((".service", ".socket"))]
+        self.node.run(f"""mkdir -p {REHEARSAL.rpartition('/')[0]}; touch {REHEARSAL}
+for unit in {shlex.join(names)}; do
+    case $unit in *.socket) section=Socket ;; *) section=Service ;; esac
+    mkdir -p "/run/systemd/system/$unit.d"
+    printf '[%s]\\nIPAddressDeny=any\\nIPAddressAllow=\\nIPAddressAllow=%s\\n' $section \\
+        {shlex.quote(allowed)} >"/run/systemd/system/$unit.d/{LOCKOUT}"
+done
+systemctl daemon-reload""", timeout=units.RELOAD)
+
+    def _require_ports(self) -> None:
+        """Raise errors.Failed unless the floating address is reached as the single server was."""
+        wanted, ip = self._findings.reached, self.site.ip
+        reached: list[int] = []
+
+        def reaches_all() -> bool:
+            reached[:] = self._other.call(observation.reachable, address=ip, ports=wanted)
+            return reached == wanted
+
+        if in_time(REACH, reaches_all):
+            return
+        closed = [port for port in wanted if port not in reached]
+        inside = self.node.call(observation.reachable, address=ip, ports=closed)
+        what = f"port {errors.listed(list(map(str, closed)))} of {ip} on {self.node.name}"
+        if not inside:
+            raise errors.Failed(f"nothing listens on {what}",
+                                remedy="let the services listen on all addresses")
+        network = "; or the network does not let an address move, as in most clouds"
+        raise errors.Failed(f"{self._other.name} cannot reach {what}",
+                            remedy=f"open the ports in the firewall of {self.node.name}"
+                                   f"{'' if reached else network}")
+
+    def _count(self) -> dict[str, int]:
+        return self.node.call(messages.count, server=self.site.contents.server,
+                              directories=self._directories, timeout=2 * messages.LISTING)
+
+    def _compare_counts(self, counts: Mapping[str, int]) -> None:
+        """Raise errors.Failed unless each user has the messages that the first node showed."""
+        first = self.pair.active.name
+        differing = [name for name, number in self._findings.counts.items()
+                     if counts.get(name) != number
+                     and (number or not _is_local_only(self.pair, name))]
+        if differing:
+            name = differing[0]
+            here = f"{counts[name]} on" if name in counts else "is unknown on"
+            raise errors.Failed(
+                f"{name} has {self._findings.counts[name]} messages on {first} and {here} "
+                f"{self.node.name}" + (f" ({len(differing)} differ)" if differing[1:] else ""),
+                remedy="if that mail is in a directory that does not move, name it with 'move:' in "
+                       "the file of --answers")
+
+    def _send_test(self, seen: dict[str, Any]) -> str:
+        """Send a message through all filters; return what became of it, for the administrator."""
+        findings, outcome = self._findings, None
+        for recipient in findings.recipients:
+            outcome = self.node.call(
+                messages.send_test, server=self.site.contents.server, address=self.site.ip,
+                recipient=recipient, directories=self._directories, queues=queues(self.site),
+                timeout=messages.LISTING)
+            # A user's mail may be forwarded to another server, which is locked out.
+            if outcome["code"] == 250:
+                break
+        if outcome is None:
+            return ""
+        findings.recipients = [recipient]
+        if outcome["code"] // 100 == 4:
+            raise errors.Failed(f"a test message for {recipient} {outcome['result']} on "
+                                f"{self.node.name}", remedy="see the mail log there")
+        seen["the test message"] = outcome["result"] if outcome["code"] == 250 else "is refused"
+        seen.update({f"the header {name} of the test message": "present"
+                     for name in outcome["headers"]})
+        return f"; a test message for {recipient} {outcome['result']}"
+
+    def _require_no_new_mail(self, before: Mapping[str, int]) -> dict[str, int]:
+        """Return the counts now. Raises ClientGotIn for a message that is no test message."""
+        after = self._count()
+        places = [f"the mailbox {name}" for name, number in after.items()
+                  if number > before.get(name, 0) and number - before.get(name, 0)
+                  > self.node.call(messages.count_tests, mailbox=name, timeout=messages.LISTING)]
+        if self.node.call(messages.count_queued, queues=queues(self.site)):
+            places.append("the queue")
+        if places:
+            raise ClientGotIn(
+                f"a message has reached {errors.listed(places)} on {self.node.name} during the "
+                "rehearsal, and is only in the copy", remedy=f"mount {self.site.volumes[0].device} "
+                "and save it; the next 'mailha setup' asks before it erases the disk")
+        return after
+
+    def _compare(self) -> None:
+        """Raise errors.Failed if the standby shows something else than the original node."""
+        first, second = (self._findings.seen.get(node.name) for node in self.pair.nodes)
+        if first is not None and second is not None:
+            differences = [f"{what}: '{value}' on {self.pair.active.name}, "
+                           f"'{second.get(what, 'none')}' on {self.pair.standby.name}"
+                           for what, value in first.items() if second.get(what) != value]
+            if differences:
+                raise errors.Failed(f"the nodes differ in {'; '.join(differences[:3])}",
+                                    remedy="look for a setting that depends on the node's name, or "
+                                           "for a file that belongs to the machine")
+
+
+def require_listeners(node: SiteNode, listed: Contents) -> None:
+    """Raise errors.Failed unless each unit is there, and listens as it did before."""
+    missing: dict[str, str] = {}
+    names = [unit.name for unit in listed.units]
+    states = node.run(f"systemctl show --property=LoadState --value -- {shlex.join(names)}").split()
+    for name, state in zip(names, states):
+        if state != "loaded":
+            raise errors.Failed(f"{name} is {state} on {node.name}",
+                                remedy="install or unmask it there, or say that it belongs to "
+                                       "the machine")
+
+    def all_listen() -> bool:
+        held = {socket for sockets in node.call(observation.listeners).values()
+                for socket in sockets}
+        ports = ports_of(held)
+        missing.clear()
+        for unit in listed.units:
+            lacking = [f"port {port}" for port in sorted(ports_of(unit.listens) - ports)]
+            # Unix sockets may have a process id in their name, so one of them is enough.
+            if not ports_of(unit.listens) and held.isdisjoint(unit.listens):
+                lacking = list(unit.listens[:1])
+            if lacking and unit.part != JOBS:
+                missing[unit.name] = lacking[0]
+        return not missing
+
+    if not in_time(LISTEN, all_listen):
+        name, socket = next(iter(missing.items()))
+        raise errors.Failed(f"{name} does not listen on {socket} on {node.name}, as it "
+                            f"did before{_last_error(node, name)}",
+                            remedy=f"see 'journalctl -u {name}' there")
+
+
+def end(node: SiteNode, site: Site) -> None:
+    """Stop a rehearsal on a node, if there is one. Raises errors.Failed."""
+    if node.exists(REHEARSAL):
+        for resource in reversed(render.start_order(site)):
+            call_agent(node, resource, "stop")
+        # A local connection may have started a unit through its socket.
+        units.stop(node, site.contents.guarded)
+        node.run(f"rm -f /run/systemd/system/*.d/{LOCKOUT}; systemctl daemon-reload\n"
+                 f"systemctl reset-failed -- {shlex.join(site.contents.guarded)} 2>/dev/null || :\n"
+                 f"rm {REHEARSAL}", timeout=units.RELOAD)
+
+
+def call_agent(node: SiteNode, resource: Primitive, action: str) -> None:
+    """Call a resource agent as Pacemaker would. Raises errors.Failed with its exit reason."""
+    seconds = max([60, *(int(match[1]) for words in resource.operations
+                         if (match := re.match(rf"{action} .*timeout=(\d+)s", words)))])
+    _, provider, kind = resource.agent.split(":")
+    variables = {"OCF_ROOT": "/usr/lib/ocf", "OCF_RESOURCE_INSTANCE": resource.name,
+                 "OCF_RESOURCE_PROVIDER": provider, "OCF_RESOURCE_TYPE": kind,
+                 "OCF_EXIT_REASON_PREFIX": "ocf-exit-reason:",
+                 "OCF_RESKEY_CRM_meta_timeout": f"{seconds}000",
+                 **{f"OCF_RESKEY_{name}": value for name, value in resource.parameters.items()}}
+    command = shlex.join(["env", *(f"{name}={value}" for name, value in variables.items()),
+                          f"/usr/lib/ocf/resource.d/{provider}/{kind}", action])
+    try:
+        # Into a file: IPaddr2 leaves a process behind that would keep a pipe open.
+        node.run(f"""log=$(mktemp); trap 'rm -f $log' EXIT
+{command} >$log 2>&1 </dev/null && exit
+{{ cat $log; sed -n 's/^ocf-exit-reason://p' $log; }} >&2; exit 1""", timeout=seconds + 30)
+    except CommandFailed as error:
+        raise errors.Failed(f"{resource.name} does not {action} {error.reason}") from None
+
+
+def _ports(site: Site) -> set[int]:
+    """Return the ports on which the site listens for other machines."""
+    return ports_of(socket for unit in site.contents.units for socket in unit.listens
+                    if not socket.startswith(("127.", "[::1]")))
+
+
+def _is_local_only(pair: Pair, name: str) -> bool:
+    """Return whether a user is a system account of the original node, which is not copied."""
+    uid = pair.active.ask(f"awk -F : -v name={shlex.quote(name)} '$1 == name {{ print $3 }}' "
+                          "/etc/passwd")
+    return uid.isdigit() and not 1000 <= int(uid) < 60000
+
+
+def _last_error(node: SiteNode, unit: str) -> str:
+    """Return the last line that a unit itself has logged, for the end of a message."""
+    line = node.ask("journalctl --quiet --no-pager --lines=1 --output=cat --since=-10min "
+                    f"_SYSTEMD_UNIT={shlex.quote(unit)}")
+    return f"; its last log line: {line[:200]}" if line else ""

@@ -1,0 +1,101 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The steps that prepare the mail disks. The administrator has agreed to lose what is on them."""
+
+from __future__ import annotations
+
+from typing import Callable, Sequence
+
+from mailha import errors
+from mailha.product import Volume
+from mailha.site.model import Pair
+from mailha.site.node import SiteNode
+from mailha.steps import disk, drbd
+from mailha.steps.step import Step
+
+
+class CreateMirror(Step):
+    """Prepare the disks of one node for DRBD.
+
+    resource: returns the text of the DRBD resource.
+    """
+
+    title = "erase the disk for the mirror, and write the metadata of DRBD"
+
+    def __init__(self, node: SiteNode, pair: Pair, resource: Callable[[], str]) -> None:
+        super().__init__(node)
+        self._pair = pair
+        self._resource = resource
+
+    def done(self) -> bool:
+        """Return whether the disks have the metadata."""
+        return drbd.is_made(self.node, self._disks(self.node))
+
+    def apply(self) -> None:
+        """Create the logical volumes, erase the disks, and write the metadata."""
+        backing, nodes = self._pair.site.backing, self._pair.nodes
+        other = next(node for node in nodes if node is not self.node)
+        is_first = not drbd.is_made(other, self._disks(other))
+        self.node.ask(f"drbdadm down {drbd.NAME}")
+        for number, answer in enumerate(backing[self.node.name]):
+            names = [self._disks(node)[number] for node in (self.node, other)]
+            if not answer.startswith("/"):
+                disk.make_volume(self.node, answer, min(disk.room(node, backing[node.name][number])
+                                                        for node in nodes))
+            disk.require_free([self.node], names[0])
+            # An empty file system, too, would be found again on the mirrored disk.
+            disk.erase(self.node, names[0])
+            if is_first and disk.exists(other, names[1]) and disk.is_one([self.node, other], names):
+                raise errors.Failed(f"{names[0]} is one disk, which both machines see",
+                                    remedy="it needs no DRBD: answer its name as the mail disk")
+        drbd.make(self.node, self._resource())
+
+    def _disks(self, node: SiteNode) -> list[str]:
+        return [disk.device(answer) for answer in self._pair.site.backing[node.name]]
+
+
+class StartMirror(Step):
+    """Connect the mirrored disks, with the original node as the primary."""
+
+    title = "start DRBD, which copies this node's disk to the other one"
+
+    def __init__(self, pair: Pair) -> None:
+        super().__init__(pair.active)
+        self._other = pair.standby
+
+    def done(self) -> bool:
+        """Return whether the node is the primary."""
+        return self.node.ask(f"drbdadm role {drbd.NAME}").startswith("Primary")
+
+    def apply(self) -> None:
+        """Start DRBD on both nodes."""
+        drbd.make_primary(self.node, self._other)
+
+
+class FormatDisk(Step):
+    """Create the file system of a mail disk.
+
+    mark: what tells this setup from earlier ones. journal_data: see disk.make_file_system().
+    """
+
+    def __init__(self, pair: Pair, volume: Volume, mark: str, *, journal_data: bool) -> None:
+        super().__init__(pair.active)
+        self._nodes: Sequence[SiteNode] = [pair.active] if pair.site.mirror else pair.nodes
+        self._device = volume.device
+        self._mark = mark
+        self._journal_data = journal_data
+        self.title = f"format {volume.device}"
+
+    def done(self) -> bool:
+        """Return whether the disk has the file system of this setup."""
+        return disk.exists(self.node, self._device) \
+            and disk.content(self.node, self._device, self._mark) == disk.LABEL
+
+    def apply(self) -> None:
+        """Erase the disk, prove that both nodes see the same one, and format it."""
+        disk.require_free(self._nodes, self._device)
+        disk.erase(self.node, self._device)
+        if not disk.is_one(self._nodes, [self._device] * len(self._nodes)):
+            raise errors.Failed(f"{self._device} is not the same disk on both machines",
+                                remedy="name one of the SAN; or answer 'drbd', and DRBD mirrors a "
+                                       "disk of each")
+        disk.make_file_system(self.node, self._device, journal_data=self._journal_data)

@@ -1,0 +1,540 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Users, passwords, lines of /etc/hosts and SSH keys follow the active node.
+
+The account files cannot be copied whole, because each node has its own system accounts. The active
+node exports what follows into one file, config-sync copies that file, and the standby merges it.
+
+The merge has three inputs: the export, this node's files, and the base, which is what this node
+last merged or exported. Only a difference between the export and the base changes anything.
+
+An entry that does not fit on this node, such as a user whose uid is taken, is pending. Each merge
+tries it again, and each export passes it on unchanged: otherwise the other node would delete the
+user after a failover.
+"""
+
+from __future__ import annotations
+
+import errno
+import hashlib
+import json
+import os
+import re
+import stat
+from contextlib import contextmanager, suppress
+from typing import Dict, Iterable, Iterator, Mapping, NamedTuple
+
+from mailha import errors
+from mailha.node.files import failure
+from mailha.node.machine import Machine
+from mailha.services.contents import Contents
+from mailha.sync import hosts, ssh_keys
+
+DIRECTORY = "/var/lib/mailha-site"
+FILE = f"{DIRECTORY}/accounts"
+"""The export. It is not in /var/lib/mailha, because config-sync copies nothing from there."""
+
+STATE_DIRECTORY = "/var/lib/mailha/site"
+BASE = f"{STATE_DIRECTORY}/accounts-base"
+LOCK = f"{STATE_DIRECTORY}/accounts.lock"
+SHADOW_LOCK = "/etc/.pwd.lock"
+LOCK_TIMEOUT = 10.0
+
+FORMAT = 1
+LARGEST = 64 << 20
+
+HUMAN_IDS = range(1000, 60000)
+ADMIN_GROUPS = ("sudo", "wheel", "admin")
+
+FIELDS = {"group": 4, "gshadow": 4, "shadow": 9, "passwd": 7}
+"""The account files and their number of fields, in the order in which they are written. After a
+power cut no new user exists without a group and a password."""
+
+SOURCES = (*(f"/etc/{name}" for name in FIELDS), hosts.FILE)
+"""The files that an export reads."""
+
+TABLES = (*FIELDS, "members", "passwords", "hosts", "keys", "passed_on")
+Tables = Dict[str, Dict[str, str]]
+"""What follows the active node, by table and key.
+
+passwd, shadow, group, gshadow: the line of each human account; groups are without their members.
+members: "GROUP:USER" as keys. passwords: the hash of each system account that has one. hosts: lines
+as keys. keys: the text of each user's authorized_keys. passed_on: "TABLE:NAME" as keys, for the
+users and groups that are pending on the exporter.
+"""
+
+
+class _Base(NamedTuple):
+    """What this node remembers.
+
+    administrators: those that it had before its first merge or export. digest: of the export that
+    it merged last. known_keys: for each user, the SSH keys that came from an active node.
+    """
+
+    administrators: list[str]
+    digest: str
+    tables: Tables
+    pending: Tables
+    known_keys: dict[str, list[str]]
+
+
+class _AccountFile:
+    """One account file. rows: the fields of each entry, by name. Other lines are preserved."""
+
+    def __init__(self, machine: Machine, name: str) -> None:
+        self.path = f"/etc/{name}"
+        self._text = _read(machine, self.path)
+        if self._text is None and name in ("passwd", "group"):
+            raise errors.Failed(f"there is no {self.path}", remedy=f"restore it from {self.path}-")
+        self._lines = self._text.removesuffix("\n").split("\n") if self._text else []
+        self.rows: dict[str, list[str]] = {}
+        self._names: dict[int, str] = {}
+        for index, line in enumerate(self._lines):
+            row = line.split(":")
+            if _is_entry(name, row) and row[0] not in self.rows:
+                self.rows[row[0]], self._names[index] = row, row[0]
+
+    def save(self, machine: Machine) -> None:
+        """Write the file if it exists and has changed."""
+        old = set(self._names.values())
+        new = [":".join(row) for name, row in self.rows.items() if name not in old]
+        lines = []
+        for index, line in enumerate(self._lines):
+            if line.startswith(("+", "-")):         # local entries must precede those of NIS
+                lines += new
+                new = []
+            if index not in self._names:
+                lines.append(line)
+            elif self._names[index] in self.rows:
+                lines.append(":".join(self.rows[self._names[index]]))
+        if self._text is not None and lines + new != self._lines:
+            _replace(machine, self.path, "".join(f"{line}\n" for line in lines + new))
+
+
+def administrators(machine: Machine) -> list[str]:
+    """Return the human members of ADMIN_GROUPS, and the human users that sudoers names."""
+    named: set[str] = set()
+    for path in ("/etc/sudoers", *(f"/etc/sudoers.d/{name}"
+                                   for name in machine.files.names("/etc/sudoers.d"))):
+        with suppress(errors.Failed):
+            for line in (_read(machine, path) or "").replace("\\\n", " ").splitlines():
+                users, _, rest = line.partition("#")[0].strip().partition("=")
+                if not users.startswith(("Defaults", "Cmnd_Alias", "Host_Alias", "Runas_Alias")):
+                    named.update(re.split(r"[\s,]+", rest) if users.startswith("User_Alias") else
+                                 re.split(r"\s+", re.sub(r"\s*,\s*", ",", users))[0].split(","))
+    gids = set()
+    for name, row in _AccountFile(machine, "group").rows.items():
+        if name in ADMIN_GROUPS or f"%{name}" in named:
+            named.update(_members(row))
+            gids.add(row[2])
+    return sorted(name for name, row in _AccountFile(machine, "passwd").rows.items()
+                  if _is_human(row) and (name in named or row[3] in gids))
+
+
+def snapshot(machine: Machine, contents: Contents) -> str:
+    """Return the text of an export, with the current SSH keys. Writes nothing."""
+    base = _read_base(machine)
+    keys = ssh_keys.read(machine, _homes(machine), contents.mounts)
+    tables, pending = _collect(machine, contents, base, keys)
+    return _export_text(machine, _combined(tables, pending))
+
+
+def current_keys(machine: Machine, contents: Contents) -> dict[str, str]:
+    """Return the SSH keys on the mail disk, for export(). This waits for the mail disk."""
+    return ssh_keys.read(machine, _homes(machine), ssh_keys.mounted(machine, contents))
+
+
+def export(machine: Machine, contents: Contents, keys: Mapping[str, str] | None = None) -> None:
+    """Write FILE if its content has changed. Never touches the mail disk. Raises errors.Failed.
+
+    keys: from current_keys(). A user who is not in it keeps the keys of the last export.
+    """
+    with _state_locked(machine):
+        base, stored = _read_base(machine), _read(machine, FILE)
+        if stored is not None and _digest(stored) != base.digest:
+            node = _parse(stored)[0]
+            if node != _node_name(machine):
+                raise errors.Failed(f"the accounts from {node} are not merged on this node yet",
+                                    remedy="restart the config-sync resource")
+        tables, pending = _collect(machine, contents, base, keys or {})
+        text = _export_text(machine, _combined(tables, pending))
+        if text != stored:
+            _store(machine, text)
+        known = {user: sorted({*base.known_keys.get(user, ()),
+                               *tables["keys"].get(user, "").splitlines()})
+                 for user in tables["passwd"]}
+        _write_base(machine, _Base(base.administrators, _digest(text), tables, pending,
+                                   {user: lines for user, lines in known.items() if lines}))
+
+
+def receive(machine: Machine, contents: Contents, text: str) -> list[str]:
+    """Store the other node's snapshot and merge it; return warnings. Raises errors.Failed."""
+    _parse(text)
+    with _state_locked(machine):
+        _store(machine, text)
+    return merge(machine, contents)
+
+
+def merge(machine: Machine, contents: Contents) -> list[str]:
+    """Merge FILE, if it exists, into this node's files; return warnings. Raises errors.Failed."""
+    if not machine.files.exists(FILE):
+        return []
+    with _state_locked(machine):
+        base, text = _read_base(machine), _read(machine, FILE) or ""
+        node, wanted = _parse(text)
+        if node == _node_name(machine):
+            # This node's files are at least as new as its own export.
+            wanted = _combined(base.tables, base.pending)
+        # The own administrators must be on the disk before the merge adds others.
+        _write_base(machine, base)
+        with _locked(machine, SHADOW_LOCK):
+            merger = _Merger(machine, base, wanted)
+            merger.run()
+            old = _read(machine, hosts.FILE) or ""
+            new = hosts.merged(machine, contents, old, base.tables["hosts"], wanted["hosts"])
+            if new != old:
+                _replace(machine, hosts.FILE, new)
+        tables = {table: {key: value for key, value in wanted[table].items()
+                          if key not in merger.pending[table]} for table in TABLES}
+        homes = {user: home for user, home in _homes(machine).items() if user in tables["passwd"]}
+        known, failures = ssh_keys.install(machine, contents, homes, tables["keys"],
+                                           base.known_keys)
+        _write_base(machine, _Base(base.administrators, _digest(text), tables, merger.pending,
+                                   known))
+    # An ordinary user can cause such a failure, and does not need to log in on the standby.
+    admins = administrators(machine) if failures else []
+    return merger.warnings + [reason for user, reason in failures.items() if user in admins]
+
+
+class _Merger:
+    """One merge into the four account files. The caller holds SHADOW_LOCK."""
+
+    def __init__(self, machine: Machine, base: _Base, wanted: Tables) -> None:
+        self._machine = machine
+        self._protected = base.administrators
+        self._base = base.tables
+        self._wanted = wanted
+        self._files = {name: _AccountFile(machine, name) for name in FIELDS}
+        self._rows = {name: file.rows for name, file in self._files.items()}
+        self.pending = _no_tables()
+        self.warnings: list[str] = []
+
+    def run(self) -> None:
+        """Merge, and write the files that change."""
+        self._delete()
+        self._update("group", "gshadow")
+        self._update("passwd", "shadow")
+        self._update_members()
+        self._update_passwords()
+        for file in self._files.values():
+            file.save(self._machine)
+
+    def _removed(self, table: str) -> set[str]:
+        return self._base[table].keys() - self._wanted[table].keys()
+
+    def _delete(self) -> None:
+        users, groups = self._rows["passwd"], self._rows["group"]
+        deleted = {name for name in self._removed("passwd") if name not in self._protected
+                   and (name not in users or _is_human(users[name]))}
+        for name in deleted:
+            users.pop(name, None)
+            self._rows["shadow"].pop(name, None)
+        for row in (*groups.values(), *self._rows["gshadow"].values()):
+            if not deleted.isdisjoint(_members(row)):
+                row[3] = ",".join(name for name in _members(row) if name not in deleted)
+        # A renamed group has the gid of the old one, which the users may keep.
+        renamed = {line.split(":")[2] for line in self._wanted["group"].values()}
+        primary = {row[3] for name, row in users.items() if name not in self._wanted["passwd"]}
+        for name in self._removed("group"):
+            group = groups.get(name)
+            if group is None or (_is_human(group) and group[2] not in primary - renamed
+                                 and set(_members(group)).isdisjoint(self._protected)):
+                groups.pop(name, None)
+                self._rows["gshadow"].pop(name, None)
+
+    def _update(self, table: str, secrets: str) -> None:
+        """Add and change users or groups, together with their lines in the shadow file."""
+        owners: dict[str, list[str]] = {}
+        for name, row in self._rows[table].items():
+            owners.setdefault(row[2], []).append(name)
+        blocked = {line.split(":")[2] for line in self.pending["group"].values()}
+        for name, line in self._wanted[table].items():
+            row, conflict = line.split(":"), ""
+            if line != self._base[table].get(name):
+                conflict = self._conflict(table, row, owners.get(row[2], []))
+                if not conflict and table == "passwd" and row[3] in blocked \
+                        and name not in self._rows[table]:
+                    conflict = f"its group with gid {row[3]} is not copied"
+            if conflict:
+                self.warnings.append(f"{'user' if table == 'passwd' else 'group'} {name} is not "
+                                     f"copied: {conflict}")
+            for part in (table, secrets):
+                value = self._wanted[part].get(name)
+                if value is not None and conflict:
+                    self.pending[part][name] = value
+                elif value not in (None, self._base[part].get(name)) and (
+                        part == table or name in self._rows[table]):
+                    new = self._wanted[part][name].split(":")
+                    if table == "group" and name in self._rows[part]:
+                        new[3] = self._rows[part][name][3]
+                    self._rows[part][name] = new
+
+    def _conflict(self, table: str, row: list[str], owners: Iterable[str]) -> str:
+        """Return why an account cannot have its id on this node, "" if it can."""
+        name, number = row[0], row[2]
+        kind, command = ("uid", "usermod -u") if table == "passwd" else ("gid", "groupmod -g")
+        local = self._rows[table].get(name)
+        if local is not None and local[2] == number:
+            return ""
+        for owner in owners:
+            # The active node may have two names for one id.
+            if _id_in(self._wanted[table], owner) != number or any(
+                    f"{table}:{account}" in self._wanted["passed_on"] for account in (name, owner)):
+                return (f"{kind} {number} belongs to {owner} on this node; give {owner} another "
+                        f"{kind} with '{command}'")
+        if local is not None and local[2] != _id_in(self._base[table], name):
+            return f"it has {kind} {local[2]} on this node; run '{command} {number} {name}'"
+        return ""
+
+    def _update_members(self) -> None:
+        for key in sorted(self._wanted["members"].keys() ^ self._base["members"].keys()):
+            group, _, user = key.partition(":")
+            add = key in self._wanted["members"]
+            if add and (group not in self._rows["group"] or user not in self._rows["passwd"]
+                        or group in self.pending["group"] or user in self.pending["passwd"]):
+                self.pending["members"][key] = ""
+            elif add or user not in self._protected:
+                for row in (self._rows["group"].get(group), self._rows["gshadow"].get(group)):
+                    if row is not None and add != (user in _members(row)):
+                        others = [name for name in _members(row) if name != user]
+                        row[3] = ",".join([*others, user] if add else others)
+
+    def _update_passwords(self) -> None:
+        for name in {*self._wanted["passwords"], *self._base["passwords"]}:
+            new, old = self._wanted["passwords"].get(name), self._base["passwords"].get(name)
+            user, row = self._rows["passwd"].get(name), self._rows["shadow"].get(name)
+            if user is None or row is None or not _is_system(user):
+                if new is not None:
+                    self.pending["passwords"][name] = new
+            elif new != old:
+                row[1] = new or "!"
+
+
+def _collect(machine: Machine, contents: Contents, base: _Base, keys: Mapping[str, str]
+             ) -> tuple[Tables, Tables]:
+    """Return what this node's files hold, and what is still pending."""
+    rows = {name: _AccountFile(machine, name).rows for name in FIELDS}
+    tables = _no_tables()
+    for table, secrets in (("passwd", "shadow"), ("group", "gshadow")):
+        for name in [name for name, row in rows[table].items() if _is_human(row)]:
+            for part in (table, secrets):
+                if name in rows[part]:
+                    row = rows[part][name]
+                    tables[part][name] = ":".join(row if table == "passwd" else [*row[:3], ""])
+    for group, row in rows["group"].items():
+        tables["members"].update((f"{group}:{user}", "") for user in _members(row)
+                                 if user in tables["passwd"] or _is_human(row))
+    for name, row in rows["shadow"].items():
+        if name in rows["passwd"] and _is_system(rows["passwd"][name]) and len(row[1]) >= 13:
+            tables["passwords"][name] = row[1]          # "*", "!" and "!*" are no hashes
+    tables["hosts"] = dict.fromkeys(
+        hosts.shared(machine, contents, _read(machine, hosts.FILE) or ""), "")
+    tables["keys"] = {user: text for user, text in {**base.tables["keys"], **keys}.items()
+                      if text and user in tables["passwd"]}
+
+    pending = _no_tables()
+    for table, secrets in (("passwd", "shadow"), ("group", "gshadow")):
+        for name in base.pending[table]:
+            if _id_in(tables[table], name) != _id_in(base.pending[table], name):
+                tables["passed_on"][f"{table}:{name}"] = ""
+                for part in (table, secrets):
+                    tables[part].pop(name, None)
+                    if name in base.pending[part]:
+                        pending[part][name] = base.pending[part][name]
+    for key in base.pending["members"].keys() - tables["members"].keys():
+        user = key.partition(":")[2]
+        if user not in base.tables["passwd"] or user in rows["passwd"]:     # not deleted here
+            pending["members"][key] = ""
+    pending["passwords"] = {name: value for name, value in base.pending["passwords"].items()
+                            if name not in tables["passwords"]}
+    return tables, pending
+
+
+def _no_tables() -> Tables:
+    return {table: {} for table in TABLES}
+
+
+def _combined(tables: Tables, pending: Tables) -> Tables:
+    return {table: {**tables[table], **pending[table]} for table in TABLES}
+
+
+def _is_entry(table: str, row: list[str]) -> bool:
+    """Return False for comments, lines of NIS and damaged lines."""
+    numbers = {"passwd": row[2:4], "group": row[2:3]}.get(table, [])
+    return len(row) == FIELDS[table] and row[0][:1] not in ("", "+", "-", "#") \
+        and all(number.isdecimal() for number in numbers)
+
+
+def _is_human(row: list[str]) -> bool:
+    return int(row[2]) in HUMAN_IDS
+
+
+def _is_system(row: list[str]) -> bool:
+    return int(row[2]) != 0 and not _is_human(row)
+
+
+def _members(row: list[str]) -> list[str]:
+    return [name for name in row[3].split(",") if name]
+
+
+def _id_in(lines: Mapping[str, str], name: str) -> str:
+    return lines[name].split(":")[2] if name in lines else ""
+
+
+def _homes(machine: Machine) -> dict[str, ssh_keys.Home]:
+    return {name: ssh_keys.Home(os.path.normpath(row[5]), int(row[2]), int(row[3]))
+            for name, row in _AccountFile(machine, "passwd").rows.items() if _is_human(row)}
+
+
+def _node_name(machine: Machine) -> str:
+    name = _read(machine, "/etc/hostname") if machine.root else None
+    return (name or os.uname().nodename).strip()
+
+
+def _export_text(machine: Machine, tables: Tables) -> str:
+    return json.dumps({"format": FORMAT, "node": _node_name(machine), **tables}, indent=1) + "\n"
+
+
+def _parse(text: str) -> tuple[str, Tables]:
+    """Return the exporter's name and the tables. Raises errors.Failed."""
+    try:
+        members = json.loads(text)
+        if members["format"] != FORMAT:
+            raise errors.Failed(f"{FILE} has format {members['format']}, and this release of "
+                                f"mailha reads format {FORMAT}",
+                                remedy="install the same release on both nodes")
+        tables: Tables = {table: dict(members[table]) for table in TABLES}
+        for table in TABLES:
+            for key, value in tables[table].items():
+                row = value.split(":")
+                if (table != "keys" and "\n" in key + value) \
+                        or (table == "passwords" and len(row) > 1) \
+                        or (table in FIELDS and not (_is_entry(table, row) and row[0] == key)) \
+                        or (table in ("passwd", "group") and not _is_human(row)):
+                    raise ValueError(f"invalid entry {key!r} in {table}")
+        return str(members["node"]), tables
+    except (ValueError, KeyError, TypeError, AttributeError) as error:
+        raise errors.Failed(f"{FILE} is damaged: {error}",
+                            remedy="remove it; the active node writes it again") from None
+
+
+def _digest(text: str) -> str:
+    return hashlib.sha256(os.fsencode(text)).hexdigest()
+
+
+def _store(machine: Machine, text: str) -> None:
+    machine.files.make_directory(DIRECTORY, 0o700)
+    machine.files.write_atomic(FILE, os.fsencode(text), 0o600)
+
+
+def _read_base(machine: Machine) -> _Base:
+    text = _read(machine, BASE)
+    if text is None:
+        return _Base(administrators(machine), "", _no_tables(), _no_tables(), {})
+    try:
+        members = json.loads(text)
+        if members["format"] != FORMAT:
+            raise ValueError(f"it has format {members['format']}")
+        return _Base(*(members[name] for name in _Base._fields))
+    except (ValueError, KeyError, TypeError) as error:
+        raise errors.Failed(f"cannot use {BASE}: {error}", remedy="remove it") from None
+
+
+def _write_base(machine: Machine, base: _Base) -> None:
+    text = json.dumps({"format": FORMAT, **base._asdict()}) + "\n"
+    if text != _read(machine, BASE):
+        machine.files.write_atomic(BASE, text.encode(), 0o600)
+
+
+def _read(machine: Machine, path: str) -> str | None:
+    """Return the text of a file, None if it does not exist. Raises errors.Failed."""
+    try:
+        return os.fsdecode(machine.files.read(path, LARGEST))
+    except FileNotFoundError:
+        return None
+    except OSError as error:
+        raise failure("read", path, error) from None
+
+
+def _replace(machine: Machine, path: str, text: str) -> None:
+    """Replace a file in /etc atomically, and keep its owner, mode and extended attributes."""
+    target, data = os.path.realpath(machine.root + path), os.fsencode(text)
+    temporary = target + "+"            # as the shadow tools call it
+    try:
+        if not os.path.exists(target):
+            machine.files.write_atomic(path, data)
+            return
+        status = os.stat(target)
+        with suppress(FileNotFoundError):
+            os.unlink(temporary)
+        with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+            file.write(data)
+            file.flush()
+            os.chown(temporary, status.st_uid, status.st_gid)
+            os.chmod(temporary, stat.S_IMODE(status.st_mode))
+            _copy_attributes(target, temporary)
+            os.fsync(file.fileno())
+        try:
+            os.rename(temporary, target)
+        except OSError as error:
+            if error.errno != errno.EBUSY:
+                raise
+            with open(target, "r+b") as mounted:        # a bind mount, as in a container
+                mounted.write(data)
+                mounted.truncate()
+                os.fsync(mounted.fileno())
+        directory = os.open(os.path.dirname(target), os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            os.fsync(directory)
+        finally:
+            os.close(directory)
+    except OSError as error:
+        raise failure("write", path, error) from None
+    finally:
+        with suppress(OSError):
+            os.unlink(temporary)
+
+
+def _copy_attributes(source: str, target: str) -> None:
+    try:
+        for name in os.listxattr(source):
+            if name not in ("security.ima", "security.evm"):        # they seal the old content
+                os.setxattr(target, name, os.getxattr(source, name))
+    except OSError as error:
+        if error.errno != errno.ENOTSUP:
+            raise
+
+
+@contextmanager
+def _state_locked(machine: Machine) -> Iterator[None]:
+    machine.files.make_directory(os.path.dirname(STATE_DIRECTORY))
+    machine.files.make_directory(STATE_DIRECTORY, 0o700)
+    with _locked(machine, LOCK):
+        yield
+
+
+@contextmanager
+def _locked(machine: Machine, path: str) -> Iterator[None]:
+    """Hold a lock of the kind that lckpwdf(3) takes. Raises errors.Failed."""
+    with suppress(OSError):
+        # Any user who can read the file could block us with a read lock.
+        os.close(os.open(machine.root + path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600))
+    deadline = machine.clock.monotonic() + LOCK_TIMEOUT
+    while (lock := machine.files.lock(path)) is None:
+        if machine.clock.monotonic() > deadline:
+            raise errors.Failed(f"another process has held {path} for {LOCK_TIMEOUT:g} s",
+                                remedy="find it with lslocks; it may be an open vipw")
+        machine.clock.sleep(0.05)
+    try:
+        yield
+    finally:
+        lock.release()

@@ -1,0 +1,160 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The authorized_keys of users whose homes move with the mail.
+
+The standby does not see these homes. It gets a copy of the keys in its own directory below the
+mount point, so that administrators can log in there. No symbolic link in or to a home is followed:
+its owner could choose what root reads or overwrites.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+from contextlib import contextmanager, suppress
+from typing import Iterable, Iterator, Mapping, NamedTuple
+
+from mailha.node import mounts
+from mailha.node.machine import Machine
+from mailha.services.contents import Contents
+
+NAME = "authorized_keys"
+LARGEST = 1 << 20
+
+_DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
+
+
+class Home(NamedTuple):
+    """A user's home directory and its owner."""
+
+    path: str
+    uid: int
+    gid: int
+
+
+def mounted(machine: Machine, contents: Contents) -> list[str]:
+    """Return the directories that are mounted from the mail disk on this node now."""
+    table = mounts.mounts(machine)
+    directories = []
+    for directory, source in contents.mounts.items():
+        if table.at(directory):
+            # /home may also be a partition or a subvolume of the node's own disk.
+            top, disk = table.find(directory), table.find(source)
+            root = os.path.normpath(
+                os.path.join(disk.root, os.path.relpath(source, disk.mount_point)))
+            if top.device == disk.device and (top.root == root or not mounts.is_local(top)):
+                directories.append(directory)
+    return directories
+
+
+def read(machine: Machine, homes: Mapping[str, Home], directories: Iterable[str]) -> dict[str, str]:
+    """Return the keys of each user whose home is below one of the directories; "" for none.
+
+    A user whose file cannot be read is left out.
+    """
+    keys = {}
+    for user, home, directory in _below(homes, directories):
+        try:
+            with _ssh_directory(machine, home, directory, create=False) as descriptor:
+                keys[user] = _read_keys(descriptor, home)
+        except (FileNotFoundError, NotADirectoryError):
+            keys[user] = ""
+        except OSError:
+            pass
+    return keys
+
+
+def install(machine: Machine, contents: Contents, homes: Mapping[str, Home],
+            keys: Mapping[str, str], known: Mapping[str, list[str]]
+            ) -> tuple[dict[str, list[str]], dict[str, str]]:
+    """Write the active node's keys into the local homes that the mail disk does not cover.
+
+    known: the keys that came from an active node before; only those are ever removed. Returns the
+    new value of `known`, and for each user why the keys could not be written.
+    """
+    now_known, failures = dict(known), {}
+    if not keys and not known:
+        return {}, {}
+    table = mounts.mounts(machine)
+    local = set(contents.mounts) - set(mounted(machine, contents))
+    for user, home, directory in _below(homes, local):
+        wanted = keys.get(user, "").splitlines()
+        if not (wanted or user in known) or any(
+                mounts.overlap(mount.mount_point, home.path) for mount in table.below(directory)
+                if mount.mount_point != directory):
+            continue
+        try:
+            with _ssh_directory(machine, home, directory, create=bool(wanted)) as descriptor:
+                old = _read_keys(descriptor, home).splitlines()
+                new = [line for line in old if line in wanted or line not in known.get(user, ())]
+                new += [line for line in wanted if line not in old]
+                if new != old:
+                    _write_keys(descriptor, home, "".join(f"{line}\n" for line in new))
+            now_known[user] = wanted
+        except OSError as error:
+            if wanted:
+                failures[user] = (f"cannot write {home.path}/.ssh/{NAME}: {error.strerror}; "
+                                  "make sure that the path has no symbolic link")
+    return {user: lines for user, lines in now_known.items() if lines}, failures
+
+
+def _below(homes: Mapping[str, Home], directories: Iterable[str]
+           ) -> Iterator[tuple[str, Home, str]]:
+    for directory in sorted(directories):
+        for user, home in homes.items():
+            if home.path.startswith(directory + "/"):
+                yield user, home, directory
+
+
+@contextmanager
+def _ssh_directory(machine: Machine, home: Home, directory: str, *, create: bool) -> Iterator[int]:
+    """Open ~/.ssh of a home below a directory. Raises OSError."""
+    names = [*home.path[len(directory) + 1:].split("/"), ".ssh"]
+    descriptor = os.open(machine.root + directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        for index, name in enumerate(names):
+            created = False
+            if create:
+                with suppress(FileExistsError):
+                    os.mkdir(name, 0o700, dir_fd=descriptor)
+                    created = True
+            below = os.open(name, _DIRECTORY, dir_fd=descriptor)
+            os.close(descriptor)
+            descriptor = below
+            if created and index >= len(names) - 2:
+                os.fchown(descriptor, home.uid, home.gid)
+            elif created:
+                os.fchmod(descriptor, 0o755)
+        yield descriptor
+    finally:
+        os.close(descriptor)
+
+
+def _read_keys(directory: int, home: Home) -> str:
+    """Return the text of the file; "" if there is none, or if it may be another user's."""
+    try:
+        status = os.lstat(NAME, dir_fd=directory)
+    except FileNotFoundError:
+        return ""
+    if not stat.S_ISREG(status.st_mode):
+        return ""
+    with open(os.open(NAME, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=directory),
+              "rb") as file:
+        status = os.fstat(file.fileno())
+        if not stat.S_ISREG(status.st_mode) or status.st_size > LARGEST \
+                or (status.st_uid != home.uid and status.st_nlink > 1):
+            return ""
+        return os.fsdecode(file.read(LARGEST))
+
+
+def _write_keys(directory: int, home: Home, text: str) -> None:
+    temporary = f".{NAME}.new"
+    with suppress(FileNotFoundError):
+        os.unlink(temporary, dir_fd=directory)
+    with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=directory),
+              "wb") as file:
+        file.write(os.fsencode(text))
+        file.flush()
+        os.fchown(file.fileno(), home.uid, home.gid)
+        os.fsync(file.fileno())
+    os.rename(temporary, NAME, src_dir_fd=directory, dst_dir_fd=directory)
+    os.fsync(directory)

@@ -1,0 +1,46 @@
+<?xml version="1.0"?>
+<!DOCTYPE resource-agent [
+<!ELEMENT resource-agent (version, longdesc, shortdesc, parameters, actions)>
+<!ATTLIST resource-agent name CDATA #REQUIRED version CDATA #IMPLIED>
+<!ELEMENT version (#PCDATA)>
+<!ELEMENT longdesc (#PCDATA)>
+<!ATTLIST longdesc lang NMTOKEN #REQUIRED>
+<!ELEMENT shortdesc (#PCDATA)>
+<!ATTLIST shortdesc lang NMTOKEN #REQUIRED>
+<!ELEMENT parameters (parameter+)>
+<!ELEMENT parameter (longdesc, shortdesc, content)>
+<!ATTLIST parameter name NMTOKEN #REQUIRED required (0|1) #REQUIRED
+          unique-group CDATA #IMPLIED reloadable (0|1) #IMPLIED>
+<!ELEMENT content (option*)>
+<!ATTLIST content type (boolean|string|integer|select) #REQUIRED default CDATA #IMPLIED>
+<!ELEMENT option EMPTY>
+<!ATTLIST option value CDATA #REQUIRED>
+<!ELEMENT actions (action+)>
+<!ELEMENT action EMPTY>
+<!ATTLIST action name NMTOKEN #REQUIRED timeout CDATA #REQUIRED interval CDATA #IMPLIED
+          depth CDATA #IMPLIED>
+]>
+<resource-agent name="site-mounts" version="0.2.0">
+<version>1.1</version>
+<longdesc lang="en">Mounts every directory that moves with the mail from the mail disk to its usual place, as a bind
+mount. Put it into the group after the Filesystem resource of the disk. 'mailha setup' does that,
+and writes the list of directories to /etc/mailha/site.json on both nodes. The list is not a
+parameter, so a new directory restarts nothing.
+
+start mounts what is not mounted yet. Network mounts and other paths that belong to the machine stay
+visible below a directory that moves.
+
+monitor reads the mount table, and fails if a directory is no longer mounted.
+
+stop unmounts all directories. A process that keeps one busy, such as a shell in /home, gets SIGTERM
+and after five seconds SIGKILL. Nothing is unmounted lazily.</longdesc>
+<shortdesc lang="en">Mounts the directories of a mail site from the mail disk</shortdesc>
+<parameters />
+<actions>
+<action name="start" timeout="60s" />
+<action name="stop" timeout="60s" />
+<action name="monitor" timeout="40s" interval="30s" />
+<action name="meta-data" timeout="10s" />
+<action name="validate-all" timeout="20s" />
+</actions>
+</resource-agent>

@@ -1,0 +1,65 @@
+<?xml version="1.0"?>
+<!DOCTYPE resource-agent [
+<!ELEMENT resource-agent (version, longdesc, shortdesc, parameters, actions)>
+<!ATTLIST resource-agent name CDATA #REQUIRED version CDATA #IMPLIED>
+<!ELEMENT version (#PCDATA)>
+<!ELEMENT longdesc (#PCDATA)>
+<!ATTLIST longdesc lang NMTOKEN #REQUIRED>
+<!ELEMENT shortdesc (#PCDATA)>
+<!ATTLIST shortdesc lang NMTOKEN #REQUIRED>
+<!ELEMENT parameters (parameter+)>
+<!ELEMENT parameter (longdesc, shortdesc, content)>
+<!ATTLIST parameter name NMTOKEN #REQUIRED required (0|1) #REQUIRED
+          unique-group CDATA #IMPLIED reloadable (0|1) #IMPLIED>
+<!ELEMENT content (option*)>
+<!ATTLIST content type (boolean|string|integer|select) #REQUIRED default CDATA #IMPLIED>
+<!ELEMENT option EMPTY>
+<!ATTLIST option value CDATA #REQUIRED>
+<!ELEMENT actions (action+)>
+<!ELEMENT action EMPTY>
+<!ATTLIST action name NMTOKEN #REQUIRED timeout CDATA #REQUIRED interval CDATA #IMPLIED
+          depth CDATA #IMPLIED>
+]>
+<resource-agent name="site-services" version="0.2.0">
+<version>1.1</version>
+<longdesc lang="en">Runs systemd units that move with the mail and have no agent of their own: databases, directories,
+filters, webmail, cron and timers. 'mailha setup' finds them, and writes the list to
+/etc/mailha/site.json on both nodes. The list is not a parameter, so a new service restarts
+nothing. A guard keeps each unit from starting on the standby.
+
+start starts all units of its part together, and waits until each listens on a socket that it had on
+the single server, for one minute at most. A service that does not come up is a warning.
+
+monitor starts a dead service again, alone, and reports "degraded" (190) if it stays down. A service
+that the administrator has stopped is started again after a minute. While dpkg or rpm works, nothing
+is started. A dead service never restarts or moves the mail.
+
+The parts mailserver and mta are the exception: they fail if a listening unit does not start, or is
+down for two minutes. Pacemaker then restarts or moves the mail.
+
+stop stops the units, and all other units of their packages. What still runs after 90 seconds is
+killed.
+
+The agent does not talk to a service, so it does not notice one that hangs.</longdesc>
+<shortdesc lang="en">Runs the services or the jobs of a mail site</shortdesc>
+<parameters>
+<parameter name="part" required="0" unique-group="part">
+<longdesc lang="en">services: all that starts before the mail server. mailserver, mta: the units of an IMAP server or an
+MTA for which mailha has no agent. jobs: cron, timers and path units, which start last.</longdesc>
+<shortdesc lang="en">which units of the site it runs</shortdesc>
+<content type="select" default="services">
+<option value="services" />
+<option value="mailserver" />
+<option value="mta" />
+<option value="jobs" />
+</content>
+</parameter>
+</parameters>
+<actions>
+<action name="start" timeout="180s" />
+<action name="stop" timeout="180s" />
+<action name="monitor" timeout="60s" interval="10s" />
+<action name="meta-data" timeout="10s" />
+<action name="validate-all" timeout="20s" />
+</actions>
+</resource-agent>
