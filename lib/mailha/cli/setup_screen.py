@@ -50,8 +50,8 @@ def show(terminal: Terminal, node: SiteNode, inventory: Inventory, listed: Conte
             ("Jobs", _units(unit for unit in units if unit.part == JOBS)),
             ("Data", _folded(inventory.directories)),
             ("Other disks", " ".join(inventory.volumes)),
-            ("Files", " ".join([*([] if before.units else ["/etc /usr/local"]), *files[:8],
-                                *([f"and {len(files) - 8} more"] if files[8:] else [])]))]
+            ("Files", " ".join([*([] if before.units else ["/etc /usr/local"]),
+                                *_counted(files)]))]
     if not units and not files and not inventory.directories:
         return False
     terminal.say(f"This is on {node.name} and is not the operating system, so it moves with the "
@@ -145,6 +145,15 @@ def _units(units: Iterable[SiteUnit]) -> str:
     return " ".join(unit.name.removesuffix(".service") + (
         f"({','.join(map(str, sorted(ports)))})" if (ports := ports_of(unit.listens)) else "")
         for unit in sorted(units))
+
+
+def _counted(paths: Sequence[str]) -> list[str]:
+    """Return paths; where a program's directory has many, only that and their number."""
+    tops: dict[str, list[str]] = {}
+    for path in paths:
+        tops.setdefault("/".join(path.split("/")[:4]), []).append(path)
+    return [" ".join(below) if len(below) < 3 else f"{top} ({len(below)} files)"
+            for top, below in tops.items()]
 
 
 def _folded(paths: Sequence[str]) -> str:

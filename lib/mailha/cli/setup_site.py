@@ -25,7 +25,7 @@ from mailha.site.model import Pair, Site
 from mailha.site.node import CommandFailed, SiteNode
 from mailha.site.places import is_within
 from mailha.site.survey import Survey
-from mailha.steps import alerts, cluster, corosync, drbd, rehearsal
+from mailha.steps import alerts, cluster, corosync, drbd, rehearsal, units
 from mailha.steps.corosync import CommonNetwork
 
 GENERAL_GROUP = "mail"
@@ -68,6 +68,7 @@ class SiteQuestions:
         """Return the pair as it is going to be. Raises errors.Failed for what is refused."""
         for node in self._nodes:
             node.ask(f"timeout {BOOT:.0f} systemctl is-system-running --wait", timeout=BOOT + 30)
+            units.resume(node)
         surveys = {node.name: survey.of_node(node) for node in self._nodes}
         active = self._original(surveys)
         standby = next(node for node in self._nodes if node is not active)
@@ -150,12 +151,12 @@ class SiteQuestions:
         site = self.inventory
         families = {unit.family for unit in site.units}
         ports = {port for unit in site.units for port in unit.ports}
-        units = [unit for unit in own.units if unit.family not in families
+        extra = [unit for unit in own.units if unit.family not in families
                  and unit.name not in {staying.name for staying in site.staying}]
-        self.conflicts = [unit.name for unit in units if unit.ports & ports]
+        self.conflicts = [unit.name for unit in extra if unit.ports & ports]
         paths = [path for path in own.directories if path != "/home"
                  and not is_within(path, [*site.directories, *survey.OF_POSTFIX])]
-        return listed._replace(local={standby.name: [*(unit.name for unit in units), *paths]})
+        return listed._replace(local={standby.name: [*(unit.name for unit in extra), *paths]})
 
     def _site(self, active: SiteNode, found: Survey, listed: Contents, address: Primitive,
               volumes: list[Volume]) -> Site:

@@ -119,6 +119,8 @@ class Settings:
             for each in service.below("inet_listener"):
                 port = int(each["port"] or _PORTS.get(each.name, 0))
                 tls = each["ssl"] == "yes" or each.name in ("imaps", "pop3s", "submissions")
+                if tls and self.all["ssl"] == "no":
+                    continue        # doveconf prints it, and Dovecot does not open it
                 speaks = "tls" if tls else "smtp" if protocol == "submission" else protocol
                 hosts = each["address"] or each["listen"] or self.all["listen"] or "*"
                 found += [Listening(speaks, host, port) for host in _hosts(hosts) if port]

@@ -48,7 +48,8 @@ def require_unbound(pair: Pair, inventory: Inventory) -> None:
     own, others = ([str(card.interface.ip) for card in corosync.cards(node)
                     if str(card.interface.ip) != pair.site.ip] for node in pair.nodes)
     files = pair.active.call(configuration.bound_files, listed=pair.site.contents.to_json(),
-                             others=others, timeout=configuration.SCAN)
+                             others=others, running=[unit.source for unit in inventory.units],
+                             timeout=configuration.SCAN)
     for unit in inventory.units:
         for socket in unit.listens:
             if socket.rpartition(":")[0] in own:

@@ -41,7 +41,8 @@ def fencing_steps(machine: Machine, site: Site, nodes: Sequence[SiteNode]
                   ) -> list[fencing.TryFencing]:
     """Return the test of each node's fencing. This machine is first in nodes, and restarts last."""
     by_name = {node.name: node for node in nodes}
-    return [fencing.TryFencing(machine, node, by_name, site.fencing[node.name])
+    return [fencing.TryFencing(machine, node, by_name, site.fencing[node.name],
+                               site.contents if node.name == site.active else None)
             for node in reversed(nodes)]
 
 

@@ -133,6 +133,12 @@ class PackageDatabase:
         self.packages = {name: package._replace(kind=kind) if package.source in chosen
                          else package for name, package in self.packages.items()}
 
+    def generators(self, path: str) -> list[Package]:
+        """Return the packages whose installation script names a file, and may have written it."""
+        return [package for name, package in self.packages.items()
+                if path not in self.owners and os.path.basename(path)
+                in self._text(f"{DPKG}/info/{name}.postinst")]
+
     def is_modified(self, path: str, status: os.stat_result) -> bool:
         """Return whether a program or library differs from what its package installed.
 

@@ -20,7 +20,7 @@ from mailha.services.contents import Contents
 from mailha.site import programs
 from mailha.site.model import Pair
 from mailha.site.node import BEFORE, KEY, KNOWN_HOSTS, SiteNode, remote, rsync
-from mailha.site.packages import matcher
+from mailha.site.packages import PackageDatabase, matcher
 from mailha.site.places import is_within
 from mailha.site.programs import Program
 from mailha.steps import corosync, units
@@ -56,15 +56,25 @@ def _texts(machine: Machine, listed: str) -> Iterator[tuple[str, bytes]]:
 
 
 @remote
-def bound_files(machine: Machine, listed: str, others: Sequence[str]) -> dict[str, str]:
+def bound_files(machine: Machine, listed: str, others: Sequence[str], running: Sequence[str]
+                ) -> dict[str, str]:
     """Return the files that have an address of this node and none of the other one, each with it.
+
+    running: the source packages with a unit of the site. What the installation of any other package
+    has written does not count: the administrator has not set it, and no service reads it.
     """
+    database = PackageDatabase(machine)
+
+    def is_leftover(path: str) -> bool:
+        sources = {package.source for package in database.generators(path)}
+        return bool(sources) and sources.isdisjoint(running)
+
     own = never.Identity("", never.gather(machine, [contents.parse(listed).address]).addresses)
     other = never.Identity("", others)
     # With a prefix length other than /32 it means a whole network.
     return {path: address for path, text in _texts(machine, listed)
             for address in [own.found_in(re.sub(rb"[\d.]+/(?!32)\d\d?\b", b"", text))]
-            if address and not other.found_in(text)}
+            if address and not other.found_in(text) and not is_leftover(path)}
 
 
 @remote

@@ -15,10 +15,11 @@ from typing import Mapping, Sequence
 from mailha import errors
 from mailha.check.fencing import TRIED
 from mailha.node.machine import Machine
+from mailha.services.contents import Contents
 from mailha.site import devices
 from mailha.site.devices import FencingDevice
 from mailha.site.node import DIRECTORY, CommandFailed, SiteNode, Unreachable, in_time
-from mailha.steps import bmc
+from mailha.steps import bmc, units
 from mailha.steps.step import Step
 
 FIRED = f"{DIRECTORY}/fired"
@@ -167,15 +168,16 @@ def finish(machine: Machine, hosts: Mapping[str, SiteNode]) -> bool:
 class TryFencing(Step):
     """Switch a node off and on by its fencing devices, and see that it is this node that restarts.
 
-    nodes: both, by name.
+    nodes: both, by name. listed: the site if it runs on this node; it is stopped first.
     """
 
     def __init__(self, machine: Machine, node: SiteNode, nodes: Mapping[str, SiteNode],
-                 several: Sequence[FencingDevice]) -> None:
+                 several: Sequence[FencingDevice], listed: Contents | None = None) -> None:
         super().__init__(node)
         self._machine = machine
         self._nodes = nodes
         self._devices = several
+        self._listed = listed
         self.place = place(several)
         self.title = f"restart by the fencing device {self.place}"
 
@@ -185,6 +187,9 @@ class TryFencing(Step):
 
     def apply(self) -> str:
         """Restart the node, and wait until it is back."""
-        fire(self._machine, self._nodes, self.node.name, self._devices)
+        with contextlib.ExitStack() as stack:
+            if self._listed is not None:
+                stack.enter_context(units.paused(self.node, self._listed))
+            fire(self._machine, self._nodes, self.node.name, self._devices)
         return f"{self.place} is the right one for {self.node.name}: it has restarted " \
             f"{self.node.name}, and not the other machine."

@@ -10,6 +10,9 @@ from mailha.steps.step import Step
 PLAN = f"{DIRECTORY}/plan.json"
 """The site that is being moved. Exists as long as the move is under way."""
 
+PAUSED = f"{DIRECTORY}/paused"
+"""The units that were stopped for the test of the original node's fencing."""
+
 BEGUN = f"{DIRECTORY}/begun"
 """The move has begun to copy. If it ends now, it is not resumed but taken back."""
 

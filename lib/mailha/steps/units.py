@@ -3,16 +3,17 @@
 
 from __future__ import annotations
 
+import contextlib
 import shlex
-from typing import Collection, Sequence
+from typing import Collection, Iterator, Sequence
 
 from mailha.node.machine import Machine
 from mailha.services import contents, guards
 from mailha.services.contents import JOBS, MTA, Contents
 from mailha.site import guarding
 from mailha.site.model import Pair
-from mailha.site.node import SiteNode, remote
-from mailha.steps.state import STOPPED, Uncommitted
+from mailha.site.node import SiteNode, Unreachable, remote
+from mailha.steps.state import PAUSED, STOPPED, Uncommitted
 from mailha.steps.step import Step
 
 STOP = 900.0
@@ -126,6 +127,32 @@ def note_running(node: SiteNode, listed: Contents) -> None:
     """Note the units for the way back. A job that runs now is left out, but not its timer."""
     active = running(node, [unit.name for unit in listed.units])
     node.write(STOPPED, "".join(f"{name}\n" for name in active))
+
+
+@contextlib.contextmanager
+def paused(node: SiteNode, listed: Contents) -> Iterator[None]:
+    """Have the single server stopped while its power is cut on purpose.
+
+    Redis, for one, keeps its latest changes in memory. If the caller dies and the node does not
+    restart, a timer starts the units again.
+    """
+    active = running(node, [unit.name for unit in listed.units])
+    node.write(PAUSED, "".join(f"{name}\n" for name in active))
+    node.ask(f"systemd-run --quiet --collect --unit=mailha-resume --on-active={STOP:.0f} "
+             f"systemctl start -- {shlex.join(active)}")
+    try:
+        stop(node, active)
+        yield
+    finally:
+        with contextlib.suppress(Unreachable):
+            resume(node)
+
+
+def resume(node: SiteNode) -> None:
+    """Start what paused() has stopped. A boot does not start a unit that is not enabled."""
+    if node.exists(PAUSED):
+        start(node, node.run(f"cat {PAUSED}").split())
+        node.run(f"rm {PAUSED}; systemctl stop mailha-resume.timer 2>/dev/null || :")
 
 
 class StopSingleServer(Uncommitted):

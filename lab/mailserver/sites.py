@@ -1,0 +1,135 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Whole mail sites as administrators build them: by apt, on a machine that runs.
+
+Both nodes get a package archive and no mail software. The script of a site runs on one of them.
+"""
+
+from __future__ import annotations
+
+from twonode.layer import Recipe
+
+PASSWORD = "s3cret"
+
+# The packages go into a repository on the node's own disk. One stays, for dpkg to install.
+_ARCHIVE = r"""
+mkdir -p /srv/debian; cd /srv/debian
+python3 - <<'END'
+import hashlib, pathlib, shutil, subprocess
+with open("Packages", "w") as index:
+    for number, deb in enumerate(sorted(pathlib.Path("/var/cache/layer").glob("*.deb"))):
+        name = f"{number}.deb"
+        shutil.copy(deb, name)
+        control = subprocess.check_output(["dpkg-deb", "--field", name], text=True)
+        index.write(f"{control}Filename: ./{name}\nSize: {deb.stat().st_size}\n"
+                    f"SHA256: {hashlib.sha256(deb.read_bytes()).hexdigest()}\n\n")
+        if not deb.name.startswith("nftables_"):
+            deb.unlink()
+END
+cd /
+"""
+_AS_INSTALLED = """
+rm /etc/systemd/system-preset/00-lab.preset
+echo 'deb [trusted=yes] file:/srv/debian ./' >/etc/apt/sources.list
+echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/quick
+apt-get --quiet=2 update
+apt-get --quiet=2 --yes --fix-broken install
+"""
+
+ARCHIVE = Recipe("archive", (
+    "nftables", "cron", "sudo", "postfix", "dovecot-imapd", "dovecot-lmtpd", "dovecot-sieve",
+    "opendkim", "redis-server", "memcached", "postsrsd", "exim4-daemon-light", "courier-imap",
+), before=_ARCHIVE, after=_AS_INSTALLED)
+"""The archive with the packages of all sites."""
+
+INSTALL = "DEBIAN_FRONTEND=noninteractive apt-get --quiet=2 --yes install >/dev/null"
+
+TOWN = f"""
+echo 'postfix postfix/main_mailer_type select Internet Site' | debconf-set-selections
+{INSTALL} cron postfix dovecot-imapd dovecot-lmtpd dovecot-sieve opendkim redis-server postsrsd
+useradd --uid 5000 --user-group --shell /usr/sbin/nologin vmail
+install -d -o vmail -g vmail /var/vmail /mnt/second /var/sieve /var/lib/dovecot/shared
+
+# Mail in two places, filters and shared folders beside it, and keys outside of /etc.
+mkdir -p /var/lib/keys /var/lib/dovecot/sieve/before
+echo 'keep;' >/var/lib/dovecot/sieve/before/all.sieve
+openssl ecparam -name prime256v1 -genkey | openssl pkey -out /var/lib/keys/private.pem
+openssl pkey -in /var/lib/keys/private.pem -pubout -out /var/lib/keys/public.pem
+for user in anna bert $(seq -f user%g 23) zoe; do
+    [ $user = zoe ] && top=/mnt/second || top=/var/vmail
+    echo "$user@town.example:{{PLAIN}}{PASSWORD}:5000:5000::$top/$user::" >>/etc/dovecot/users
+    echo "$user@town.example x" >>/etc/postfix/mailboxes
+done
+sed -i 's/^!include auth-system/#&/; s/^#\\(!include auth-passwdfile\\)/\\1/' \\
+    /etc/dovecot/conf.d/10-auth.conf
+cat >/etc/dovecot/local.conf <<'END'
+mail_location = maildir:~/Maildir
+mail_plugins = acl mail_crypt
+protocol lmtp {{
+  mail_plugins = acl mail_crypt sieve
+}}
+plugin {{
+  sieve = file:/var/sieve/%u/scripts;active=/var/sieve/%u/active.sieve
+  sieve_before = /var/lib/dovecot/sieve/before
+  acl = vfile
+  acl_shared_dict = file:/var/lib/dovecot/shared/list
+  mail_crypt_global_private_key = </var/lib/keys/private.pem
+  mail_crypt_global_public_key = </var/lib/keys/public.pem
+  mail_crypt_save_version = 2
+}}
+service lmtp {{
+  unix_listener /var/spool/postfix/private/dovecot-lmtp {{
+    user = postfix
+  }}
+}}
+END
+
+# A filter with its socket in the queue, and one with a secret that its package has made.
+install -d -o opendkim -g postfix -m 750 /var/spool/postfix/opendkim
+adduser --quiet postfix opendkim
+printf '%s\\n' 'Mode v' 'AlwaysAddARHeader yes' 'UserID opendkim' 'UMask 007' \\
+    'Socket local:/var/spool/postfix/opendkim/socket' 'PidFile /run/opendkim/opendkim.pid' \\
+    >/etc/opendkim.conf
+sed -i 's/^#\\?SRS_DOMAIN=.*/SRS_DOMAIN=town.example/' /etc/default/postsrsd
+
+# Postfix has the name of its node, and sends by a second instance that holds all mail back.
+sed 's/ alice$/ alice.town.example alice/' /etc/hosts >/run/hosts; cat /run/hosts >/etc/hosts
+postconf -e myhostname=alice.town.example mydestination=localhost inet_protocols=ipv4 \\
+    virtual_mailbox_domains=town.example virtual_mailbox_maps=texthash:/etc/postfix/mailboxes \\
+    virtual_transport=lmtp:unix:private/dovecot-lmtp smtpd_milters=unix:opendkim/socket \\
+    milter_default_action=tempfail 'relayhost=[127.0.0.1]:10026'
+postmulti -e init; postmulti -I postfix-out -e create
+postconf -c /etc/postfix-out -e master_service_disable= defer_transports=smtp inet_protocols=ipv4 \\
+    myhostname=out.town.example
+postconf -c /etc/postfix-out -MX smtp/inet
+postconf -c /etc/postfix-out -M '127.0.0.1:10026/inet=127.0.0.1:10026 inet n - n - - smtpd'
+postmulti -i postfix-out -e enable
+
+# A service and a job of the administrator's own.
+mkdir -p /opt/notices /var/lib/notices; echo 'open today' >/var/lib/notices/index.html
+printf '#!/bin/sh\\nexec python3 -m http.server -d /var/lib/notices 8080\\n' >/opt/notices/run
+chmod 755 /opt/notices/run
+printf '[Service]\\nExecStart=/opt/notices/run\\n[Install]\\nWantedBy=multi-user.target\\n' \\
+    >/etc/systemd/system/notices.service
+echo '* * * * * root hostname >/var/lib/notices/job' >/etc/cron.d/notices
+systemctl enable --quiet --now notices postfix@postfix-out
+systemctl restart opendkim postsrsd dovecot postfix@-
+"""
+"""Postfix and Dovecot with virtual users, and all that no search of their settings had found."""
+
+SCHOOL = f"""
+echo 'courier-base courier-base/webadmin-configmode boolean false' | debconf-set-selections
+{INSTALL} cron sudo exim4-daemon-light courier-imap
+for user in anna bert; do
+    adduser --quiet --disabled-password --gecos '' $user
+    runuser -u $user maildirmake /home/$user/Maildir
+    echo $user:{PASSWORD} | chpasswd
+done
+sed -i "s/^dc_eximconfig_configtype=.*/dc_eximconfig_configtype='internet'/
+    s/^dc_other_hostnames=.*/dc_other_hostnames='town.example'/
+    s/^dc_local_interfaces=.*/dc_local_interfaces=''/
+    s/^dc_localdelivery=.*/dc_localdelivery='maildir_home'/" /etc/exim4/update-exim4.conf.conf
+update-exim4.conf
+systemctl enable --quiet --now courier-authdaemon courier-imap courier-imap-ssl
+systemctl restart exim4
+"""
+"""Exim and Courier, for which mailha has no agents, with users of the system and mail in /home."""

@@ -1,0 +1,75 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""`mailha setup` with Exim and Courier, users of the system, and their mail in /home."""
+
+from __future__ import annotations
+
+import pytest
+
+from bare_machines import drill, letter_arrives, log_in, set_up_unattended
+from mailserver.sites import PASSWORD, SCHOOL
+from waiting import wait_for
+from whole_sites import check, sh, site, subjects, succeeds, switchover, wait_for_pair, words
+
+pytestmark = pytest.mark.matrix     # test_site_town shows a whole site
+
+ADMINISTRATOR = """
+adduser --quiet --disabled-password --gecos '' admin; adduser --quiet admin sudo
+ssh-keygen -q -t ed25519 -N '' -f /root/admin
+install -d -o admin -m 700 /home/admin/.ssh
+install -o admin -m 600 /root/admin.pub /home/admin/.ssh/authorized_keys
+printf 'Subject: old\\n\\nx\\n' | sendmail anna
+printf 'Subject: waiting\\n\\nx\\n' | exim4 -odq far@elsewhere.example
+"""
+
+
+@pytest.fixture(scope="module")
+def lab(image):
+    with site("u", SCHOOL + ADMINISTRATOR) as made:
+        yield made
+
+
+def logs_in(lab, node):
+    return succeeds(lab, "alice", "ssh -i /root/admin -o BatchMode=yes -o StrictHostKeyChecking=no "
+                    f"-o UserKnownHostsFile=/dev/null admin@{node} true")
+
+
+def test_setup_says_what_the_general_protection_lacks(lab):
+    done = set_up_unattended(lab)
+    assert done.returncode == 0 and "mailha has no agent for Courier" in words(done)
+    assert words(done).count("is stored in the mailbox") == 2
+    assert subjects(lab, "anna") == ["old"]
+    assert check(lab, "alice").returncode == 0
+
+
+def test_the_administrator_logs_in_on_both_nodes(lab):
+    assert logs_in(lab, "alice") and logs_in(lab, "bob")
+
+
+def test_mail_of_the_programs_of_the_standby_arrives(lab):
+    sh(lab, "bob", "printf 'Subject: a disk is failing\\n\\nx\\n' | sendmail anna@town.example")
+    wait_for("the message", lambda: "a disk is failing" in subjects(lab, "anna"))
+
+
+def test_new_users_passwords_and_the_queue_survive_a_power_cut(lab):
+    sh(lab, "alice", "adduser --quiet --disabled-password --gecos '' carl; "
+       f"runuser -u carl maildirmake /home/carl/Maildir; echo carl:{PASSWORD} | chpasswd; "
+       "echo bert:changed | chpasswd; sync")
+    wait_for("the new user on the standby", lambda: succeeds(lab, "bob", "id carl"))
+    drill(lab, "anna", PASSWORD, "--letter-to", "anna@town.example")
+    letter_arrives(lab, "welcome", "carl@town.example", "carl", PASSWORD)
+    log_in(lab, "bert", "changed")
+    assert "far@elsewhere.example" in sh(lab, "bob", "exim4 -bp")
+    wait_for_pair(lab)
+    assert logs_in(lab, "alice") and logs_in(lab, "bob")
+
+
+def test_a_dead_mail_server_is_restarted(lab):
+    sh(lab, "bob", "systemctl kill --signal=KILL courier-imap")
+    wait_for("Courier", lambda: subjects(lab, "carl") == ["welcome"])
+
+
+def test_a_shell_in_home_does_not_keep_the_mail_from_moving(lab):
+    sh(lab, "bob", "systemd-run --working-directory=/home/admin sleep 9999")
+    switchover(lab, "mail", "alice")
+    assert subjects(lab, "carl") == ["welcome"]
+    assert lab.online("alice") == {"alice", "bob"}

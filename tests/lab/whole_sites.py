@@ -1,0 +1,85 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A site on alice and an empty bob, and what the tests of a whole site do with them."""
+
+from __future__ import annotations
+
+import contextlib
+import imaplib
+import subprocess
+
+from bare_machines import ADDRESS, booted, let_in, log_in, machines
+from mailserver.sites import ARCHIVE, PASSWORD
+from twonode.lab import LabError
+from waiting import wait_for
+
+
+@contextlib.contextmanager
+def site(letter, script):
+    """Have two machines: alice with a site, and bob without mail software."""
+    with machines(letter, lambda node, disk: None, disks={"mail": 256}, layers=(ARCHIVE,)) as lab:
+        sh(lab, "alice", script)
+        let_in(lab)
+        yield lab
+
+
+def sh(lab, node, script):
+    """Return what a script prints; it must succeed."""
+    done = lab.execute(node, ["bash", "-euc", script], timeout=900, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout.strip()
+
+
+def succeeds(lab, node, script):
+    """Return whether a script succeeds; not on a node that is down."""
+    try:
+        return not lab.execute(node, ["bash", "-euc", script], timeout=120, check=False).returncode
+    except (LabError, subprocess.TimeoutExpired, OSError):
+        return False
+
+
+def words(done):
+    """Return all that a command has said, on one line."""
+    return " ".join((done.stdout + done.stderr).split())
+
+
+def check(lab, node):
+    """Return `mailha check` of a node."""
+    return lab.execute(node, ["mailha", "check"], timeout=120, check=False)
+
+
+def subjects(lab, user, address=ADDRESS):
+    """Return the subjects in the inbox of a user, None while the server does not answer."""
+    try:
+        client = log_in(lab, user, PASSWORD, address)
+        count = int(client.select("INBOX")[1][0])
+        headers = client.fetch("1:*", "(BODY.PEEK[HEADER.FIELDS (SUBJECT)])")[1] if count else []
+    except (OSError, imaplib.IMAP4.error):
+        return None
+    return sorted(part[1].decode().partition(":")[2].strip() for part in headers
+                  if isinstance(part, tuple))
+
+
+def wait_for_site(lab, node):
+    """Return when the whole site runs on a node. Its jobs start last."""
+    wait_for(f"the site on {node}", lambda: succeeds(
+        lab, node, f"crm_mon -1 | grep -c 'site_jobs.*Started {node}'"))
+
+
+def power_cut(lab, node, other):
+    """Cut the power of the active node, and return when the other one has the site."""
+    lab.poweroff(node)
+    wait_for_site(lab, other)
+
+
+def wait_for_pair(lab):
+    """Return when both nodes are up and in the cluster."""
+    for node in lab.plan.nodes:
+        wait_for(f"the boot of {node}", lambda: booted(lab, node))
+    wait_for("both nodes online", lambda: lab.online("bob") == {"alice", "bob"})
+
+
+def switchover(lab, group, node):
+    """Move the site to a node, as an administrator does with Pacemaker's commands."""
+    sh(lab, node, f"crm_resource -r {group} --move -N {node}; crm_resource --wait; "
+       f"crm_resource -r {group} --clear")
+    wait_for_site(lab, node)
