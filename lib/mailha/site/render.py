@@ -90,7 +90,7 @@ class Patch:
                            **({"provider": provider[0]} if provider else {}), type=kind)
         self.pairs(element, "instance_attributes", resource.parameters)
         self.pairs(element, "meta_attributes", resource.meta)
-        listing = self.add(element, "operations")
+        listing = etree.SubElement(element, "operations")
         for words in resource.operations:
             name, *settings = words.split()
             values = {"interval": "0s", **dict(word.split("=") for word in settings)}
