@@ -23,13 +23,15 @@ Requires:       resource-agents
 Requires:       rsync
 Recommends:     openssh-clients
 Recommends:     python3-cryptography
+Recommends:     python3-lxml
 Recommends:     python3-pexpect
 
 %description
 Resource agents and fence agents that keep a mail server available on two or
 more nodes: when one dies, another takes over, and no mail that was
 acknowledged is lost or damaged. They are made for Dovecot, Cyrus, Kopano and
-BlueMind.
+BlueMind. "mailha setup", which needs python3-lxml, moves a whole site with
+these or any other mail server into a cluster.
 
 Nothing starts without fencing that works, over a disk that is not mounted, on
 storage that ruins mail, or with software that is older than the data.
