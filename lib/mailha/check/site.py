@@ -31,7 +31,8 @@ class SiteFacts:
 
     digest: of its list of what moves, "" if it has none. unguarded: units that could start there
     without the cluster. units, directories, files: what is not the operating system and does not
-    move. bound: listeners on an address of this node alone.
+    move. gone: units of the list that are removed or masked. bound: listeners on an address of this
+    node alone.
     """
 
     digest: str = ""
@@ -39,6 +40,7 @@ class SiteFacts:
     units: list[str] = field(default_factory=list)
     directories: list[str] = field(default_factory=list)
     files: list[str] = field(default_factory=list)
+    gone: list[str] = field(default_factory=list)
     bound: list[str] = field(default_factory=list)
 
 
@@ -68,6 +70,9 @@ def collect(machine: Machine, cib: Cib, node: str) -> SiteFacts:
                    and (unit.enabled or not unit.triggered and (
                        unit.daemon or not unit.name.endswith(".service")))
                    and not any(product.runs_unit(unit.name) for product in products)]
+    absent = known.intersection(site.guarded) - {unit.name for unit in inventory.units}
+    facts.gone = [name for name, unit in machine.systemd.units(sorted(absent)).items()
+                  if unit.load != "loaded"]
     facts.directories = inventory.directories
     facts.files = [path for path in inventory.files if path not in site.files]
     own = never.gather(machine, [site.address]).addresses
@@ -88,6 +93,10 @@ def examine(facts: Mapping[str, SiteFacts]) -> Iterator[Finding]:
                           f"{'does' if len(said.units) == 1 else 'do'} not move with the mail",
                           "After a failover users miss what that does, or it has other data.",
                           BY_SETUP, node)
+        if said.gone:
+            yield Finding("site-service", WARNING, f"{listed(said.gone)} is removed or masked on "
+                          f"{node}, and still in the list of what moves",
+                          "The other node starts it after a failover.", BY_SETUP, node)
         if said.directories:
             yield Finding("site-data", WARNING, f"{listed(said.directories)} "
                           f"{'is' if len(said.directories) == 1 else 'are'} on the own disk of "

@@ -75,14 +75,17 @@ def ask(questions: Questions, node: SiteNode, inventory: Inventory, *, settled: 
              for name in (unit.name, unit.name.removesuffix(".service"), unit.package) if name}
 
     def trouble(text: str) -> str:
-        return next((f"{node.name} has no '{word}'" for word in _words(text)
+        return next((f"{node.name} has no '{word}'" for word in _words(text.replace("+/", "/"))
                      if not (node.exists(word) if word.startswith("/") else word in names
                              or word in inventory.packages)), "")
 
-    stays = _words(questions.ask(MACHINE, "what of this belongs to the machine and stays on it, "
-                                 "such as a monitoring agent or a backup disk; names or paths",
-                                 NOTHING, trouble, settled=settled))
-    both, moves = [], _words(questions.given(MOVE).get("", ""))
+    named = _words(questions.ask(MACHINE, "what of this belongs to the machine and stays on it, "
+                                 "such as a monitoring agent or a backup disk; names or paths "
+                                 "(+PATH adds a directory that moves)", NOTHING, trouble,
+                                 settled=settled))
+    stays, both = [word for word in named if not word.startswith("+/")], []
+    moves = [*(word[1:].rstrip("/") for word in named if word not in stays),
+             *_words(questions.given(MOVE).get("", ""))]
     # The names in a file of answers have lost their capitals.
     spelling = {name.lower(): name for name in names}
     for name, answer in questions.given(EARLIER).items():
@@ -93,7 +96,7 @@ def ask(questions: Questions, node: SiteNode, inventory: Inventory, *, settled: 
     for path in moves:
         if path.count("/") < 2 or not node.test(f"[ -d '{path}' ] && [ ! -L '{path}' ]"):
             raise errors.Failed(f"{MOVE}: {path} is no directory of a service on {node.name}",
-                                remedy="correct it in the file of --answers")
+                                remedy="correct the answer")
     return Exceptions(stays, both, moves)
 
 

@@ -15,7 +15,7 @@ from mailha.cli.setup_fencing import FencingQuestions
 from mailha.cli.terminal import Terminal
 from mailha.mariadb.product import PRODUCT as MARIADB
 from mailha.node.machine import Machine
-from mailha.operations import preflight
+from mailha.operations import move, preflight
 from mailha.postfix.product import PRODUCT as POSTFIX
 from mailha.product import Primitive, Volume
 from mailha.services.contents import MAILSERVER, MTA, Contents
@@ -128,10 +128,12 @@ class SiteQuestions:
         server = first.products[0]
         listed = Contents(server or GENERAL_GROUP, server,
                           nodes=sorted(node.name for node in self._nodes))
-        if not self._settled or self._ask.is_unattended:
+        # After a move that has failed, another answer may be the remedy.
+        settled = self._settled and not active.exists(move.CAUSE)
+        if not settled or self._ask.is_unattended:
             setup_screen.show(self._terminal, active, first.inventory,
                               survey.contents(first, listed, {}))
-        answers = setup_screen.ask(self._ask, active, first.inventory, settled=self._settled)
+        answers = setup_screen.ask(self._ask, active, first.inventory, settled=settled)
         self._stays = answers.stays
         try:
             found = survey.of_node(active, strict=True, **answers._asdict())

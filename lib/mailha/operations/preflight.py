@@ -18,7 +18,7 @@ from mailha.steps import configuration, corosync
 
 TOOLS = {"corosync": "corosync", "cibadmin": "pacemaker-cli-utils", "mailha": "mailha",
          "mkfs.ext4": "e2fsprogs", "lsblk": "util-linux", "ip": "iproute2", "rsync": "rsync",
-         "ssh": "openssh-client"}
+         "ssh": "openssh-client", "ping": "iputils-ping"}
 """Programs that each machine needs, and Debian's packages with them."""
 
 

@@ -13,6 +13,7 @@ from mailha.services.contents import FILE
 from mailha.site.devices import BMC_PASSWORD, PASSWORD
 from mailha.site.node import BEFORE, SiteNode
 from mailha.steps import corosync, drbd
+from mailha.steps.configuration import OVERWRITTEN
 from mailha.steps.state import COMMITTED
 
 OURS = "^# Made by 'mailha setup'"
@@ -23,7 +24,7 @@ def undo(hosts: Sequence[SiteNode]) -> None:
     """Take back cluster, mirrored disks and password. Raises errors.Failed if the mail has moved.
 
     A disk keeps its new file system, and the copy of the mail that may be there. The standby keeps
-    the users, packages and configuration that it has got.
+    the users, packages and configuration that it has got, and with the latter its guards.
     """
     for host in hosts:
         if move.is_under_way(host):
@@ -39,7 +40,8 @@ def undo(hosts: Sequence[SiteNode]) -> None:
     for host, other in zip(hosts, hosts[::-1]):
         host.run(f"""ours() {{ grep -qs "{OURS}" "$1"; }}
 mailha sync pair {other.name} --remove >/dev/null 2>&1 || :
-mailha guards off --all >/dev/null
+# With the site's configuration the standby would run the site's jobs a second time.
+[ -e {OVERWRITTEN} ] || mailha guards off --all >/dev/null
 if ours {drbd.FILE}; then
     if drbdadm status {drbd.NAME} >/dev/null 2>&1; then
         drbdadm secondary {drbd.NAME} >&2

@@ -43,9 +43,11 @@ T = TypeVar("T")
 Function = TypeVar("Function", bound=Callable[..., Any])
 
 PACKAGES = {
-    "zypper": {"pacemaker-cli-utils": "pacemaker-cli", "openssh-client": "openssh-clients"},
+    "zypper": {"pacemaker-cli-utils": "pacemaker-cli", "openssh-client": "openssh-clients",
+               "iputils-ping": "iputils"},
     "dnf": {"pacemaker-cli-utils": "pacemaker-cli", "openssh-client": "openssh-clients",
-            "iproute2": "iproute", "crmsh": "pcs", "drbd-utils": "drbd9x-utils"}}
+            "iproute2": "iproute", "crmsh": "pcs", "drbd-utils": "drbd9x-utils",
+            "iputils-ping": "iputils"}}
 """By package manager, the packages that have another name than on Debian."""
 
 

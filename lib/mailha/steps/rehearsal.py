@@ -153,8 +153,8 @@ class Rehearse(Uncommitted):
         self._copy.rehearsals.append((begin, data.clock(self.node)))
         self._compare()
         listeners = sum(len(ports_of(unit.listens)) for unit in self.site.contents.units)
-        return f"{listeners} ports listen; {sum(before.values())} messages in {len(before)} " \
-            f"mailboxes{result}"
+        return f"ports: {listeners}, mailboxes: {len(before)}, messages: {sum(before.values())}" \
+            f"{result}"
 
     def _lock_out(self) -> None:
         allowed = " ".join(["localhost", *dict.fromkeys(self._findings.allowed)])
@@ -207,8 +207,8 @@ systemctl daemon-reload""", timeout=units.RELOAD)
             raise errors.Failed(
                 f"{name} has {self._findings.counts[name]} messages on {first} and {here} "
                 f"{self.node.name}" + (f" ({len(differing)} differ)" if differing[1:] else ""),
-                remedy="if that mail is in a directory that does not move, name it with 'move:' in "
-                       "the file of --answers")
+                remedy="if that mail is in a directory that does not move, add it at the question "
+                       "about the machine as +PATH, or with 'move:' in the file of --answers")
 
     def _send_test(self, seen: dict[str, Any]) -> str:
         """Send a message through all filters; return what became of it, for the administrator."""
