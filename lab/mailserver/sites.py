@@ -22,7 +22,7 @@ with open("Packages", "w") as index:
         control = subprocess.check_output(["dpkg-deb", "--field", name], text=True)
         index.write(f"{control}Filename: ./{name}\nSize: {deb.stat().st_size}\n"
                     f"SHA256: {hashlib.sha256(deb.read_bytes()).hexdigest()}\n\n")
-        if not deb.name.startswith("nftables_"):
+        if not deb.name.startswith("sudo_"):
             deb.unlink()
 END
 cd /
@@ -32,14 +32,14 @@ rm /etc/systemd/system-preset/00-lab.preset
 echo 'deb [trusted=yes] file:/srv/debian ./' >/etc/apt/sources.list
 echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/quick
 apt-get --quiet=2 update
-apt-get --quiet=2 --yes --fix-broken install
 """
 
-ARCHIVE = Recipe("archive", (
-    "nftables", "cron", "sudo", "postfix", "dovecot-imapd", "dovecot-lmtpd", "dovecot-sieve",
-    "opendkim", "redis-server", "memcached", "postsrsd", "exim4-daemon-light", "courier-imap",
-), before=_ARCHIVE, after=_AS_INSTALLED)
-"""The archive with the packages of all sites."""
+FOR_TOWN = Recipe("town", (
+    "sudo", "nftables", "cron", "postfix", "dovecot-imapd", "dovecot-lmtpd", "dovecot-sieve",
+    "opendkim", "redis-server", "memcached", "postsrsd"), before=_ARCHIVE, after=_AS_INSTALLED)
+FOR_SCHOOL = Recipe("school", ("sudo", "cron", "exim4-daemon-light", "courier-imap"),
+                    before=_ARCHIVE, after=_AS_INSTALLED)
+"""The archive of each site."""
 
 INSTALL = "DEBIAN_FRONTEND=noninteractive apt-get --quiet=2 --yes install >/dev/null"
 
@@ -118,7 +118,7 @@ systemctl restart opendkim postsrsd dovecot postfix@-
 
 SCHOOL = f"""
 echo 'courier-base courier-base/webadmin-configmode boolean false' | debconf-set-selections
-{INSTALL} cron sudo exim4-daemon-light courier-imap
+{INSTALL} cron exim4-daemon-light courier-imap
 for user in anna bert; do
     adduser --quiet --disabled-password --gecos '' $user
     runuser -u $user maildirmake /home/$user/Maildir

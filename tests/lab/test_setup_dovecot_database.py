@@ -10,7 +10,7 @@ from bare_machines import drill, let_in, machines, set_up_unattended
 from dovecot_site import PASSWORD
 from mailserver.recipe import DOVECOT
 
-pytestmark = pytest.mark.matrix     # test_setup_dovecot shows the setup, and the drill
+pytestmark = pytest.mark.matrix     # test_site_town shows a whole site
 
 USER = "anna@town.example"
 
@@ -32,7 +32,7 @@ def test_the_database_starts_before_dovecot_on_both_nodes(lab):
     group = lab.execute("alice", ["crm_resource", "--resource", "dovecot", "--query-xml"],
                         timeout=60).stdout
     assert 0 < group.find('id="mysqld"') < group.find('id="dovecot_imapd"')
-    assert "/var/vmail_index" in group
+    lab.execute("alice", ["mountpoint", "/var/vmail_index"], timeout=60)
     checked = lab.execute("alice", ["mailha", "check"], timeout=60, check=False)
     assert checked.returncode == 0, checked.stdout
     assert " s  MariaDB\n" in drill(lab, USER, PASSWORD)

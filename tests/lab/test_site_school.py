@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from bare_machines import drill, letter_arrives, log_in, set_up_unattended
-from mailserver.sites import PASSWORD, SCHOOL
+from mailserver.sites import FOR_SCHOOL, PASSWORD, SCHOOL
 from waiting import wait_for
 from whole_sites import check, sh, site, subjects, succeeds, switchover, wait_for_pair, words
 
@@ -24,7 +24,7 @@ printf 'Subject: waiting\\n\\nx\\n' | exim4 -odq far@elsewhere.example
 
 @pytest.fixture(scope="module")
 def lab(image):
-    with site("u", SCHOOL + ADMINISTRATOR) as made:
+    with site("u", FOR_SCHOOL, SCHOOL + ADMINISTRATOR) as made:
         yield made
 
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from bare_machines import ADDRESS, let_in, letter_arrives, set_up_unattended
-from mailserver.sites import INSTALL, PASSWORD, TOWN
+from mailserver.sites import FOR_TOWN, INSTALL, PASSWORD, TOWN
 from waiting import wait_for
 from whole_sites import (check, power_cut, sh, site, subjects, succeeds, switchover, wait_for_pair,
                          words)
@@ -29,7 +29,7 @@ SRS = "postmap -q a@far.example tcp:127.0.0.1:10001"
 
 @pytest.fixture(scope="module")
 def lab(image):
-    with site("t", TOWN + IN_USE) as made:
+    with site("t", FOR_TOWN, TOWN + IN_USE) as made:
         wait_for("the queued message", lambda: succeeds(made, "alice", WAITING))
         sh(made, "bob", TAKEN_ID.format(sh(made, "alice", "id -u dovecot")))
         yield made
@@ -48,7 +48,7 @@ def refused(lab, *answers):
     assert sh(lab, "alice", WAITING) == "1"
     assert sh(lab, "alice", "cat /etc/postfix/*.cf /etc/redis/redis.conf | sha256sum") == before
     for node in lab.plan.nodes:
-        assert sh(lab, node, f"ip -o address show to {ADDRESS}; findmnt -S /dev/san-mail || :") == ""
+        assert not sh(lab, node, f"ip -o address show to {ADDRESS}; findmnt -S /dev/san-mail || :")
     return words(done)
 
 
@@ -94,6 +94,7 @@ def test_a_version_that_the_standby_cannot_get_is_refused_before_any_change(lab)
 
 @pytest.mark.matrix
 def test_a_closed_firewall_of_the_standby_ends_with_the_single_server(lab):
+    sh(lab, "bob", f"{INSTALL} nftables")
     sh(lab, "bob", "nft add table inet own; "
        "nft add chain inet own in '{ type filter hook input priority 0; }'; "
        "nft add rule inet own in iifname != lo tcp dport 993 drop")
@@ -181,7 +182,8 @@ def test_a_service_that_stays_down_is_reported_and_the_mail_moves_without_it(lab
 
 @pytest.mark.matrix
 def test_a_new_service_is_a_finding_and_setup_takes_it_in_while_the_mail_runs(lab):
-    sh(lab, "alice", f"{INSTALL} memcached; mkdir /var/lib/counter; echo 7 >/var/lib/counter/value; "
+    sh(lab, "alice", f"{INSTALL} memcached; mkdir /var/lib/counter; "
+       "echo 7 >/var/lib/counter/value; "
        "printf '[Service]\\nWorkingDirectory=/var/lib/counter\\nExecStart=python3 -m http.server "
        "8081\\n[Install]\\nWantedBy=multi-user.target\\n' >/etc/systemd/system/counter.service; "
        "systemctl enable --now counter")

@@ -8,15 +8,15 @@ import imaplib
 import subprocess
 
 from bare_machines import ADDRESS, booted, let_in, log_in, machines
-from mailserver.sites import ARCHIVE, PASSWORD
+from mailserver.sites import PASSWORD
 from twonode.lab import LabError
 from waiting import wait_for
 
 
 @contextlib.contextmanager
-def site(letter, script):
+def site(letter, archive, script):
     """Have two machines: alice with a site, and bob without mail software."""
-    with machines(letter, lambda node, disk: None, disks={"mail": 256}, layers=(ARCHIVE,)) as lab:
+    with machines(letter, lambda node, disk: None, disks={"mail": 256}, layers=(archive,)) as lab:
         sh(lab, "alice", script)
         let_in(lab)
         yield lab

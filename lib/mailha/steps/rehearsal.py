@@ -42,13 +42,14 @@ class Findings:
 
     reached: the standard ports at which the standby reaches the single server. allowed: the
     addresses that are not locked out. recipients: addresses that the single server accepts; none if
-    no test message may be sent. seen: by node, what is compared. counts: the messages of each user
-    when the last node was stopped.
+    no test message may be sent. single: the banners and certificates of the single server. seen: by
+    node, what is compared. counts: the messages of each user when the last node was stopped.
     """
 
     reached: list[int] = field(default_factory=list)
     allowed: list[str] = field(default_factory=list)
     recipients: list[str] = field(default_factory=list)
+    single: dict[str, str] = field(default_factory=dict)
     seen: dict[str, dict[str, Any]] = field(default_factory=dict)
     counts: dict[str, int] = field(default_factory=dict)
 
@@ -99,6 +100,8 @@ class Baseline(Uncommitted):
         ports = sorted(_ports(site).intersection(observation.STANDARD))
         findings.reached = self.pair.standby.call(observation.reachable, address=self._address,
                                                   ports=ports)
+        findings.single = self.node.call(observation.banners, address=self._address, ports=ports,
+                                         timeout=4 * observation.ANSWER)
         findings.recipients = self.node.call(
             messages.recipients, server=listed.server, address=self._address,
             directories=list(listed.mounts), timeout=messages.LISTING)
@@ -253,11 +256,19 @@ systemctl daemon-reload""", timeout=units.RELOAD)
         if first is not None and second is not None:
             differences = [f"{what}: '{value}' on {self.pair.active.name}, "
                            f"'{second.get(what, 'none')}' on {self.pair.standby.name}"
-                           for what, value in first.items() if second.get(what) != value]
+                           for what, value in first.items() if second.get(what) != value
+                           and not _is_generated(what, self._findings.single.get(what), value,
+                                                 second.get(what))]
             if differences:
                 raise errors.Failed(f"the nodes differ in {'; '.join(differences[:3])}",
                                     remedy="look for a setting that depends on the node's name, or "
                                            "for a file that belongs to the machine")
+
+
+def _is_generated(what: str, *values: str | None) -> bool:
+    """Return whether a server shows a new certificate at each start, as Exim without one does."""
+    return what.startswith("the certificate") and "none" not in values \
+        and len(set(filter(None, values))) == len(values)
 
 
 def require_listeners(node: SiteNode, listed: Contents) -> None:

@@ -1,0 +1,84 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A pair that an earlier release has made runs on unchanged, and converts when asked."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+import pytest
+
+import dovecot_site
+from bare_machines import let_in, letter_arrives, machines, set_up_unattended
+from mailserver.sites import FOR_TOWN, INSTALL, PASSWORD
+from waiting import wait_for
+from whole_sites import check, power_cut, sh, subjects, wait_for_pair, words
+
+pytestmark = pytest.mark.matrix     # test_site_town shows a whole site
+
+RELEASED = "7455e9c"
+LIBRARY = "/usr/lib/ocf/lib"
+ANNA = "anna@town.example"
+
+# That release wants the packages on both machines. It asks nothing about a service that runs on
+# both, whatever data it has.
+PACKAGES = f"{INSTALL} cron postfix dovecot-imapd dovecot-lmtpd redis-server"
+
+MAIL = "systemctl show --property=MainPID --value dovecot postfix@-"
+CONFIGURATION = "cibadmin --query --scope resources; cibadmin --query --scope constraints"
+
+
+@pytest.fixture(scope="module")
+def lab(image):
+    """A pair of the earlier release, after the update of the package."""
+    archive = subprocess.run(["git", "-c", "safe.directory=*", "-C", Path(__file__).parents[2],
+                              "archive", f"{RELEASED}:lib", "mailha"], stdout=subprocess.PIPE,
+                             check=True).stdout
+    with machines("v", lambda node, disk: None, disks={"mail": 256}, layers=(FOR_TOWN,)) as made:
+        for node in made.plan.nodes:
+            made.copy_in(node, "/run/old.tar", archive)
+            sh(made, node, f"{PACKAGES}; cd {LIBRARY}; mv mailha new; tar -xf /run/old.tar")
+        sh(made, "alice", dovecot_site.VIRTUAL + dovecot_site.OLD_LETTER)
+        let_in(made)
+        assert set_up_unattended(made).returncode == 0
+        for node in made.plan.nodes:
+            sh(made, node, f"cd {LIBRARY}; mv mailha old; mv new mailha; rm -r old")
+        sh(made, "alice", "redis-cli set learnt alice; "
+           "mkdir /var/lib/keys; echo k >/var/lib/keys/k")
+        sh(made, "bob", "redis-cli set learnt bob; redis-cli save")
+        yield made
+
+
+def test_an_update_and_the_old_answers_change_nothing(lab):
+    before = sh(lab, "alice", f"{MAIL}; {CONFIGURATION}")
+    done = set_up_unattended(lab)
+    assert done.returncode == 0 and "Dovecot is set up in this cluster" in words(done)
+    assert sh(lab, "alice", f"{MAIL}; {CONFIGURATION}") == before
+    letter_arrives(lab, "updated", ANNA, ANNA, PASSWORD)
+    assert check(lab, "alice").returncode == 0
+
+
+def test_the_conversion_adds_resources_and_ends_with_a_switchover(lab):
+    group = sh(lab, "alice", "cibadmin --query --xpath //group")
+    asked = set_up_unattended(lab, "convert: yes")
+    sh(lab, "bob", next(line for line in asked.stdout.splitlines() if "--join" in line))
+    done = set_up_unattended(lab, "convert: yes")
+    assert done.returncode == 0 and "It runs on bob" in words(done)
+    assert sh(lab, "bob", "cibadmin --query --xpath //group") == group
+    assert sh(lab, "alice", "journalctl -u dovecot | grep -c 'Started dovecot'") \
+        == sh(lab, "alice", "journalctl -u dovecot | grep -c 'Stopped dovecot'")
+    assert subjects(lab, ANNA) == ["from before", "updated"]
+    assert sh(lab, "bob", "redis-cli get learnt; cat /var/lib/keys/k") == "alice\nk"
+    assert sh(lab, "bob", "ls /var/lib/redis.before-mailha") == "dump.rdb"
+    wait_for("a clean check", lambda: check(lab, "bob").returncode == 0)
+
+
+def test_the_whole_site_of_a_converted_pair_survives_a_power_cut(lab):
+    sh(lab, "bob", "redis-cli set learnt later; adduser --quiet --disabled-password --gecos '' "
+       "--no-create-home carl; sync")
+    wait_for("the new user on the standby", lambda: "carl" in sh(lab, "alice", "cat /etc/passwd"))
+    power_cut(lab, "bob", "alice")
+    letter_arrives(lab, "converted", ANNA, ANNA, PASSWORD)
+    assert sh(lab, "alice", "redis-cli get learnt") == "later"
+    wait_for_pair(lab)
+    wait_for("a clean check", lambda: check(lab, "alice").returncode == 0)
