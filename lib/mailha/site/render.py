@@ -194,7 +194,7 @@ def new_pair(site: Site, *, old: bool) -> Patch:
     if site.recipient:
         alert = patch.add("alerts", "alert", ALERT, path=ALERT_PROGRAM)
         patch.pairs(alert, "instance_attributes", {"service": site.server[-1].name})
-        patch.add(alert, "recipient", f"{ALERT}-recipient", value=site.recipient)
+        patch.add(alert, "recipient", f"{ALERT}-recipient-1", value=site.recipient)
     patch.pairs("rsc_defaults", "meta_attributes", DEFAULTS, "rsc-options")
     return patch
 
