@@ -12,7 +12,7 @@ from failover.products import buddies
 
 from mailha.cyrus import checks, cyrusconf, imapd
 from mailha.cyrus.checks import Claim
-from mailha.postfix.product import PRODUCT
+from mailha.site import programs
 
 FOLDER = EXAMPLES / "cyrus-buddies"
 ROOT = "/usr/local/cyrus-server1"
@@ -83,8 +83,8 @@ def test_disk_tree_address_and_name_of_an_instance_have_one_number(name: str) ->
         assert text(name).count(f"ip=203.0.113.11{number}") == 2
 
 
-def test_the_standby_node_sends_its_letters_as_after_a_setup() -> None:
-    script = PRODUCT.settle("203.0.113.100")
+def test_the_standby_node_sends_its_mail_as_after_a_setup() -> None:
+    script = programs.POSTFIX.standby.replace("$address", "203.0.113.100")
     for name in ("main.cf", "master.cf"):
         example = (EXAMPLES / f"cyrus-shared-storage/nodes/standby-{name}").read_text()
         assert re.sub(r"^#.*\n", "", example, flags=re.M) in script
