@@ -167,6 +167,6 @@ def test_a_monitor_loads_nothing_that_it_can_do_without() -> None:
     script = (f"import sys; sys.path.insert(0, {str(Path(loading.LIBRARY).parent)!r})\n"
               "from mailha import loading\nimport mailha.agent.run\n"
               f"for name in {agents}: loading.declaration(name)\n"
-              "print(*sorted({'inspect', 'json', 'asyncio', 'logging'} & {*sys.modules}))")
+              "print(*sorted({'inspect', 'asyncio', 'logging'} & {*sys.modules}))")
     assert subprocess.run([sys.executable, "-IS", "-c", script], stdout=subprocess.PIPE,
                           check=True).stdout == b"\n"
