@@ -18,7 +18,7 @@ from mailha.cluster.cib import QUERY
 from mailha.node.commands import Children, ChildTimedOut, Finished
 from mailha.prove import proof
 from mailha.prove.proof import Proof, ProofFinding
-from mailha.setup.host import KEY
+from mailha.site.node import KEY
 from mailha.sync import peers, ssh
 from mailha.sync.peers import Peer
 

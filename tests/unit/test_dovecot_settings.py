@@ -3,19 +3,15 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-
 import pytest
 from fake_machine import FakeMachine
 
 from mailha import errors
 from mailha.cluster import cib
-from mailha.dovecot import doveconf, places, userdb
+from mailha.dovecot import doveconf, places
 from mailha.dovecot.doveconf import Certificate, Settings
 from mailha.dovecot.examination import dangers
 from mailha.dovecot.mailserver import disk_of
-from mailha.dovecot.product import tops
-from mailha.node.commands import Children
 from mailha.services.service import Listening
 
 # As printed for the same site by 2.3.19.1 and 2.4.1, without what nobody asks for.
@@ -143,7 +139,6 @@ def test_both_releases_say_the_same_of_a_site(settings):
     assert settings.certificates() == [Certificate("/etc/ssl/mail.pem", "/etc/ssl/mail.key", "")]
     assert settings.user_files() == ["/etc/dovecot/users"]
     assert places.homes(settings) == ["/srv/vmail"]
-    assert places.scripts(settings) == ["/var/lib/sieve/before.sieve"]
     assert sorted(places.of_settings(settings)) == ["/srv/alt", "/srv/index", "/srv/public"]
     assert not dangers(settings)
 
@@ -209,18 +204,3 @@ def test_the_record_of_the_last_release_lies_on_the_first_disk_before_dovecot():
         {dovecot}</group></resources></configuration>""".encode())
     assert disk_of(found, "dovecot_imapd") == "/srv/mail"
     assert disk_of(found, "other") == ""
-
-
-def test_the_place_of_a_mailbox_moves_that_the_first_letter_makes(tmp_path, monkeypatch):
-    """Setup moved the indexes alone, and the letters stayed on the machine that died."""
-    for name in ("vmail", "vmail_index"):
-        (tmp_path / "var" / name).mkdir(parents=True)
-    home = {"home": "/var/vmail/anna"}
-    monkeypatch.setattr(userdb, "names", lambda *_: ["anna"])
-    monkeypatch.setattr(userdb, "find", lambda *_: home)
-    machine = SimpleNamespace(root=str(tmp_path), children=Children())
-    settings = Settings("mail_location = sdbox:~/sdbox:INDEX=/var/vmail_index/%u\n")
-    assert tops(machine, settings) == ["/var/vmail", "/var/vmail_index"]
-    home["home"] = "/srv/anna"
-    with pytest.raises(errors.Failed, match="nobody has mail yet"):
-        tops(machine, settings)

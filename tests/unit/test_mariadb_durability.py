@@ -72,10 +72,10 @@ def test_setup_moves_the_logs_that_belong_to_the_database():
     machine = node("log_bin=/var/log/mysql/mysql-bin.log\nsync_binlog=1\n"
                    "innodb_log_group_home_dir=/ssd/redo/")
     machine.files.put("/var/lib/mysql/kopano/users.ibd", b"")
-    assert PRODUCT.move(machine).directories == ["/var/lib/mysql", "/var/log/mysql", "/ssd/redo"]
+    assert PRODUCT.databases(machine) == ["/var/lib/mysql", "/var/log/mysql", "/ssd/redo"]
     machine.files.put("/var/lib/mysql/kopano/mail.isl", b"/ssd/kopano/mail.ibd")
     with pytest.raises(errors.Failed, match="the table kopano.mail has a DATA DIRECTORY"):
-        PRODUCT.move(machine)
+        PRODUCT.databases(machine)
 
 
 @pytest.mark.parametrize("settings, reason, remedy", [
@@ -83,9 +83,9 @@ def test_setup_moves_the_logs_that_belong_to_the_database():
      "write 'log_bin = mysql-bin'"),
     ("innodb_flush_log_at_trx_commit=2", "a power cut loses acknowledged mail",
      "write 'innodb_flush_log_at_trx_commit = 1'")])
-def test_setup_refuses_what_it_cannot_mend(settings, reason, remedy):
+def test_setup_refuses_what_it_cannot_repair(settings, reason, remedy):
     with pytest.raises(errors.Failed, match=reason) as refused:
-        PRODUCT.move(node(settings))
+        PRODUCT.databases(node(settings))
     assert remedy in refused.value.remedy
 
 

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import json
 from fnmatch import fnmatch
 from pathlib import Path
 
@@ -17,15 +16,12 @@ from mailha.cyrus.product import PRODUCT as CYRUS
 from mailha.dovecot.product import PRODUCT as DOVECOT
 from mailha.kopano.product import PRODUCT as KOPANO
 from mailha.mariadb.product import PRODUCT as MARIADB
-from mailha.product import Accounts, ManagedResource, Move, Primitive, Product, Volume
+from mailha.product import Accounts, ManagedResource, Product, Volume
 from mailha.products import MAIL_SERVERS, PRODUCTS, independent
 from mailha.prove.knowledge import MAIL, matches
-from mailha.setup import answering
-from mailha.setup.mailgroup import MailGroup
 from mailha.sync.profiles import PROFILES
 
 LIBRARY = Path(mailha.__file__).parent
-ADDRESS = Primitive("mail_ip", "ocf:heartbeat:IPaddr2", [])
 VOLUMES = [Volume("/dev/san", "/srv/mail", ["/var/lib/mail"])]
 
 
@@ -66,7 +62,7 @@ def test_the_commands_can_ask_each_product(product: Product) -> None:
         assert product.new_user.format(address="192.0.2.50", realm="alice")
         assert len(product.data_directories(where, resource)) < 2
     # Setup writes them.
-    written = [each for each in product.resources(where, VOLUMES, "") if each.agent == product.type]
+    written = [each for each in product.resources(where, VOLUMES, []) if each.agent == product.type]
     assert [each.name for each in written] == [product.resource]
     assert [each.split(" ")[0] for each in written[0].operations][:3] == ["start", "stop",
                                                                           "monitor"]
@@ -79,63 +75,27 @@ def test_a_product_that_is_not_installed_hides_nothing_of_the_others(product: Pr
     assert product.accounts(bare, 1.0) == Accounts() and not product.dangers(bare, None)
 
 
-def test_postfix_moves_with_a_mail_server_unless_that_has_its_own() -> None:
-    groups = {each.name: MailGroup(each, ["Postfix"]) for each in MAIL_SERVERS}
-    names = {name: [each.name for each in group.resources(machine(), ADDRESS, VOLUMES, "")]
-             for name, group in groups.items()}
-    assert names["Cyrus"] == ["mail_ip", "cyrus_storage", "cyrus_imapd", "postfix"]
-    assert names["Kopano"] == ["mail_ip", "mysqld", "kopano_services", "postfix"]
-    assert names["BlueMind"] == ["mail_ip", "cyrus_storage", "bluemind_services"]
-    assert MailGroup(MAIL_SERVERS[0], []).products[-1] is MAIL_SERVERS[0]
-    assert groups["Kopano"].units[-4:] == ["kopano-*.service", *MARIADB.units], "the database last"
-
-
 def test_what_a_mail_server_brings_is_no_product_of_its_own() -> None:
     assert independent([BLUEMIND, CYRUS]) == [BLUEMIND] and independent([CYRUS]) == [CYRUS]
 
 
 # What setup finds out on the machine with the mail
 
-def moved(server: Product, where: FakeMachine) -> Move:
-    """Return what setup is told by the machine with the mail."""
-    group = MailGroup(server, [])
-    return Move(**json.loads(answering.answer(where, json.dumps(
-        {"do": "move", "server": group.name, "installed": []}))))
-
-
-def test_cyrus_moves_with_its_passwords_as_far_up_as_the_directories_are_its_own() -> None:
-    where = machine()
-    where.files.put("/etc/sasldb2", b"")
-    where.files.put("/etc/imapd.conf", b"""configdirectory: /var/lib/cyrus
-partition-default: /var/spool/cyrus/mail
-partition-news: /var/spool/cyrus/news
-sievedir: /var/spool/sieve
-""")
-    where.children.answer(["stat"], code=1, stdout=b"root /var/lib\ncyrus /var/spool/cyrus\n"
-                                                   b"cyrus /var/spool/cyrus\nroot /var/spool\n")
-    found = moved(CYRUS, where)
-    assert found.directories == ["/var/lib/cyrus", "/var/spool/cyrus", "/var/spool/sieve"]
-    assert found.single == [["/etc/sasldb2", "/var/lib/cyrus/sasldb2"]]
-    assert found.links == ["/etc/sasldb2"], "saslpasswd2 finds them as before"
-    assert "\nsasl_sasldb_path: /var/lib/cyrus/sasldb2\n" in found.files["/etc/imapd.conf"]
-    where.files.put("/etc/postfix/sasl/smtpd.conf", b"pwcheck_method: auxprop\n")
-    assert moved(CYRUS, where).links == [], "Postfix may not look at Cyrus's disk"
-
-
-@pytest.mark.parametrize("settings, printed, directories", [
-    ("", "", ["/var/lib/mysql", "/var/lib/kopano"]),
-    ("attachment_storage = files\nattachment_path = /srv/files\n",
-     "--user=mysql\n--datadir=/srv/db\n", ["/srv/db", "/var/lib/kopano", "/srv/files"]),
-    ("attachment_path = /var/lib/kopano/files\n", "", ["/var/lib/mysql", "/var/lib/kopano"])])
-def test_kopano_moves_with_its_database(settings: str, printed: str, directories: list[str]
-                                        ) -> None:
+@pytest.mark.parametrize("printed, directory", [
+    ("", "/var/lib/mysql"), ("--user=mysql\n--datadir=/srv/db\n", "/srv/db")])
+def test_the_data_directory_of_mariadb_moves(printed: str, directory: str) -> None:
     where = machine()
     where.children.answer(["my_print_defaults"], stdout=printed.encode())
-    where.files.put("/etc/kopano/server.cfg", f"mysql_host = localhost\n{settings}".encode())
-    assert moved(KOPANO, where).directories == directories
+    assert MARIADB.databases(where) == [directory]
+
+
+def test_a_kopano_with_a_remote_database_is_refused() -> None:
+    where = machine()
+    where.files.put("/etc/kopano/server.cfg", b"mysql_host = localhost\n")
+    assert KOPANO.databases(where) == []
     where.files.put("/etc/kopano/server.cfg", b"mysql_host = 192.0.2.5\n")
     with pytest.raises(errors.Failed, match="has its database at 192.0.2.5"):
-        moved(KOPANO, where)
+        KOPANO.databases(where)
 
 
 SQL_23 = """passdb {
@@ -157,18 +117,11 @@ def test_dovecot_needs_a_database_on_its_own_machine(settings: str, file: str, n
     where = machine()
     where.children.answer(["doveconf"], stdout=settings.encode())
     where.files.put("/etc/dovecot/sql.ext", file.encode())
-    said = answering.answer(where, json.dumps({"do": "needed", "server": "dovecot",
-                                               "installed": []}))
-    assert json.loads(said) == (["MariaDB"] if needs_it else [])
-    group = MailGroup(DOVECOT, ["Postfix", *json.loads(said)])
-    assert (MARIADB in group.products) == needs_it
+    assert DOVECOT.needed(where) == ([MARIADB] if needs_it else [])
 
 
-def test_bluemind_moves_what_is_there_and_has_its_address_already() -> None:
+def test_bluemind_keeps_the_address_that_it_was_installed_with() -> None:
     where = machine()
-    where.files.directories |= {"/var/spool/cyrus", "/var/lib/postgresql"}
-    assert moved(BLUEMIND, where).address == "", "installed, and not set up"
+    assert BLUEMIND.address(where) == "", "installed, and not set up"
     where.files.put("/etc/bm/bm.ini", b"[global]\nhost=192.0.2.50\n")
-    found = moved(BLUEMIND, where)
-    assert found.directories == ["/var/lib/postgresql", "/var/spool/cyrus"]
-    assert found.address == "192.0.2.50" and not found.files
+    assert BLUEMIND.address(where) == "192.0.2.50"

@@ -1,27 +1,18 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The disks that `mailha setup` proposes, what it takes for empty, and how the mail gets there."""
+"""The disks that `mailha setup` proposes, and which of them it treats as empty."""
 
 from __future__ import annotations
 
-import contextlib
 import io
 import json
-import os
 import subprocess
-import time
-from dataclasses import asdict
 
 import pytest
 from fake_machine import FakeMachine
 
 from mailha import errors
 from mailha.cli import questions, setup_disks, terminal
-from mailha.cyrus import product
-from mailha.node import commands
-from mailha.node.machine import Machine
-from mailha.product import Volume
-from mailha.setup import answering, blocks, data, disk, mailgroup, move
-from mailha.setup.host import SetupHost
+from mailha.steps import blocks, disk
 
 
 class Shell:
@@ -35,63 +26,12 @@ class Shell:
 
     run = ask
 
-
-def test_mail_behind_a_symbolic_link_is_seen(tmp_path):
-    """The machine with the mail was taken for the empty one, and its mail set aside."""
-    (tmp_path / "large").mkdir()
-    (tmp_path / "large/mail").write_bytes(os.urandom(3 << 20))
-    (tmp_path / "spool").symlink_to("large")
-    assert data.size(Shell(), [str(tmp_path / "spool")]) >= 3
+    def call(self, function, timeout, **arguments):
+        return function(None, **arguments)
 
 
-@pytest.fixture
-def moving(tmp_path):
-    """Two directories that move; spool is a link to a larger disk."""
-    for name in ("disk/big/real", "disk/state", "state", "elsewhere"):
-        (tmp_path / name).mkdir(parents=True)
-    for name in ("disk/big/real/script.bc", "elsewhere/ibdata1", "elsewhere/server.pem"):
-        (tmp_path / name).touch()
-    (tmp_path / "spool").symlink_to(tmp_path / "disk/big")
-    return [str(tmp_path / name) for name in ("spool", "state", "not-made-yet")]
-
-
-@pytest.mark.parametrize("target", [
-    "/var/lib", "{}/elsewhere/ibdata1", "/usr/local", "/usr/src", "{}/disk/big/real", "../state",
-    "../big/real"])
-def test_a_link_to_data_that_would_stay_behind_is_refused(tmp_path, moving, target):
-    (tmp_path / "spool/old mail").symlink_to(target.format(tmp_path))
-    with pytest.raises(errors.Failed, match="spool/old mail on alice is a link"):
-        data.require_movable([SetupHost(Machine(), "alice")], moving)
-
-
-def test_ordinary_links_in_the_data_are_not_mentioned(tmp_path, moving):
-    os.mkfifo(tmp_path / "elsewhere/pipe")
-    for name, target in {
-            "defaultbc": "real/script.bc", "real/again": "../defaultbc", "sieve": "{}/state",
-            "named": "{}/spool/real", "help": "/usr/share", "program": "/bin/sh",
-            "settings": "/etc/passwd", "server.crt": "{}/elsewhere/server.pem", "log": "/dev/null",
-            "pipe": "{}/elsewhere/pipe", "gone": "/no/such/file", "loop": "loop"}.items():
-        (tmp_path / "spool" / name).symlink_to(target.format(tmp_path))
-    data.require_movable([SetupHost(Machine(), "alice")], moving)
-
-
-@pytest.mark.parametrize("find, trouble", [
-    ("exit 124", "links in .*spool"),
-    ("echo 'find: x: Input/output error' >&2; exit 1", "Input/output error"),
-    ("echo 'find: x: No such file or directory' >&2; exit 1", "")])
-def test_a_search_for_links_that_did_not_finish_is_not_taken_for_no_link(
-        tmp_path, monkeypatch, moving, find, trouble):
-    """But letters may be deleted while it runs."""
-    (tmp_path / "find").write_text(f"#!/bin/sh\n{find}\n")
-    (tmp_path / "find").chmod(0o700)
-    monkeypatch.setattr(commands, "ENVIRONMENT", {"PATH": f"{tmp_path}:/usr/bin:/bin"})
-    with pytest.raises(errors.Failed, match=trouble) if trouble else contextlib.nullcontext():
-        data.require_movable([SetupHost(Machine(), "alice")], moving)
-
-
-def test_a_disk_with_data_and_no_signature_is_not_empty(tmp_path, monkeypatch):
+def test_a_disk_with_data_and_no_signature_is_not_empty(tmp_path):
     """20 MB of text from 4 MiB on were formatted when the name of the disk was typed."""
-    monkeypatch.setattr(answering, "look", lambda host, path, seconds: blocks.look(path, seconds))
     shell, path = Shell(), tmp_path / "disk"
     with open(path, "wb") as file:
         file.truncate(64 << 20)
@@ -100,7 +40,7 @@ def test_a_disk_with_data_and_no_signature_is_not_empty(tmp_path, monkeypatch):
     assert "the rest was not read" in disk.content(shell, str(path), "", 1e-9)
     with open(path, "r+b") as file:
         file.seek(4 << 20)
-        file.write(b"letter " * (3 << 20))
+        file.write(b"message" * (3 << 20))
     assert disk.content(shell, str(path), "") == "data of an unknown kind"
 
 
@@ -112,51 +52,6 @@ def test_one_disk_that_both_machines_see_is_not_taken_for_two(tmp_path):
     one, other, link = map(str, disks)
     assert disk.is_one([Shell(), Shell()], [one, link])
     assert not disk.is_one([Shell(), Shell()], [one, other])
-
-
-def test_what_is_written_while_the_mail_is_copied_is_copied_again(tmp_path):
-    """rsync leaves out a file of the same size and second."""
-    old, new = tmp_path / "old", tmp_path / "new"
-    old.mkdir()
-    new.mkdir()
-    index = old / "cyrus.index"
-    index.write_text("before")
-    volume = Volume("/dev/disk", "/srv", (str(old),))
-    began = str(int(time.time()))
-
-    def copy(*scripts):
-        Shell().ask("\n".join([f"new={new}", *scripts]))
-        return (new / str(index)[1:]).read_text()
-
-    assert copy(move._copy(volume)) == "before"
-    times = index.stat()
-    index.write_text("behind")
-    os.utime(index, ns=(times.st_atime_ns, times.st_mtime_ns))
-    assert copy(move._copy(volume)) == "before"
-    assert copy(move._copy(volume), move._copy_changed(volume, began)) == "behind"
-
-
-def test_check_says_that_the_mail_is_off_because_it_moves():
-    machine = FakeMachine()
-    plan = move.Plan("bob", "bob", "cyrus", ["Cyrus"], [Volume("/dev/san", "/srv", ["/var"])],
-                     "192.0.2.50", False, "crm", "AAAA")
-    machine.files.put(move.PLAN, json.dumps(asdict(plan)).encode())
-    assert move.Plan.read(machine).volumes == plan.volumes and not move.examine(machine)
-    machine.files.put(move.OFF, b"")
-    found, = move.examine(machine)
-    assert found.level == "critical" and "Cyrus is off" in found.found
-
-
-def test_a_systemd_that_does_not_answer_is_not_the_end_of_the_move(tmp_path, monkeypatch):
-    """Setup said that the mail had moved, and it had not."""
-    for name in ("PLAN", "ENABLED", "LOG"):
-        (tmp_path / name).touch()
-        monkeypatch.setattr(move, name, tmp_path / name)
-    (tmp_path / "systemctl").write_text("#!/bin/sh\n[ $1 = start ]\n")
-    (tmp_path / "systemctl").chmod(0o700)
-    monkeypatch.setattr(commands, "ENVIRONMENT", {"PATH": f"{tmp_path}:/usr/bin:/bin"})
-    with pytest.raises(errors.Failed, match="the move goes on there by itself"):
-        move.follow(SetupHost(Machine(), "alice"), "Cyrus", print)
 
 
 class Bare:
@@ -175,7 +70,7 @@ def test_without_a_disk_setup_says_what_to_do_and_ends(monkeypatch, capsys):
     disks = setup_disks.Disks(terminal.standard(), questions.Questions(machine, None),
                               [Bare("alice"), Bare("bob")], [None], "")
     with pytest.raises(errors.Failed, match="nothing was changed.*free space in a volume group"):
-        disks.choose(Bare("alice"), None, ["/var/spool/cyrus"], settled=False)
+        disks.choose(Bare("alice"), "cyrus", ["/var/spool/cyrus"], [], settled=False)
     assert "no free disk, partition or volume group on alice and bob" in " ".join(
         capsys.readouterr().out.split())
 
@@ -184,8 +79,13 @@ class WithSan(Bare):
     """A machine with a disk that lsblk does not show, and on which nothing is known to be."""
 
     def ask(self, script):
-        return str(64 << 20) if "blockdev" in script else "yes" if "[ -b /dev/san ]" in script \
-            else ""
+        return str(64 << 20) if "blockdev" in script else ""
+
+    def test(self, script):
+        return script == "[ -b /dev/san ]"
+
+    def call(self, function, **arguments):
+        return blocks.Blocks(64 << 20, 0, True)
 
 
 @pytest.mark.parametrize("answers, typed, trouble", [
@@ -195,14 +95,12 @@ class WithSan(Bare):
     (None, "/dev/san\n/dev/san\n", "")])
 def test_a_disk_with_data_takes_a_second_answer(monkeypatch, answers, typed, trouble):
     monkeypatch.setattr("sys.stdin", io.StringIO(typed))
-    monkeypatch.setattr(answering, "look", lambda *asked: blocks.Blocks(64 << 20, 0, True))
     hosts = [WithSan("alice"), WithSan("bob")]
     disks = setup_disks.Disks(terminal.standard(), questions.Questions(FakeMachine(), answers),
                               hosts, [None], "")
-    group = mailgroup.MailGroup(product.PRODUCT, ())
 
     def choose():
-        return disks.choose(hosts[0], group, ["/var/lib/cyrus"], settled=False)
+        return disks.choose(hosts[0], "cyrus", ["/var/lib/cyrus"], [], settled=False)
 
     if trouble:
         with pytest.raises(errors.Failed, match=trouble):

@@ -11,8 +11,9 @@ import sys
 import pytest
 from fake_machine import FakeMachine
 
+import sample_sites
 from mailha import errors
-from mailha.cli import questions
+from mailha.cli import questions, setup
 from mailha.cli.setup_fencing import FencingQuestions
 from mailha.cli.terminal import Terminal
 from mailha.cluster.fence_agents import (CONTROLLER, KEY, SETUP_OFFERS, SetupOffer,
@@ -20,8 +21,10 @@ from mailha.cluster.fence_agents import (CONTROLLER, KEY, SETUP_OFFERS, SetupOff
 from mailha.fencing.failures import missing_library
 from mailha.fencing.ipmi import WRONG_PROOF, Login
 from mailha.node.machine import Machine
-from mailha.setup import bmc, configuration, corosync, devices, fencing
-from mailha.setup.host import SetupHost
+from mailha.operations.setup import fencing_steps
+from mailha.site import devices, render
+from mailha.site.node import SiteNode
+from mailha.steps import bmc, fencing
 
 PARAMETER = '<parameter name="{}" required="{}"><content type="string"{}/>' \
             "<shortdesc>{}</shortdesc></parameter>"
@@ -57,7 +60,7 @@ esac
 """
 
 
-class Host(SetupHost):
+class Host(SiteNode):
     """A machine whose shell is ours, with all files below a directory."""
 
     def __init__(self, root, name):
@@ -91,7 +94,6 @@ class Site:
         self._said = ""
         self.belongs("alice", "101")
         self.belongs("bob", "102")
-        monkeypatch.setattr(corosync, "is_up", lambda hosts: True)
         monkeypatch.setattr(fencing, "boots", lambda hosts: {
             name: self._read(f"boots-{name}") + "1" for name in hosts})
 
@@ -131,10 +133,21 @@ class Site:
 
     def set_up(self, answers):
         """Answer from a file, and let each machine restart."""
-        asking = self.questions(answers)
-        found = asking.choose()
-        asking.prove(found)
+        found = self.questions(answers).choose()
+        call = setup.Setup(self.machine, Terminal(sys.stdout, sys.stderr),
+                           questions.Questions(self.machine, questions.parse(answers)))
+        for step in fencing_steps(self.machine, sample_sites.site(fencing=found), self.hosts):
+            call._try_fencing(step)
         return found
+
+
+def configured(found):
+    """Return the configuration with these devices, and the agent and parameters of each device."""
+    root = render.new_pair(sample_sites.site(active="alice", fencing=found), old=False).root
+    return root, {
+        device.get("id"): (device.get("type"), {pair.get("name"): pair.get("value") for pair in
+                                                device.findall("instance_attributes/nvpair")})
+        for device in root.findall(".//primitive[@class='stonith']")}
 
 
 @pytest.fixture
@@ -160,12 +173,12 @@ def test_virtual_machines_are_fenced_by_their_hypervisor(site):
     assert [(each["action"], each["plug"]) for each in site.asked] == [
         ("status", "101"), ("status", "102"), ("off", "102"), ("on", "102"),
         ("off", "101"), ("on", "101")]
-    written = configuration.build("cyrus", [], None, found, [], "alice", "").devices
-    assert [each.name for each in written] == ["fence_alice", "fence_bob"]
-    assert written[1].agent == "stonith:fence_pve" and written[1].parameters == {
+    written = configured(found)[1]
+    assert list(written) == ["fence_alice", "fence_bob"]
+    assert written["fence_bob"] == ("fence_pve", {
         "ip": "192.0.2.9", "username": "fencing@pve", "ssl_secure": "1", "pve_node_auto": "1",
         "vmtype": "qemu", "password_script": devices.PASSWORD, "pcmk_host_map": "bob:102",
-        "pcmk_delay_base": "3s"}
+        "pcmk_delay_base": "3s"})
 
 
 def test_the_password_is_in_no_question_to_the_device_and_for_root_alone(site):
@@ -214,9 +227,9 @@ def test_two_power_supplies_are_one_level(site):
     assert [(each["action"], each["ip"][-2:]) for each in site.asked][4:8] == [
         ("off", "31"), ("off", "32"), ("on", "31"), ("on", "32")]
     assert "hang on one power strip" not in site.said
-    written = configuration.build("cyrus", [], None, found, [], "alice", "")
-    assert configuration.levels(written) == {"alice": ["fence_alice", "fence_alice_2"],
-                                             "bob": ["fence_bob", "fence_bob_2"]}
+    assert {level.get("target"): level.get("devices")
+            for level in configured(found)[0].iter("fencing-level")} == {
+        "alice": "fence_alice,fence_alice_2", "bob": "fence_bob,fence_bob_2"}
 
 
 def test_kvm_hosts_are_asked_with_a_key_that_both_machines_have(site):
@@ -272,11 +285,11 @@ def test_a_file_of_answers_from_before_there_was_a_choice_means_bmcs(site):
         site.belongs(node, "", ip)
     found = site.set_up("bmc-user: fencing\nbmc-password: x\nbmc.alice: 192.0.2.101\n"
                         "bmc.bob: 192.0.2.102\n")
-    written = configuration.build("cyrus", [], None, found, [], "alice", "").devices
-    assert written[0].agent == "stonith:fence_ipmi" and written[0].parameters == {
+    written = configured(found)[1]
+    assert written["fence_alice"] == ("fence_ipmi", {
         "ip": "192.0.2.101", "username": "fencing", "privlvl": "operator",
         "password_script": devices.BMC_PASSWORD, "node": "alice", "pcmk_host_list": "alice",
-        "race_delay": "8s"}
+        "race_delay": "8s"})
 
 
 def test_a_wrong_password_is_tried_once(site):
@@ -300,6 +313,15 @@ def test_a_library_that_the_other_machine_lacks_is_not_blamed_on_the_password(si
     with pytest.raises(errors.Failed, match="on bob: .*cryptography is not installed") as failure:
         bmc.reach(site.hosts[1], "alice", "192.0.2.101", "fencing")
     assert failure.value.remedy == "install the package python3-cryptography"
+
+
+def test_a_bmc_is_compared_with_the_machine_in_every_order_of_bytes():
+    machine = "00112233-4455-6677-8899-aabbccddeeff"
+    for sent in ("00112233445566778899aabbccddeeff", "33221100554477668899aabbccddeeff",
+                 "ffeeddccbbaa99887766554433221100"):
+        assert bmc.is_of(sent, machine)
+    assert not bmc.is_of("a123456789abcdefa123456789abcd01", machine)
+    assert not bmc.is_of("00112233445566778899aabbccddeeff", "Not Settable")
 
 
 # What agents say about themselves

@@ -9,8 +9,10 @@ from ipaddress import IPv4Interface, IPv4Network
 import pytest
 
 from mailha import errors
-from mailha.setup import drbd
-from mailha.setup.corosync import Card, CommonNetwork
+from mailha.node.drbd import parse
+from mailha.site.model import backing_disks
+from mailha.steps import drbd
+from mailha.steps.corosync import Card, CommonNetwork
 
 LINK = CommonNetwork(IPv4Network("192.0.2.0/24"), tuple(
     Card("eth1", IPv4Interface(f"192.0.2.{number}/24")) for number in (11, 12)))
@@ -46,6 +48,36 @@ def test_both_kernels_need_the_same_release_of_drbd(codes, found):
 
 @pytest.mark.parametrize("bob, rate", [
     ({}, 20), ({"speed": "-1"}, 20), ({"speed": "100"}, 4), ({"seconds": "2"}, 10)])
-def test_copying_a_disk_leaves_the_letters_their_share_of_link_and_disk(bob, rate):
+def test_copying_a_disk_leaves_the_mail_its_share_of_link_and_disk(bob, rate):
     text = drbd.describe([Machine("alice"), Machine("bob", **bob)], LINK, DISKS)
     assert f"c-min-rate {rate}M;" in text
+
+
+@pytest.mark.parametrize("major", [8, 9])
+def test_the_disks_of_each_node_are_read_back_from_the_resource_file(major):
+    disks = {"alice": ["/dev/sdb1", "/dev/sdb2"], "bob": ["/dev/vg/one", "/dev/disk/by-id/x:1"]}
+    assert backing_disks(drbd.text([*map(Machine, disks)], LINK, disks, "x", major=major)) == disks
+
+
+# The forms of 'drbdadm status', version 9.
+STATUS = """mail role:Primary
+  volume:0 disk:UpToDate
+  volume:1 disk:UpToDate
+  bob role:Secondary
+    volume:0 {0}
+    volume:1 peer-disk:UpToDate
+
+other role:Secondary
+  disk:Inconsistent
+  bob connection:Connecting
+"""
+
+
+@pytest.mark.parametrize("peer, behind", [
+    ("peer-disk:UpToDate", ""), ("peer-disk:Outdated", "Outdated"),
+    ("replication:SyncSource peer-disk:Inconsistent done:5.43", "5.43 % copied"),
+    ("peer-disk:DUnknown", "not connected")])
+def test_whether_the_mirrored_disks_are_the_same(peer, behind):
+    found = parse(STATUS.format(peer))
+    assert {name: each.behind for name, each in found.items()} == {
+        "mail": behind, "other": "not connected"}

@@ -1,0 +1,62 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A node of the pair that runs no command, and answers as the test says."""
+
+from __future__ import annotations
+
+import itertools
+import signal
+
+from mailha.site.node import CommandFailed, SiteNode, Unreachable
+
+
+class ScriptedNode(SiteNode):
+    """says: what a command prints or raises, by a part of it. ran: all commands with their input.
+
+    A remote function counts as a command with the function's name.
+    """
+
+    def __init__(self, name, says=()):
+        super().__init__(None, name)
+        self.says = dict(says)
+        self.ran = []
+        self.before_command = lambda: None
+
+    @property
+    def log(self):
+        return "\n".join(self.ran)
+
+    def run(self, script, *, stdin="", timeout=0):
+        self.before_command()
+        self.ran.append(f"{script}\n{stdin}")
+        said = next((said for part, said in self.says.items() if part in script), "")
+        if isinstance(said, Exception):
+            raise said if isinstance(said, Unreachable) else CommandFailed(str(said))
+        return said.strip() if isinstance(said, str) else said
+
+    def call(self, function, *, timeout=0, **arguments):
+        return self.run(function.__name__)
+
+
+def interrupted_at_each_command(make, act):
+    """Call act(pair) once for each of its commands, with signals from that command on.
+
+    make: returns a new pair of scripted nodes. Yields each pair after its KeyboardInterrupt.
+    """
+    for number in (signal.SIGINT, signal.SIGHUP):       # Ctrl-C, and a closed terminal
+        before = signal.signal(number, signal.default_int_handler)
+        try:
+            for moment in itertools.count():
+                pair, count = make(), itertools.count()
+                for node in pair.nodes:
+                    node.before_command = lambda: next(count) >= moment \
+                        and signal.raise_signal(number)
+                try:
+                    act(pair)
+                except KeyboardInterrupt:
+                    yield pair
+                else:
+                    assert 0 < next(count) == moment, "an interruption was lost"
+                    break
+        finally:
+            after = signal.signal(number, before)
+        assert after is signal.default_int_handler

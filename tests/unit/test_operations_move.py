@@ -1,0 +1,122 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The move of a site into the cluster: its copy, its interruptions, and its way back."""
+
+from __future__ import annotations
+
+import os
+import time
+
+import pytest
+from fake_machine import FakeMachine
+from scripted_node import ScriptedNode, interrupted_at_each_command
+
+import sample_sites
+from mailha import errors
+from mailha.node import commands
+from mailha.node.machine import Machine
+from mailha.operations import move
+from mailha.site.model import Pair
+from mailha.site.node import SiteNode, Unreachable
+from mailha.steps import data
+
+PLAN = move.Plan(sample_sites.site("cyrus"), "192.0.2.12", "192.0.2.11", "AAAA", [])
+
+
+def scripted(says=()):
+    return Pair(PLAN.site, ScriptedNode("bob", says), ScriptedNode("alice"))
+
+
+def test_a_file_that_changes_during_the_first_copy_is_copied_again(tmp_path):
+    """rsync leaves out a file of the same size and time."""
+    index, copied = tmp_path / "old/cyrus.index", tmp_path / "new/cyrus.index"
+    index.parent.mkdir()
+    index.write_text("before")
+    begun = int(time.time())
+
+    def copy(**more):
+        data.copy(SiteNode(Machine(), "bob"), {str(index.parent): str(copied.parent)}, [], **more)
+        return copied.read_text()
+
+    assert copy() == "before"
+    times = index.stat()
+    index.write_text("behind")
+    os.utime(index, ns=(times.st_atime_ns, times.st_mtime_ns))
+    assert copy() == "before"
+    assert copy(since=begun) == "behind"
+
+
+def test_what_belongs_to_the_machine_is_not_copied(tmp_path):
+    for name in ("backup [1]/dump", "backup 1/dump"):
+        (tmp_path / "srv" / name).parent.mkdir(parents=True)
+        (tmp_path / "srv" / name).touch()
+    data.copy(SiteNode(Machine(), "bob"), {f"{tmp_path}/srv": f"{tmp_path}/new"},
+              [f"{tmp_path}/srv/backup [1]"])
+    assert [path.parent.name for path in tmp_path.glob("new/*/dump")] == ["backup 1"]
+
+
+def test_check_reports_that_the_mail_is_off_during_the_move():
+    machine = FakeMachine()
+    machine.files.put(move.PLAN, PLAN.to_json().encode())
+    assert move.Plan.read(machine) == PLAN and not move.examine(machine)
+    machine.files.put(move.STOPPED, b"")
+    [found] = move.examine(machine)
+    assert found.level == "critical" and "Cyrus is off" in found.found
+
+
+def test_an_interruption_does_not_leave_a_plan_whose_unit_was_not_started():
+    for pair in interrupted_at_each_command(
+            scripted, lambda pair: move.begin(pair.active, PLAN, debug=False)):
+        assert f"systemctl start {move.UNIT}" in pair.active.log
+
+
+def test_a_lost_connection_leaves_no_plan_without_its_unit():
+    """Each later call would have tried to start a unit that is not there."""
+    node = scripted({"systemctl enable": Unreachable("connection lost")}).active
+    with pytest.raises(errors.Failed):
+        move.begin(node, PLAN, debug=False)
+    assert PLAN.mark not in node.log
+
+
+@pytest.fixture
+def original(tmp_path, monkeypatch):
+    """Return a function that makes the original node with some marks and a systemctl script."""
+    def make(marks, systemctl):
+        for name in ("PLAN", "COMMITTED", "LOG", "CAUSE"):
+            monkeypatch.setattr(move, name, str(tmp_path / name))
+        for name in marks.split():
+            (tmp_path / name).write_text("no room")
+        (tmp_path / "systemctl").write_text(f"#!/bin/sh\ncd {tmp_path}\n{systemctl}\n")
+        (tmp_path / "systemctl").chmod(0o700)
+        monkeypatch.setattr(commands, "ENVIRONMENT", {"PATH": f"{tmp_path}:/usr/bin:/bin"})
+        return SiteNode(Machine(), "bob")
+    return make
+
+
+@pytest.mark.parametrize("marks, systemctl, words", [
+    ("PLAN COMMITTED", "[ $1 = start ]", "on bob"),       # systemd does not answer
+    ("PLAN COMMITTED CAUSE", "echo failed", "no room; bob keeps trying"),
+    ("CAUSE", "echo dead", "no room. The single server runs on bob as before")])
+def test_an_unfinished_move_is_not_reported_as_a_success(original, marks, systemctl, words):
+    with pytest.raises(errors.Failed, match=words):
+        move.follow(original(marks, systemctl), print)
+
+
+@pytest.mark.parametrize("marks, words", [
+    ("PLAN", "The single server runs on bob as before"),
+    ("PLAN COMMITTED", "The move goes on by itself"), ("COMMITTED", "The site is in the cluster")])
+def test_ctrl_c_takes_the_move_back_only_before_the_commit(original, marks, words):
+    assert move.cancel(original(marks, "[ $1 != stop ] || rm PLAN")).startswith(words)
+
+
+@pytest.mark.parametrize("is_committed", [False, True])
+def test_the_single_server_starts_again_only_before_the_commit(monkeypatch, is_committed):
+    """The standby is dead, and the way back does not need it."""
+    machine, pair = FakeMachine(), scripted({f"cat {move.STOPPED}": "redis.service"})
+    pair.standby.says[""] = Unreachable("alice does not answer")
+    monkeypatch.setattr(move.Plan, "pair", lambda plan, machine: pair)
+    monkeypatch.setattr(move, "STANDBY_RETURNS", -1)
+    for path in (move.PLAN, move.STOPPED, *[move.COMMITTED] * is_committed):
+        machine.files.put(path, PLAN.to_json().encode())
+    move.put_back(machine, print)
+    assert not pair.active.ran if is_committed else \
+        "systemctl start -- redis.service" in pair.active.log

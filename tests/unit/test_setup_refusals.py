@@ -1,0 +1,142 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What `mailha setup` refuses while the single server runs, and the exceptions that it accepts."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import json
+
+import pytest
+from fake_machine import FakeMachine
+from scripted_node import ScriptedNode
+from test_site_inventory import Server
+
+import sample_sites
+from mailha import errors
+from mailha.cli import questions, setup_screen
+from mailha.cli.terminal import Terminal
+from mailha.operations import preflight
+from mailha.site.inventory import Inventory
+from mailha.site.model import Pair
+from mailha.site.units import FoundUnit
+from mailha.steps import configuration, drbd
+
+NO = errors.Failed("no")
+
+
+def refused(words):
+    """Return a context that expects a refusal with these words; with "" it expects none."""
+    return pytest.raises(errors.Failed, match=words) if words else contextlib.nullcontext()
+
+
+def answers(text):
+    return questions.Questions(FakeMachine(), questions.parse(text))
+
+
+@pytest.mark.parametrize("tool, packages", [
+    ("apt", "pacemaker-cli-utils iproute2 openssh-client python3-lxml"),
+    ("dnf", "pacemaker-cli iproute openssh-clients python3-lxml"),
+    ("zypper", "pacemaker-cli iproute2 openssh-clients python3-lxml")])
+def test_missing_packages_have_the_names_of_the_distribution(tool, packages):
+    bob = ScriptedNode("bob", {"for program": "cibadmin ip ssh", "lxml": NO,
+                               f"command -v {tool}": tool})
+    with refused(f"on bob: {tool} install {packages}$"):
+        preflight.require_tools([bob])
+    with refused(f"on bob: {tool} install drbd"):
+        drbd.require([bob])
+
+
+@pytest.mark.parametrize("found, given, words", [
+    ({}, "", ""), ({"selinux": True}, "", "SELinux is enforcing on bob.*'selinux: yes'"),
+    ({"containers": ["webmail"]}, "selinux: yes", "containers run on bob .webmail.*do not move"),
+    ({"selinux": True, "containers": ["webmail"]}, "selinux: yes\ncontainers: yes", "")])
+def test_selinux_and_containers_are_refused_without_a_yes(found, given, words):
+    out = io.StringIO()
+    with refused(words):
+        setup_screen.confirm_limits(Terminal(out, out), answers(given), ScriptedNode("bob"),
+                                    Inventory(**found))
+    assert bool(out.getvalue()) == bool(found)
+
+
+def addressed(name, address, says=()):
+    return ScriptedNode(name, {**dict(says), "route": "[]", "ip -json": json.dumps([{
+        "ifname": "eth0", "addr_info": [{"local": address, "prefixlen": 24}]}])})
+
+
+@pytest.mark.parametrize("socket, files, words", [
+    ("0.0.0.0:389", {}, ""), ("127.0.0.1:389", {}, ""), ("203.0.113.100:389", {}, ""),
+    ("/run/slapd/ldapi", {}, ""),
+    ("203.0.113.12:389", {}, "slapd.service listens on 203.0.113.12:389, an address of bob alone"),
+    ("0.0.0.0:389", {"/etc/sogo/sogo.conf": "203.0.113.12"},
+     "/etc/sogo/sogo.conf has 203.0.113.12.*add 203.0.113.11")])
+def test_a_service_that_is_bound_to_the_address_of_one_node_is_refused(socket, files, words):
+    pair = Pair(sample_sites.site(), addressed("bob", "203.0.113.12", {"bound_files": files}),
+                addressed("alice", "203.0.113.11"))
+    with refused(words):
+        preflight.require_unbound(pair, Inventory([FoundUnit("slapd.service", listens=[socket])]))
+
+
+@pytest.mark.parametrize("text, is_bound", [
+    ("listen = 203.0.113.12", True), ("mynetworks = 203.0.113.12/32", True),
+    ("# listen = 203.0.113.12", False), ("listen = 203.0.113.120", False),
+    ("listen = 203.0.113.100", False), ("mynetworks = 203.0.113.12/24", False),
+    ("trusted = 203.0.113.12 203.0.113.11", False)])
+def test_a_setting_is_bound_to_a_node_if_it_has_only_that_nodes_address(tmp_path, text, is_bound):
+    server = Server(tmp_path)
+    machine = server.machine
+    machine.sockets.addresses |= {"203.0.113.12", "203.0.113.100"}
+    for name in ("sogo.conf", "sogo.conf.bak"):
+        server.put(f"/etc/sogo/{name}", f"{text}\n")
+    assert configuration.bound_files(machine, sample_sites.site().contents.to_json(), [
+        "203.0.113.11"]) == ({"/etc/sogo/sogo.conf": "203.0.113.12"} if is_bound else {})
+
+
+@pytest.mark.parametrize("of_standby, stays, words", [
+    ("nas:/mail", [], ""), (NO, ["/mnt/nas"], ""), (NO, [], "/mnt/nas, and alice has not")])
+def test_a_network_mount_that_the_standby_lacks_is_refused(of_standby, stays, words):
+    pair = Pair(None, ScriptedNode("bob", {"findmnt": "nas:/mail"}),
+                ScriptedNode("alice", {"findmnt": of_standby}))
+    with refused(words):
+        preflight.require_network_mounts(pair, Inventory(network=["/mnt/nas"]), stays)
+
+
+# The exceptions from the rule
+
+def exceptions(text):
+    """Return what stays, what runs on both nodes and what also moves, by a file of answers."""
+    units = [FoundUnit(f"{name}.service", package=name.lower()) for name in ("rspamd", "Backup")]
+    return tuple(setup_screen.ask(answers(text), ScriptedNode("bob", {"/gone": NO}),
+                                  Inventory(units), settled=False))
+
+
+@pytest.mark.parametrize("text, stays, both, moves", [
+    ("", [], [], []),
+    ("machine: Backup, /mnt/usb/\nmove: /usr/share/web", ["Backup", "/mnt/usb"], [],
+     ["/usr/share/web"]),
+    # Of earlier releases
+    ("neighbour.Backup.service: stays\nneighbour.rspamd.service: both", ["Backup.service"],
+     ["rspamd.service"], []),
+    ("neighbour./etc/cron.d/news: stays", ["/etc/cron.d/news"], [], []),
+    ("neighbour.rspamd.service: mail /var/lib/web", [], [], ["/var/lib/web"]),
+    ("neighbour.rspamd.service: mail\nneighbour.removed.service: both", [], [], [])])
+def test_answers_of_this_and_of_earlier_releases_name_the_exceptions(text, stays, both, moves):
+    assert exceptions(text) == (stays, both, moves)
+
+
+@pytest.mark.parametrize("text, words", [
+    ("machine: rspam", "bob has no 'rspam'"), ("machine: /gone", "bob has no '/gone'"),
+    ("move: /var", "/var is no directory of a service"), ("move: /srv/gone", "no directory")])
+def test_a_typo_in_an_exception_is_refused(text, words):
+    with refused(words):
+        exceptions(text)
+
+
+@pytest.mark.parametrize("name, answer, right", [
+    ("apache2.service", "mail /var/lib/dbconfig-common/sqlite3/roundcube", True),
+    ("apache2.service", "mail /", False), ("apache2.service", "mail /var/lib", False),
+    ("apache2.service", "mail /srv/web", True), ("apache2.service", "mail /etc/web", False),
+    ("apache2.service", "mail /var/lib/a b", False), ("apache2.service", "mail ../x/y", False),
+    ("apache2.service", "both /var/lib/web", False), ("backup.timer", "mail /var/lib/x", False)])
+def test_an_earlier_answer_may_name_the_directory_of_a_service(name, answer, right):
+    assert (setup_screen.earlier_trouble(name, answer) == "") is right

@@ -1,0 +1,258 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The one rule: what is not the operating system moves with the mail. And `mailha check` on it."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+
+import pytest
+from configurations import configuration
+from fake_machine import FakeMachine
+
+import sample_sites
+from mailha.check import site as check
+from mailha.cluster import cib
+from mailha.node.machine import Machine
+from mailha.services import contents, records
+from mailha.site import guarding, inventory, packages, places, units
+from mailha.site.packages import BASE, MACHINE, SITE, PackageDatabase
+from mailha.site.units import FoundUnit
+
+PLUGINS = "/usr/share/roundcube/plugins"
+
+
+class Server:
+    """A Debian server with SSH, Redis, cron and Roundcube, whose files are in a directory."""
+
+    def __init__(self, root):
+        self.root, self.machine, fake = root, Machine(str(root)), FakeMachine()
+        self.machine.children, self.machine.sockets = fake.children, fake.sockets
+        self.units, self._records, self._mounts = [], "", []
+        self.mount("/", "ext4")
+        self.put("/var/lib/dpkg/status")
+        self.put("/etc/passwd", "root:x:0:0::/root:/bin/sh\nadmin:x:1000:1000::/home/admin:/bin/sh")
+        self.put("/etc/group", "root:x:0:\nsudo:x:27:admin\n")
+        self.put("/home/admin/.profile")
+        self.install("base-files", "/var/lib/misc/", "/usr/local/bin/", "/opt/", "/mnt/", "/root/")
+        self.install("dpkg", f"{packages.DPKG}/", "/etc/dpkg/")
+        self.install("openssh-server", "/etc/ssh/sshd_config", unit="ssh")
+        self.install("redis", "/etc/redis/redis.conf", "/var/lib/redis/", unit="redis")
+        self.install("cron", unit="cron")
+        self.install("roundcube", f"{PLUGINS}/archive/archive.php")
+
+    def put(self, path, text=""):
+        """Create a file, or a directory if the path ends with a slash."""
+        os.makedirs(os.path.dirname(f"{self.root}{path}"), exist_ok=True)
+        if not path.endswith("/"):
+            (self.root / path[1:]).write_text(text)
+
+    def mount(self, path, kind):
+        self.put(f"{path}/")
+        number = len(self._mounts) + 20
+        self._mounts.append(f"{number} {20 if self._mounts else 1} 8:{number} / {path} rw - {kind} "
+                            f"/dev/sd{number} rw\n")
+        self.put("/proc/self/mountinfo", "".join(self._mounts))
+
+    def install(self, name, *paths, unit=""):
+        """Install a package with empty files, and start its unit."""
+        for path in paths:
+            self.put(path)
+        owned = {path[:end] for path in paths for end in range(1, len(path) + 1)
+                 if path[end:end + 1] in ("/", "") and path[end - 1] != "/"}
+        self.put(f"{packages.DPKG}/info/{name}.list", "\n".join(owned))
+        self.put(f"{packages.DPKG}/info/{name}.md5sums",
+                 "".join(f"{hashlib.md5().hexdigest()}  {path[1:]}\n" for path in paths))
+        self._records += f"installed\t{name}\t{name}\t1.0\toptional\f"
+        self.machine.children.answer(["dpkg-query"], stdout=self._records.encode())
+        if unit:
+            self.run(unit, file=f"/lib/systemd/system/{unit}.service", package=name, source=name,
+                     of_system=packages.kind_of(name, name) != SITE)
+
+    def run(self, name, **more):
+        self.units.append(FoundUnit(f"{name}.service", **{
+            "file": f"/etc/systemd/system/{name}.service", "enabled": True, "active": True,
+            "daemon": True, **more}))
+
+    def take(self, **answers):
+        database = PackageDatabase(self.machine)
+        database.packages = {name: package._replace(installed=0)        # long ago
+                             for name, package in database.packages.items()}
+        return inventory.take(self.machine, database, self.units, **answers)
+
+
+@pytest.fixture
+def server(tmp_path):
+    return Server(tmp_path)
+
+
+def names(found):
+    return [unit.name.removesuffix(".service") for unit in found]
+
+
+@pytest.mark.parametrize("name, source, kind", [
+    ("openssh-server", "openssh", MACHINE), ("zabbix-agent2", "zabbix", MACHINE),
+    ("NetworkManager", "NetworkManager", MACHINE), ("libc6:amd64", "glibc", BASE),
+    ("rsyslog", "rsyslog", BASE), ("slapd", "openldap", SITE), ("bacula-fd", "bacula", SITE),
+    ("cron", "cron", SITE), ("never-heard-of", "never-heard-of", SITE)])
+def test_a_package_moves_unless_it_is_known_as_the_operating_system(name, source, kind):
+    assert packages.kind_of(name, source) == kind
+
+
+def test_services_move_with_their_data_and_packages_and_ssh_stays(server):
+    found = server.take()
+    assert (names(found.units), names(found.staying)) == (["redis", "cron"], ["ssh"])
+    assert (found.directories, found.files) == (["/var/lib/redis"], [])
+    assert (found.owned, found.excluded) == (["/etc/redis"], ["/etc/ssh"])
+    assert found.packages == ["cron", "redis"]
+
+
+@pytest.mark.parametrize("path, moves", [
+    ("/var/vmail/town/anna/cur/1", "/var/vmail"), ("/data/mail/1", "/data"),
+    ("/var/lib/ldap/data.mdb", "/var/lib/ldap"), ("/var/spool/sieve/a", "/var/spool/sieve"),
+    ("/opt/webmail/index.php", "/opt/webmail"), ("/mnt/archive/1", "/mnt/archive"),
+    ("/srv/", "/srv"), ("/var/mail/", "/var/mail"), ("/usr/local/var/db", "/usr/local/var"),
+    ("/home/anna/.profile", "/home"), ("/home/admin/Maildir/", "/home"),
+    ("/home/lost+found/", ""), ("/var/log/mail/log", ""), ("/var/lib/misc/state", ""),
+    ("/var/lib/pacemaker/cib/cib.xml", ""), ("/var/lib/mailha/setup/key", ""), ("/root/dump/1", ""),
+    ("/var/vmail.before-mailha/1", ""), ("/swapfile", ""), ("/tmp/upload/1", "")])
+def test_the_place_decides_whether_a_directory_moves(server, path, moves):
+    server.put(path)
+    assert set(server.take().directories) - {"/var/lib/redis"} == {moves} - {""}
+
+
+def test_home_moves_if_the_mail_users_are_system_users(server):
+    assert "/home" in server.take(system_users=True).directories
+
+
+def test_mail_behind_a_symbolic_link_moves_and_the_link_is_copied(server):
+    server.put("/data/mail/")
+    (server.root / "var/vmail").symlink_to("../data/mail")
+    found = server.take()
+    assert "/data" in found.directories and found.files == ["/var/vmail"]
+
+
+def test_a_directory_within_another_one_moves_with_it():
+    assert places.topmost(["/var/lib/cyrus", "/var/lib/cyrus/sieve", "/var/lib/cyrus2",
+                           "/var/lib/cyrus"]) == ["/var/lib/cyrus", "/var/lib/cyrus2"]
+
+
+def test_network_mounts_stay_and_local_disks_move(server):
+    for path, kind in (("/mnt/nas", "nfs4"), ("/srv/share", "cifs"), ("/srv/mail", "xfs")):
+        server.mount(path, kind)
+    found = server.take()
+    assert found.network == found.kept == ["/mnt/nas", "/srv/share"]
+    assert (found.directories, found.volumes) == (["/srv", "/var/lib/redis"], ["/srv/mail"])
+
+
+def test_what_belongs_to_the_machine_stays_with_its_data_and_configuration(server):
+    server.put("/mnt/backup/")
+    found = server.take(stays=["redis", "/mnt/backup/"])
+    assert (names(found.units), found.directories, found.packages) == (["cron"], [], ["cron"])
+    assert {"/etc/redis", "/mnt/backup"} <= set(found.excluded)
+
+
+def test_a_service_for_both_nodes_keeps_its_data_and_gets_the_configuration(server):
+    found = server.take(both=["redis.service"])
+    assert (names(found.units), found.directories) == (["cron"], [])
+    assert "redis" in found.packages and "/etc/redis" not in found.excluded
+
+
+def test_the_program_of_a_staying_service_stays(server):
+    for path in ("/opt/agent/run", "/srv/agent/run"):
+        server.put(path)
+    server.run("agent", programs=["/opt/agent/run", "/srv/agent/run"])
+    assert "/opt/agent" in server.take().directories
+    found = server.take(stays=["agent"])
+    assert (found.directories, found.kept) == (["/srv", "/var/lib/redis"], ["/srv/agent"])
+    assert "/etc/systemd/system/agent.service" in found.excluded
+
+
+def test_the_resolver_of_the_machine_stays(server):
+    server.run("unbound", listens=["127.0.0.1:53"])
+    assert "unbound" in names(server.take().units)
+    server.put("/etc/resolv.conf", "nameserver 127.0.0.1\n")
+    assert "unbound" in names(server.take().staying)
+
+
+@pytest.mark.parametrize("path, text, copied", [
+    (f"{PLUGINS}/carddav/carddav.php", "", [f"{PLUGINS}/carddav/"]),
+    (f"{PLUGINS}/archive/config.php", "", [f"{PLUGINS}/archive/config.php"]),
+    (f"{PLUGINS}/archive/archive.php", "patched", [f"{PLUGINS}/archive/archive.php"]),
+    (f"{PLUGINS}/archive/archive.php", "", []), (f"{PLUGINS}/archive/x.pyc", "", [])])
+def test_plugins_and_patched_files_are_copied(server, monkeypatch, path, text, copied):
+    monkeypatch.setattr(places.Places, "_is_service_directory", lambda *_: False)   # all is root's
+    server.put(path, text)
+    assert server.take().files == copied
+
+
+def test_only_what_a_job_uses_is_copied_from_the_home_of_root(server):
+    for path in ("/root/bin/backup", "/root/.my.cnf", "/root/.ssh/id", "/root/notes"):
+        server.put(path)
+    server.put("/etc/cron.d/backup", "0 2 * * * root /root/bin/backup -i /root/.ssh/id\n")
+    assert server.take().files == ["/root/.my.cnf", "/root/bin/"]
+
+
+def test_selinux_and_running_containers_are_found(server):
+    assert (server.take().selinux, server.take().containers) == (False, [])
+    server.put("/sys/fs/selinux/enforce", "1")
+    server.put("/proc/70/cgroup", f"0::/system.slice/docker-{'ab' * 32}.scope\n")
+    assert (server.take().selinux, server.take().containers) == (True, ["ab" * 6])
+
+
+# mailha check
+
+LISTED = sample_sites.site().contents._replace(machine=["backup", "/mnt/usb"])
+
+
+@pytest.fixture
+def active(server, monkeypatch):
+    """The same server as the active node of a pair."""
+    monkeypatch.setattr(units, "find", lambda machine, database: server.units)
+    server.put(contents.FILE, LISTED.to_json())
+    server.put(records.path_of(LISTED.resource("services")))
+    server.machine.sockets.addresses |= {"203.0.113.12", LISTED.address}
+    guarding.install(server.machine, LISTED)
+    return server
+
+
+def findings(node, **others):
+    facts = check.collect(node.machine, cib.parse(configuration()), "bob")
+    return [(found.check, found.found) for found in check.examine({"bob": facts, **others})]
+
+
+def test_check_is_silent_about_ordinary_changes(active):
+    for path in ("/var/vmail/new/1", "/var/lib/redis/dump.rdb", "/var/log/new/log", "/mnt/usb/1",
+                 "/etc/new.conf", "/usr/local/bin/new"):
+        active.put(path)
+    active.run("backup")
+    active.run("started-by-a-timer", enabled=False, triggered=True)
+    active.install("zabbix-agent", "/var/lib/zabbix/", unit="zabbix-agent")
+    active.units[1].listens = [f"{LISTED.address}:6379", "0.0.0.0:6380", "/run/redis.sock"]
+    assert findings(active) == []
+
+
+@pytest.mark.parametrize("change, name, words", [
+    (lambda node: node.run("sogo"), "site-service", "sogo.service on bob does not move"),
+    (lambda node: node.put("/var/lib/sogo/1"), "site-data", "/var/lib/sogo is on the own disk"),
+    (lambda node: node.put(f"{PLUGINS}/new.php"), "site-file", "new.php on bob is not copied"),
+    (lambda node: node.units[1].listens.append("203.0.113.12:6379"), "site-address",
+     "redis.service listens on 203.0.113.12:6379"),
+    (lambda node: next(node.root.glob("etc/systemd/system/redis.service.d/*")).unlink(),
+     "site-unguarded", "redis.service can be started on bob")])
+def test_check_reports_what_a_failover_would_miss(active, change, name, words):
+    change(active)
+    [(found, text)] = findings(active)
+    assert found == name and words in text
+
+
+def test_check_reports_a_node_without_the_list(active):
+    assert [name for name, _ in findings(active, alice=check.SiteFacts())] == ["site-differs"]
+
+
+@pytest.mark.parametrize("lacks", [records.path_of(LISTED.resource("services")), contents.FILE],
+                         ids=["standby", "earlier release"])
+def test_check_takes_no_inventory_where_the_site_does_not_run(active, lacks):
+    active.run("sogo")
+    (active.root / lacks[1:]).unlink()
+    assert findings(active) == []

@@ -1,0 +1,110 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Commands on either node, and the keys with which `mailha setup` logs in."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+
+import pytest
+from fake_machine import FakeMachine
+
+from mailha import errors
+from mailha.node import commands
+from mailha.node.machine import Machine
+from mailha.site import devices, node, survey
+from mailha.site.node import CommandFailed, SiteNode, Unreachable
+from mailha.sync import peers
+
+
+def answering(**reply):
+    """Return the other node, whose ssh gives this reply."""
+    machine = FakeMachine()
+    machine.children.answer(["ssh"], **reply)
+    return SiteNode(machine, "bob", "192.0.2.12")
+
+
+@pytest.mark.parametrize("method", ["run", "ask", "test", "exists"])
+@pytest.mark.parametrize("reply", [{"code": 255, "stderr": b"No route to host"}, {"takes": 999}],
+                         ids=["ssh fails", "timeout"])
+def test_an_unreachable_node_has_not_answered_no(method, reply):
+    with pytest.raises(Unreachable, match="bob does not answer"):
+        getattr(answering(**reply), method)("/etc/imapd.conf")
+
+
+def test_a_command_that_fails_on_a_reachable_node_is_a_no():
+    other = answering(code=1, stderr=b"mailha: no such file")
+    assert (other.ask("x"), other.test("x"), other.exists("/x")) == ("", False, False)
+    with pytest.raises(CommandFailed, match="on bob: no such file"):
+        other.run("x")
+
+
+def test_a_request_of_another_release_is_refused():
+    def request(name):
+        return json.dumps({"function": f"{survey.__name__}:{name}",
+                           "arguments": {"directories": []}})
+
+    assert node.answer(FakeMachine(), request("amount")) == "[0, 0]"
+    for wrong in (request("product"), request("gone"), '{"do": "move"}', ""):
+        with pytest.raises(errors.Failed, match="install the same release"):
+            node.answer(FakeMachine(), wrong)
+
+
+def test_the_reason_of_a_mount_that_fails_is_shown():
+    machine = FakeMachine()
+    machine.children.answer(["sh"], code=32, stderr=b"mount: /mnt: wrong fs type, bad superblock.\n"
+                            b"       dmesg(1) may have more information after failed mount.\n")
+    with pytest.raises(errors.Failed, match="on alice: mount: /mnt: wrong fs type"):
+        SiteNode(machine, "alice").run("mount /dev/sdb /mnt")
+
+
+def test_only_the_key_of_a_setup_is_let_in():
+    for key in ("", "ssh-ed25519 AAAA somebody", "ssh-ed25519 AAAA mailha-setup\nssh-rsa BBBB x"):
+        with pytest.raises(errors.Failed, match="not the key of a setup"):
+            node.admit(FakeMachine(), key)
+
+
+def test_a_key_that_a_terminal_has_broken_in_two_lines_is_let_in():
+    machine = FakeMachine()
+    machine.children.answer(["sh"], stdout=b"SHA256:x")
+    assert node.admit(machine, "ssh-ed25519 AAAA\nBBBB mailha-\nsetup") == "SHA256:x"
+    assert "ssh-ed25519 AAAABBBB mailha-setup" in str(machine.children.ran)
+
+
+@pytest.mark.parametrize("fips, kind", [(False, "ssh-ed25519"), (True, "ecdsa-sha2-nistp256")])
+def test_setup_has_keys_where_fips_forbids_ed25519(tmp_path, monkeypatch, fips, kind):
+    if fips:
+        (tmp_path / "ssh-keygen").write_text(
+            '#!/bin/sh\ncase "$*" in *"-t ed25519"*) echo "not allowed in FIPS mode" >&2; exit 255'
+            ' ;; esac\nexec /usr/bin/ssh-keygen "$@"\n')
+        (tmp_path / "ssh-keygen").chmod(0o700)
+    monkeypatch.setattr(commands, "ENVIRONMENT", {"PATH": f"{tmp_path}:/usr/bin:/bin"})
+    monkeypatch.setattr(node, "DIRECTORY", f"{tmp_path}/setup")
+    monkeypatch.setattr(node, "KEY", f"{tmp_path}/setup/key")
+    monkeypatch.setattr(devices, "KEY", f"{tmp_path}/etc/key")
+    alice, bob = SiteNode(Machine(), "alice"), FakeMachine()
+    bob.children.answer(["sh"])
+    node.introduce(alice, SiteNode(bob, "bob"))
+    key = node.public_key(Machine())
+    assert key.startswith(f"{kind} ") and key in bob.children.ran[-1].argv[-1]
+    bob.children.ran.clear()
+    node.admit(bob, key)
+    assert key in bob.children.ran[0].argv[-1]
+    assert devices.share_key([alice]).startswith(f"{kind} ")
+
+
+def test_a_name_typed_with_a_capital_has_its_fingerprint(tmp_path, monkeypatch):
+    """ssh notes 'Bob' as 'bob', and no fingerprint was shown."""
+    subprocess.run(["sh", "-euc", "ssh-keygen -q -t ecdsa -N '' -f key; echo bob $(cat key.pub) "
+                    ">known; ssh-keygen -H -f known"], cwd=tmp_path, check=True)
+    monkeypatch.setattr(node, "KNOWN_HOSTS", tmp_path / "known")
+    assert node.fingerprint(Machine(), "Bob") == peers.fingerprint(
+        (tmp_path / "key.pub").read_text())
+
+
+def test_roots_own_key_lets_setup_in(tmp_path, monkeypatch):
+    """'ssh root@bob' worked, and setup said "Permission denied"."""
+    monkeypatch.setenv("HOME", str(tmp_path))
+    (tmp_path / ".ssh").mkdir()
+    (tmp_path / ".ssh/id_ed25519").touch()
+    assert f"IdentityFile={tmp_path}/.ssh/id_ed25519" in node.login("bob")

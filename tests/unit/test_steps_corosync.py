@@ -1,0 +1,87 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The networks over which `mailha setup` lets Corosync talk."""
+
+from __future__ import annotations
+
+import json
+import re
+
+import pytest
+from fake_machine import FakeMachine
+
+from mailha import errors
+from mailha.site.node import SiteNode
+from mailha.steps import corosync
+
+
+class Said:
+    """A machine that answers questions about its network. addresses: by card, the first one's with
+    the default route."""
+
+    def __init__(self, name, *, virtual="none", **addresses):
+        self.name = name
+        self._addresses = addresses
+        self._virtual = virtual
+        self.links = []
+
+    def ask(self, script):
+        assert "detect-virt" in script
+        return self._virtual
+
+    def run(self, script):
+        if " link " in script:
+            return json.dumps(self.links)
+        if "route" in script:
+            return json.dumps([{"dev": next(iter(self._addresses)), "gateway": "192.0.2.1"}])
+        return json.dumps([{"ifname": card, "addr_info": [
+            {"local": address, "prefixlen": 24}]} for card, address in self._addresses.items()])
+
+
+def test_corosync_talks_over_each_common_network():
+    hosts = [Said("alice", eth0="192.0.2.11", eth1="198.51.100.11", eth2="203.0.113.11"),
+             Said("bob", eth0="192.0.2.12", eth5="198.51.100.12")]
+    links = corosync.common(hosts)
+    assert [str(link.network) for link in links] == ["192.0.2.0/24", "198.51.100.0/24"]
+    text = corosync.text(hosts, links)
+    assert "name: bob\n        nodeid: 2\n        ring0_addr: 192.0.2.12\n" \
+        "        ring1_addr: 198.51.100.12\n" in text
+    assert "two_node: 1" in text
+
+
+def test_a_virtual_machine_may_stand_still_for_seconds():
+    pairs = [[Said("alice", eth0="192.0.2.11"), Said("bob", virtual=each, eth0="192.0.2.12")]
+             for each in ("none", "kvm")]
+    texts = [corosync.text(hosts, corosync.common(hosts)) for hosts in pairs]
+    assert "token" not in texts[0] and "\n    token: 10000\n" in texts[1]
+
+
+def test_a_bridge_of_docker_is_no_network_between_the_machines():
+    hosts = [Said("alice", eth0="192.0.2.11", docker0="172.17.0.1"),
+             Said("bob", eth0="192.0.2.12", docker0="172.17.0.1")]
+    assert [str(link.network) for link in corosync.common(hosts)] == ["192.0.2.0/24"]
+
+
+@pytest.mark.parametrize("ports, connects", [
+    ([], False), (["veth", "tun"], False), (["veth", ""], True), (["bond"], True)])
+def test_a_bridge_without_a_real_card_is_no_network_between_the_machines(ports, connects):
+    """Also with different addresses. The bridge of the default route always counts."""
+    hosts = [Said("alice", br0="192.0.2.11", docker0="172.17.0.1"),
+             Said("bob", br0="192.0.2.12", docker0="172.17.0.2")]
+    hosts[1].links = [
+        *({"ifname": name, "linkinfo": {"info_kind": "bridge"}} for name in ("br0", "docker0")),
+        *({"ifname": f"port{kind}", "master": "docker0",
+           "linkinfo": {"info_kind": kind} if kind else {"info_slave_kind": "bridge"}}
+          for kind in ports)]
+    assert [str(link.network) for link in corosync.common(hosts)] == [
+        "192.0.2.0/24", *["172.17.0.0/24"] * connects]
+
+
+def test_a_firewall_has_to_let_the_port_of_each_link_through(monkeypatch):
+    """Only 5405 was named, and the second link has 5406."""
+    monkeypatch.setattr(corosync, "in_time", lambda seconds, look: False)
+    machine = FakeMachine()
+    machine.children.answer(["sh"])
+    with pytest.raises(errors.Failed) as failure:
+        corosync.WaitForCluster([SiteNode(machine, name) for name in ("alice", "bob")]).apply()
+    assert re.findall(r"\b54\d\d\b", failure.value.remedy) == [
+        str(5405 + link) for link in range(corosync.MOST_LINKS)]

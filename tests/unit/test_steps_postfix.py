@@ -1,0 +1,129 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""`mailha setup` on a cluster that runs, and whose Postfix is outside of it."""
+
+from __future__ import annotations
+
+import io
+import subprocess
+
+import pytest
+from configurations import configuration
+from fake_machine import FakeMachine
+from scripted_node import ScriptedNode, interrupted_at_each_command
+from test_check import MAIL
+
+from mailha import errors
+from mailha.cli import questions, setup_running
+from mailha.cli.terminal import Terminal
+from mailha.cluster import cib
+from mailha.services.contents import Contents
+from mailha.site import model
+from mailha.steps import cluster, runner
+from mailha.steps.postfix import TO_MAILDROP, AddPostfix
+
+STARTS = '<rsc_op id="{0}" operation="{1}" on_node="{2}"><primitive id="{3}"/></rsc_op>'
+PLANNED = ("monitor", "bob", "postfix"), ("start", "bob", "postfix")
+
+
+def graph(*actions):
+    """Return what Pacemaker's scheduler plans: (operation, node, resource)."""
+    return "<transition_graph>" + "".join(
+        "<synapse><action_set>" + STARTS.format(number, *action) + "</action_set></synapse>"
+        for number, action in enumerate(actions)) + "</transition_graph>"
+
+
+def running(*more):
+    """Return a pair that the administrator has made. more: what else Pacemaker would do."""
+    document = configuration(resources=MAIL)
+    says = {"ip -json": "[]", "--scope configuration": document.decode()}
+    return model.Pair(model.of_configuration(cib.parse(document), Contents()), ScriptedNode("bob", {
+        "df ": "  500 /var/lib/cyrus", "crm_simulate": graph(*PLANNED, *more), "--locate": "bob",
+        f"cat {cluster.DRAFT}": "<cib/>", **says}), ScriptedNode("alice", says))
+
+
+def add(pair):
+    runner.run([AddPostfix(pair)], print)
+
+
+def is_loaded(pair):
+    return any(script.startswith(cluster.MODIFY) for script in pair.active.ran)
+
+
+def test_postfix_gets_the_disk_and_the_address_of_the_mail():
+    pair = running()
+    add(pair)
+    [patch] = [script for script in pair.active.ran if script.startswith(cluster.MODIFY)]
+    for part in ('name="queue_dir" value="/var/lib/cyrus/postfix"',
+                 'score="INFINITY" rsc="postfix" with-rsc="ip"',
+                 'kind="Mandatory" first="ip" then="postfix"',
+                 'kind="Mandatory" first="lib" then="postfix"',
+                 'kind="Optional" first="imapd" then="postfix"'):
+        assert part in patch
+
+
+def test_nothing_is_done_when_anything_else_would_move():
+    pair = running(("stop", "bob", "imapd"), ("stonith", "alice", ""))
+    with pytest.raises(errors.Failed, match="also start, stop or move imapd.* stonith alice"):
+        add(pair)
+    assert not is_loaded(pair) and "list-units" not in pair.active.log + pair.standby.log
+
+
+@pytest.mark.parametrize("says, why", [
+    ({"command -v postconf": errors.Failed("")}, "alice has no Postfix")])
+def test_a_node_that_cannot_run_postfix_is_named_first(says, why):
+    pair = running()
+    pair.standby.says.update(says)
+    with pytest.raises(errors.Failed, match=why):
+        add(pair)
+
+
+def test_postfix_runs_as_before_when_it_cannot_start_on_the_disk():
+    pair = running()
+    pair.active.says["postfix start"] = errors.Failed("no room")
+    with pytest.raises(errors.Failed, match="no room$"):
+        add(pair)
+    assert not is_loaded(pair)
+    for node in pair.nodes:
+        assert "systemctl start $unit" in "".join(node.ran[-2:])
+
+
+def test_a_postfix_that_does_not_start_again_is_reported_as_off():
+    pair = running()
+    pair.active.says.update(dict.fromkeys(["postfix start", "postfix status"],
+                                          errors.Failed("no room")))
+    with pytest.raises(errors.Failed, match="no room.*Postfix is off on bob.*systemctl start"):
+        add(pair)
+
+
+def test_an_interruption_does_not_leave_postfix_stopped_or_half_in_the_cluster():
+    outcomes = set()
+    for pair in interrupted_at_each_command(running, add):
+        outcomes.add(is_loaded(pair))
+        assert "guards on" in pair.standby.log if is_loaded(pair) else not pair.standby.ran
+    assert outcomes == {False, True}
+
+
+@pytest.mark.parametrize("typed, given, moves", [
+    ("y\n", None, True), ("n\n", None, False), ("", {"postfix": "yes"}, True), ("", {}, False)])
+def test_postfix_moves_with_the_mail_only_after_a_yes(monkeypatch, typed, given, moves):
+    """A file of answers from an earlier release does not say yes."""
+    monkeypatch.setattr("sys.stdin", io.StringIO(typed))
+    monkeypatch.setattr(setup_running, "_has_postfix_outside", lambda pair: True)
+    pair, out = running(), io.StringIO()
+    setup_running.update(Terminal(out, out), questions.Questions(FakeMachine(), given), pair,
+                         dry_run=False)
+    assert is_loaded(pair) == moves
+    assert ("The MX record must lead to 192.0.2.50" if moves else "/etc/mailha/one-node") \
+        in " ".join(out.getvalue().split())
+
+
+def test_messages_that_are_still_written_stay_on_the_other_node(tmp_path):
+    drop = tmp_path / "maildrop"
+    drop.mkdir()
+    for name, mode in (("5A3F1", 0o700), ("5A3F2", 0o600), ("moved7", 0o700)):
+        (drop / name).write_text("x")
+        (drop / name).chmod(mode)
+    script = TO_MAILDROP.replace("/var/spool/postfix", str(tmp_path)).replace("postsuper", "true")
+    said = subprocess.run(["sh", "-euc", script], stdout=subprocess.PIPE, check=True)
+    assert said.stdout == b"moved5A3F1\n"
+    assert sorted(each.name for each in drop.iterdir()) == ["5A3F2", "moved5A3F1", "moved7"]
