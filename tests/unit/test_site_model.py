@@ -1,0 +1,61 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A site is the same after it was saved, and after it was read back from its cluster."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+from configurations import NODES, configuration
+from lxml import etree
+from test_check import CYRUS, GUARD, MAIL, disk, group
+
+import sample_sites
+from mailha import errors
+from mailha.cluster import cib
+from mailha.services import contents
+from mailha.services.contents import Contents
+from mailha.site import model, render
+
+BARE = {"database": None, "needs_database": False, "mta": None, "gateway": "", "recipient": ""}
+
+every_site = pytest.mark.parametrize("site", [
+    pytest.param(sample_sites.site(server, mirror, **changes), id=f"{server}-{name}")
+    for server in sample_sites.SERVERS
+    for name, mirror, changes in (("shared", "", {}), ("drbd", "mail", {}), ("bare", "", BARE))])
+
+
+@every_site
+def test_a_saved_site_is_the_same(site):
+    assert model.Site.from_json(site.to_json()) == site
+
+
+@every_site
+@pytest.mark.parametrize("old", [False, True], ids=["2.1", "2.0"])
+def test_the_cluster_gives_back_the_site_that_setup_loaded(site, old):
+    root = render.new_pair(site, old=old).root
+    root.append(etree.fromstring(f"<nodes>{NODES}</nodes>"))
+    found = model.of_configuration(cib.parse(etree.tostring(root)), site.contents)
+    assert found == replace(site, active="", nodes=["alice", "bob"])
+
+
+def test_a_cluster_made_by_hand_is_recognised_by_what_it_runs():
+    site = model.of_configuration(cib.parse(configuration(resources=MAIL)), Contents())
+    assert (site.title, site.ip, site.volumes[0].place) == ("Cyrus", "192.0.2.50", "/var/lib/cyrus")
+
+
+@pytest.mark.parametrize("cluster, words", [
+    ({}, "runs no mail server"), ({"resources": group(GUARD, disk("lib"), CYRUS)}, "not a pair"),
+    ({"resources": MAIL, "nodes": NODES + '<node id="3" uname="carol"/>'}, "not a pair")])
+def test_a_cluster_that_is_no_mail_pair_is_refused(cluster, words):
+    with pytest.raises(errors.Failed, match=words):
+        model.of_configuration(cib.parse(configuration(**cluster)), Contents())
+
+
+def test_the_list_of_a_later_release_is_read_unless_its_format_differs():
+    listed = sample_sites.site().contents
+    assert contents.parse(listed.to_json().replace('"part"', '"new": 1, "part"')) == listed
+    for text, words in ((listed.to_json().replace('"format": 1', '"format": 2'), "has format 2"),
+                        (listed.to_json()[:-9], "is damaged"), ("[]", "is damaged")):
+        with pytest.raises(errors.Failed, match=words):
+            contents.parse(text)

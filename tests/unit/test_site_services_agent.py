@@ -1,0 +1,120 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The agent ocf:mailha:site-services, called as Pacemaker calls it."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+from fake_machine import FakeMachine, FakeUnit, Program, Script
+
+from mailha.agent import run
+from mailha.node.commands import Finished
+from mailha.services import contents, updating
+from mailha.services.contents import MAILSERVER, MTA, SERVICES, Contents, SiteUnit
+from mailha.site import services_agent
+
+WEB, REDIS = UNITS = {"web.service": 80, "redis.service": 6379}
+
+
+class Node:
+    """A node whose resource of one part runs two units."""
+
+    def __init__(self, part):
+        self.part, self.machine = part, FakeMachine()
+        self.units = {name: self.machine.systemd.add(name, FakeUnit(program=Program(
+            f"/usr/sbin/{name}", listens={("0.0.0.0", port): Script()})))
+            for name, port in UNITS.items()}
+        self.machine.files.put(contents.FILE, Contents(
+            "mail", guarded=dict.fromkeys(UNITS, f"mail_site_{part}"),
+            units=[SiteUnit(name, part, True, [f"0.0.0.0:{port}"]) for name, port in UNITS.items()]
+        ).to_json().encode())
+        self.machine.children.answer(["systemctl"], function=self._systemctl)
+
+    def _systemctl(self, ran):
+        verb, names = ran.argv[1], ran.argv[ran.argv.index("--") + 1:]
+        if verb == "list-units":
+            return Finished(0, "".join(f"{name} loaded {self.units[name].active} x\n"
+                                       for name in names).encode(), b"")
+        for name in names:
+            if self.units[name].load == "loaded":
+                getattr(self.machine.systemd, verb.replace("-", "_"))(name)
+        return Finished(0, b"", b"")
+
+    def call(self, action, interval=0):
+        return run.perform(services_agent.AGENT, ["site-services", action], {
+            "OCF_RESOURCE_INSTANCE": f"mail_site_{self.part}", "OCF_RESKEY_part": self.part,
+            "HA_logfacility": "none", "OCF_RESKEY_CRM_meta_on_node": "alice",
+            "OCF_RESKEY_CRM_meta_interval": str(interval * 1000),
+            "OCF_RESKEY_CRM_meta_timeout": "60000" if action == "monitor" else "180000"})
+
+    def watch(self, seconds):
+        """Call the recurring monitor for so long; return its exit codes, each once, in order."""
+        codes = []
+        for _ in range(seconds // 10):
+            codes.append(self.call("monitor", 10))
+            self.machine.clock.sleep(10)
+        return list(dict.fromkeys(codes))
+
+    def running(self):
+        return [name for name, unit in self.units.items()
+                if self.machine.cgroups.populated(unit.cgroup)]
+
+
+@pytest.fixture
+def make(monkeypatch):
+    def node(part=SERVICES):
+        made = Node(part)
+        monkeypatch.setattr(run, "Machine", lambda: made.machine)
+        monkeypatch.setattr(run, "time", SimpleNamespace(monotonic=made.machine.clock.monotonic))
+        return made
+    return node
+
+
+def test_all_units_start_and_stop_and_cannot_start_without_the_cluster(make):
+    node = make()
+    assert [node.call(action) for action in ("monitor", "start", "monitor")] == [7, 0, 0]
+    assert node.running() == [WEB, REDIS] and node.watch(20) == [0]
+    assert [node.call(action) for action in ("stop", "monitor")] == [0, 7]
+    node.machine.systemd.start(WEB)
+    assert node.running() == []
+
+
+def test_a_probe_on_the_standby_says_stopped_although_a_unit_runs_there(make):
+    """Any other answer would restart the mail on the active node."""
+    node = make()
+    node.machine.systemd.start(WEB)
+    assert node.running() == [WEB] and node.call("monitor") == 7
+
+
+@pytest.mark.parametrize("part, code", [(SERVICES, 0), (MAILSERVER, 1), (MTA, 1)])
+def test_only_a_mail_server_or_mta_that_does_not_come_up_fails_the_start(make, part, code):
+    node = make(part)
+    node.units[WEB].load = "masked"
+    assert node.call("start") == code and node.running() == [REDIS]
+
+
+@pytest.mark.parametrize("part, codes", [(SERVICES, [190]), (MAILSERVER, [190, 1])])
+def test_only_a_mail_server_that_stays_down_is_a_failure(make, part, codes):
+    node = make(part)
+    node.call("start")
+    node.machine.systemd.stop(WEB)
+    node.units[WEB].load = "masked"
+    assert node.watch(200) == codes
+
+
+@pytest.mark.parametrize("is_updating", [False, True])
+def test_a_stopped_service_is_started_again_alone_but_not_during_an_update(make, is_updating):
+    node = make()
+    node.call("start")
+    node.machine.files.locked_by_others.update(updating.LOCKS if is_updating else ())
+    node.machine.systemd.stop(WEB)
+    assert node.watch(50) == [190] and node.running() == [REDIS]
+    assert node.watch(50) == ([190] if is_updating else [190, 0])
+    assert (WEB in node.running()) != is_updating and node.units[REDIS].starts == 1
+
+
+def test_a_service_that_ignores_the_stop_is_killed(make):
+    node = make()
+    node.units[WEB].program.term_takes = 9999
+    assert [node.call("start"), node.call("stop")] == [0, 0] and node.running() == []
