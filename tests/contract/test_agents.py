@@ -18,6 +18,7 @@ from xml.etree import ElementTree
 
 import pytest
 
+from mailha.services import contents
 from twonode import image
 from twonode.loop import LoopDevice
 from twonode.sandbox import Sandbox
@@ -67,6 +68,8 @@ VALUES: Dict[str, Dict[str, str]] = {
     "mariadb": {"unit": "mysql", "socket": "/run/mysqld/mysqld.sock"},
     "postfix": {"queue_dir": "/srv/cyrus/postfix", "require_stonith": "false",
                 "manual_node": "alice"},
+    "site-mounts": {},
+    "site-services": {"part": "jobs"},
 }
 """A good value for every parameter of every agent."""
 
@@ -232,7 +235,53 @@ def test_crm_ra_validate_takes_good_parameters_and_sorts_what_it_is_told(
     done = run(machine, "crm", "ra", "validate", f"ocf:mailha:{agent}", *options(agent))
     assert done.returncode == 0, done.stdout + done.stderr
     # What it is told of the others, crm_resource shows.
-    name = next(iter(VALUES[agent]))
-    done = run(machine, "crm", "ra", "validate", f"ocf:mailha:{agent}", f"{name}=-x")
-    said = done.stdout + done.stderr
-    assert done.returncode != 0 and "ERROR" in said and f"parameter {name}: " in said
+    for name in list(VALUES[agent])[:1]:
+        done = run(machine, "crm", "ra", "validate", f"ocf:mailha:{agent}", f"{name}=-x")
+        said = done.stdout + done.stderr
+        assert done.returncode != 0 and "ERROR" in said and f"parameter {name}: " in said
+
+
+# The agents of the site
+
+SITE = contents.Contents("mail", mounts={"/var/vmail": "/srv/cyrus/var/vmail"},
+                         machine=["/var/vmail/backup"])
+
+
+def call(machine: Sandbox, agent: str, *actions: str) -> List[int]:
+    """Return the exit code of each action. The monitor is a probe."""
+    return [run(machine, "env", "OCF_RESOURCE_INSTANCE=site", "OCF_RESKEY_CRM_meta_on_node=alice",
+                "OCF_RESKEY_CRM_meta_timeout=60000", f"{PLACE}/{agent}", action).returncode
+            for action in actions]
+
+
+@pytest.fixture
+def site(machine: Sandbox) -> Iterator[Path]:
+    """The file with the list of what moves, and a message on the mail disk."""
+    run(machine, "sh", "-ec", "mkdir -p /etc/mailha /srv/cyrus/var/vmail /var/vmail/backup; "
+        "touch /srv/cyrus/var/vmail/message /var/vmail/backup/dump").check_returncode()
+    machine.path(contents.FILE).write_text(SITE.to_json())
+    yield machine.path(contents.FILE)
+    machine.path(contents.FILE).unlink(missing_ok=True)
+
+
+@pytest.mark.parametrize("agent", ["site-mounts", "site-services"])
+def test_a_node_without_the_list_cannot_start_the_site_and_is_not_fenced(
+        machine: Sandbox, agent: str) -> None:
+    assert call(machine, agent, "monitor", "start", "stop", "monitor") == [7, 5, 0, 7]
+
+
+def test_site_mounts_shows_the_mail_disk_and_what_belongs_to_the_machine(
+        machine: Sandbox, site: Path) -> None:
+    def files() -> List[str]:
+        return sorted(run(machine, "find", "/var/vmail", "-type", "f").stdout.split())
+
+    assert call(machine, "site-mounts", "monitor", "start", "start", "monitor") == [7, 0, 0, 0]
+    assert files() == ["/var/vmail/backup/dump", "/var/vmail/message"]
+    site.unlink()       # the stop must not need it
+    assert call(machine, "site-mounts", "stop", "monitor") == [0, 7]
+    assert files() == ["/var/vmail/backup/dump"] and "vmail" not in run(machine, "mount").stdout
+
+
+def test_site_mounts_refuses_a_mail_disk_that_is_not_mounted(machine: Sandbox, site: Path) -> None:
+    site.write_text(SITE.to_json().replace("/srv/cyrus", "/var/lib/mailha-disk"))
+    assert call(machine, "site-mounts", "monitor", "start", "stop") == [7, 1, 0]

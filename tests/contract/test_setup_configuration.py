@@ -1,147 +1,205 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What `mailha setup` would load, by the real crm and pcs, and with the real scheduler."""
+"""What `mailha setup` loads, with the real cibadmin, scheduler, crm and pcs."""
 
 from __future__ import annotations
 
+import functools
 import json
+import shutil
+from dataclasses import replace
 from ipaddress import IPv4Interface, IPv4Network
+from pathlib import Path
 from types import SimpleNamespace
 from xml.etree import ElementTree
 
 import pytest
 
 import clusterplan
+import sample_sites
 from clusterplan import LIMIT
-from mailha.cyrus.product import PRODUCT as CYRUS
-from mailha.node.commands import Finished
-from mailha.node.files import Files
-from mailha.node.machine import Clock
-from mailha.product import Volume
-from mailha.products import MAIL_SERVERS
-from mailha.setup import answering, configuration, drbd, letters
-from mailha.setup.corosync import Card, CommonNetwork
-from mailha.setup.devices import BMC_PASSWORD, FencingDevice
-from mailha.setup.mailgroup import MailGroup
-from test_examples import OF_OLD, load, machine_with_examples, ready
+from mailha.cluster import cib as cib_model
+from mailha.services.contents import Contents
+from mailha.site import model, render
+from mailha.steps import drbd
+from mailha.steps.cluster import MODIFY
+from mailha.steps.corosync import Card, CommonNetwork
+from test_examples import OF_OLD, load, machine_with_examples, ready, running
 
 PROOF = 300.0
 
-LOGIN = {"username": "fencing", "password_script": BMC_PASSWORD}
-FENCES = {"bob": [FencingDevice("fence_ipmi", "bob",
-                                {"ip": "192.0.2.125", "node": "bob", **LOGIN})],
-          # Two power supplies, on two strips.
-          "alice": [FencingDevice("fence_apc", "alice", {"ip": ip, "ssh": "1", **LOGIN}, "3")
-                    for ip in ("192.0.2.31", "192.0.2.32")]}
-DIRECTORIES = {"dovecot": ("/var/vmail", "/var/vmail_index"),
-               "kopano": ("/var/lib/mysql", "/var/lib/kopano"),
-               "bluemind": ("/var/lib/postgresql", "/var/spool/bm-docs")}
+DISKS = pytest.mark.parametrize("mirror", ["", drbd.NAME], ids=["shared", "drbd"])
 
 
-class Installed:
-    """A machine with BlueMind 4.9, and with a search of Kopano that starts at boot."""
-
-    def __init__(self, name="bob"):
-        self.name = name
-        self._machine = SimpleNamespace(children=SimpleNamespace(run=self._print), clock=Clock(),
-                                        files=Files("/nowhere"))
-
-    def run(self, script, *, stdin, timeout):
-        return answering.answer(self._machine, stdin)
-
-    @staticmethod
-    def _print(argv, **options):
-        said = {"dpkg-query": b"installed 4.9.2", "systemctl": b"kopano-search.service enabled"}
-        return Finished(0, said[argv[0]], b"")
+def sites(*default):
+    """Return a mark for every mail server and kind of disk. Only the matrix runs all of them."""
+    return pytest.mark.parametrize("server, mirror", [
+        pytest.param(server, mirror, id=f"{server}-{mirror and 'drbd' or 'shared'}",
+                     marks=[] if (server, mirror) in default else pytest.mark.matrix)
+        for server in sample_sites.SERVERS for mirror in ("", drbd.NAME)])
 
 
 @pytest.fixture(scope="module")
 def machine():
     with machine_with_examples() as sandbox:
-        sandbox.path("/examples/setup").mkdir()
+        shutil.copytree(Path(__file__).with_name("data"), sandbox.path("/examples/data"))
         yield sandbox
 
 
-def configured(server, mirror):
-    """Return the configuration for a mail server on two disks. mirror: as in build()."""
-    group = MailGroup(server, [server.name])
-    directories = DIRECTORIES.get(group.name, (f"/var/lib/{group.name}",
-                                               f"/var/spool/{group.name}"))
-    volumes = [Volume("/dev/mapper/one", f"/srv/{group.name}", directories[:1]),
-               Volume("/dev/mapper/two", f"/srv/{group.name}-2", directories[1:])]
-    address = configuration.address(group.name, "203.0.113.100", 24, "eth0")
-    return configuration.build(
-        group.name, answering.resources(Installed(), group, address, volumes),
-        group.follower(volumes, critical=OF_OLD), FENCES, volumes, "bob", "203.0.113.1",
-        mirror=mirror, old=OF_OLD, recipient="admin@example.com", server=server.resource)
+def on_file(machine, command, **more):
+    """Run a command on the CIB in /new.xml; return what it prints."""
+    done = machine.run(["sh", "-c", command], environment={"CIB_file": "/new.xml"}, timeout=LIMIT,
+                       **more)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout + done.stderr
 
 
-def loaded(machine, tool, server, mirror):
-    """Return the configuration, and the CIB that crm or pcs makes of it."""
-    found = configured(server, mirror)
-    for ending, text in ((".crm", configuration.crm(found)), (".pcs.sh", configuration.pcs(found))):
-        clusterplan.write(machine, f"/examples/setup/{server.agent.name}{ending}", text)
-    return found, load(machine, tool, f"setup/{server.agent.name}",
-                       over=clusterplan.empty_cib(machine)).cib
+def patched(machine, cib, patch):
+    """Return a CIB with a patch in it, and leave it in /new.xml."""
+    clusterplan.write(machine, "/new.xml", cib)
+    on_file(machine, MODIFY, input=str(patch))
+    return machine.path("/new.xml").read_text()
 
 
-@pytest.mark.parametrize("mirror", ["", drbd.NAME], ids=["shared", "drbd"])
-@pytest.mark.parametrize("server", MAIL_SERVERS, ids=lambda server: server.name)
-def test_crm_loads_it_and_the_group_starts_in_order(machine, server, mirror):
-    found, cib = loaded(machine, "crm", server, mirror)
-    plan = clusterplan.plan(machine, ready(cib) if mirror else cib)
+@functools.lru_cache(maxsize=None)
+def loaded(machine, server, mirror):
+    """Return the CIB of a new pair."""
+    return patched(machine, clusterplan.empty_cib(machine),
+                   render.new_pair(sample_sites.site(server, mirror), old=OF_OLD))
+
+
+def read_back(cib, listed):
+    return model.of_configuration(cib_model.parse(ElementTree.tostring(
+        ElementTree.fromstring(cib).find("configuration"))), listed)
+
+
+@DISKS
+@pytest.mark.parametrize("server", sample_sites.SERVERS)
+def test_the_configuration_is_valid_and_starts_in_order(machine, monkeypatch, server, mirror):
+    site, cib = sample_sites.site(server, mirror), loaded(machine, server, mirror)
+    monkeypatch.setattr(render, "SCHEMAS", machine.path(render.SCHEMAS))
+    render.validate(cib)
+    assert read_back(cib, site.contents) == replace(site, active="")
+    plan = clusterplan.plan(machine, ready(cib))
     promoted = ["drbd_guard_start_0 bob", "drbd_mail_clone_promote_0"] if mirror else []
-    assert plan.in_order(*promoted, *(f"{each.name}_start_0 bob" for each in found.members))
+    starts = [f"{name}_start_0 bob" for name in (
+        f"{server}_guard", *(resource.name for resource in render.start_order(site)),
+        f"{server}_site_jobs")]
+    if not site.needs_database:
+        # It does not wait for the address.
+        starts.remove("mysqld_start_0 bob")
+        assert plan.in_order(f"{server}_site_mounts_start_0 bob", "mysqld_start_0 bob",
+                             f"{server}_site_services_start_0 bob")
+    assert plan.in_order(*promoted, *starts)
 
 
-@pytest.mark.parametrize("shell, mirror", [("crm", drbd.NAME), *(
-    pytest.param(*each, marks=pytest.mark.matrix) for each in (("pcs", drbd.NAME), ("pcs", "")))])
-def test_the_mail_starts_where_it_was_although_the_other_node_is_ready_first(
-        machine, shell, mirror):
-    """Else the old configuration of that node would be passed on, and nobody could log in."""
-    found = configured(CYRUS, mirror)
-    line = configuration.at_home(shell, found)
-    clusterplan.write(machine, "/examples/setup/first.crm", configuration.crm(found))
-    if shell == "crm":
-        machine.run(["sh", "-euc", f'echo "{line}" >>/examples/setup/first.crm'], timeout=LIMIT,
-                    check=True)
-    clusterplan.write(machine, "/first.xml", load(
-        machine, "crm", "setup/first", over=clusterplan.empty_cib(machine)).cib)
-    if shell == "pcs":
-        machine.run(["sh", "-euc", f"pcs -f /first.xml {line}"], timeout=LIMIT, check=True)
-    cib = ElementTree.fromstring(machine.path("/first.xml").read_text())
-    state = next(each for each in cib.iter("node_state") if each.get("uname") == "alice")
-    state.append(ElementTree.fromstring(
-        '<transient_attributes id="2"><instance_attributes id="s"><nvpair id="m" '
-        'name="master-drbd_mail" value="10000"/></instance_attributes></transient_attributes>'))
+@DISKS
+def test_the_first_start_is_on_the_original_node_although_the_other_is_ready_first(machine, mirror):
+    """DNS still names the original node."""
+    site = sample_sites.site("cyrus", mirror)
+    patch = render.new_pair(site, old=OF_OLD)
+    render.first_start(patch, site, "2999-01-01T00:00:00Z")
+    cib = ElementTree.fromstring(patched(machine, clusterplan.empty_cib(machine), patch))
+    for node, name, value in (("alice", "master-drbd_mail", 10000), ("bob", "pingd", 0)):
+        cib.find(f"status/node_state[@uname='{node}']").append(ElementTree.fromstring(
+            f'<transient_attributes id="t{node}"><instance_attributes id="i{node}"><nvpair '
+            f'id="n{node}" name="{name}" value="{value}"/></instance_attributes>'
+            "</transient_attributes>"))
     plan = clusterplan.plan(machine, ElementTree.tostring(cib, encoding="unicode"))
     assert "drbd_mail:0_promote_0 alice" not in plan.actions
-    assert plan.all_placed("start", "cyrus_disk") == (set() if mirror else {"bob"})
+    assert plan.all_placed("start", site.volumes[0].resource) == (set() if mirror else {"bob"})
 
 
-@pytest.mark.parametrize("server, mirror", [
-    pytest.param(server, mirror, id=f"{server.name}-{mirror or 'shared'}",
-                 marks=[] if (server, mirror) == (CYRUS, drbd.NAME) else pytest.mark.matrix)
-    for server in MAIL_SERVERS for mirror in ("", drbd.NAME)])
-def test_pcs_loads_the_same_as_crm(machine, server, mirror):
-    cibs = [loaded(machine, tool, server, mirror)[1] for tool in ("crm", "pcs")]
-    assert clusterplan.meaning(cibs[0]) == clusterplan.meaning(cibs[1])
-    assert clusterplan.meaning(cibs[0])["alerts"] == {(
-        letters.PROGRAM, ("service", server.resource), "admin@example.com")}
-
-
-def test_no_fault_of_mirrored_disks_makes_the_data_active_twice(machine):
+@sites(("dovecot", drbd.NAME))
+def test_no_fault_makes_the_data_active_twice(machine, server, mirror):
     """Setup asks the same of `mailha prove` before it loads a configuration."""
-    found = configured(CYRUS, drbd.NAME)
-    clusterplan.write(machine, "/new.crm", "node 1: alice\nnode 2: bob\n"
-                      + configuration.crm(found))
-    said = machine.run(["mailha", "prove", "/new.crm", "--json"], timeout=PROOF)
-    assert [each for each in json.loads(said.stdout)["findings"]
-            if each["severity"] == "data"] == [], said.stderr
+    clusterplan.write(machine, "/draft.xml", loaded(machine, server, mirror))
+    said = machine.run(["mailha", "prove", "/draft.xml", "--json"], timeout=PROOF)
+    assert [finding for finding in json.loads(said.stdout)["findings"]
+            if finding["severity"] == "data"] == [], said.stderr
+
+
+@sites(("cyrus", drbd.NAME))
+@pytest.mark.parametrize("show, edit", [
+    ("crm configure show",
+     "crm configure show {0} | sed 's/timeout=20s/timeout=33s/' | crm -F configure load update -"),
+    ("pcs -f /new.xml resource config && pcs -f /new.xml constraint --full",
+     "pcs -f /new.xml resource update {0} op monitor interval=10s timeout=33s")],
+    ids=["crm", "pcs"])
+def test_crm_and_pcs_show_and_edit_it(machine, server, mirror, show, edit):
+    site, cib = sample_sites.site(server, mirror), loaded(machine, server, mirror)
+    clusterplan.write(machine, "/new.xml", cib)
+    shown, root = on_file(machine, show), ElementTree.fromstring(cib)
+    assert "<" not in shown, "crm shows as XML what it does not understand"
+    for element in (*root.findall(".//primitive[@class='ocf']"), *root.find(".//constraints")):
+        assert element.get("id") in shown
+    on_file(machine, edit.format(site.address.name))
+    before, after = map(clusterplan.meaning, (cib, machine.path("/new.xml").read_text()))
+    old, new = (meaning["primitives"].pop(site.address.name) for meaning in (before, after))
+    assert before == after and old[:-1] == new[:-1]
+    assert ("monitor", "10s", "33s") in {operation[:3] for operation in new[-1]}
+
+
+def touches(machine, cib, server, failures):
+    """Return whether some failures, one after the other, stop the mail server."""
+    for failure in failures:
+        plan = clusterplan.plan(machine, cib, "--op-inject", failure)
+        if f"{server} stop" in plan.changed():
+            return True
+        cib = plan.after
+    return False
+
+
+@sites(("dovecot", ""))
+def test_a_failed_companion_service_never_restarts_or_moves_the_mail(machine, server, mirror):
+    site = sample_sites.site(server, mirror)
+    cib, mail = running(machine, loaded(machine, server, mirror)), site.server[-1].name
+    # A dead service is "degraded".
+    assert not touches(machine, cib, mail, [f"{server}_site_services_monitor_10000@bob=190"])
+    for name in (f"{server}_site_jobs", "mysqld"):
+        # More often than the default migration-threshold.
+        failures = [f"{name}_monitor_20000@bob=1"] * 4 + [f"{name}_start_0@bob=1"] * (not OF_OLD)
+        assert touches(machine, cib, mail, failures) == (name == "mysqld" and site.needs_database)
+
+
+@functools.lru_cache(maxsize=None)
+def converted(machine, server):
+    """Return the site and the CIB of a running pair of an earlier release, with the conversion."""
+    text = machine.path(f"/examples/data/earlier-{server}.crm")
+    if OF_OLD:
+        text.write_text(text.read_text().replace("Unpromoted", "Slave")
+                        .replace("Promoted", "Master"))
+    cib = running(machine, load(machine, "crm", f"data/earlier-{server}",
+                                over=clusterplan.empty_cib(machine)).cib)
+    site = read_back(cib, Contents(server, server))
+    return site, patched(machine, cib, render.conversion(site, old=OF_OLD))
+
+
+EARLIER = pytest.mark.parametrize("server", ["cyrus", "dovecot"])
+
+
+@EARLIER
+def test_the_conversion_of_an_earlier_pair_restarts_nothing(machine, server):
+    site, cib = converted(machine, server)
+    plan = clusterplan.plan(machine, cib)
+    assert plan.changed() == {f"{server}_site_{part} start"
+                              for part in ("mounts", "services", "jobs")}
+    assert not touches(machine, plan.after, site.server[-1].name, [
+        *[f"{server}_site_services_monitor_10000@bob=1"] * 4,
+        *[f"{server}_site_services_start_0@bob=1"] * (not OF_OLD)])
+
+
+@pytest.mark.parametrize("server", ["dovecot"])
+def test_a_converted_pair_fails_over_in_order(machine, server):
+    site, cib = converted(machine, server)
+    plan = clusterplan.plan(machine, clusterplan.plan(machine, cib).after, "--node-fail", "bob")
+    assert plan.in_order(*(f"{name}_start_0 alice" for name in (
+        site.volumes[0].resource, f"{server}_site_mounts", f"{server}_site_services",
+        site.server[-1].name, f"{server}_site_jobs")))
 
 
 @pytest.mark.parametrize("major, drbdadm", [(8, "/lib/drbd/drbdadm-84"), (9, "drbdadm")])
 def test_drbdadm_reads_what_setup_writes_for_it(machine, major, drbdadm):
-    hosts = [Installed("alice"), Installed("bob")]
+    hosts = [SimpleNamespace(name=name) for name in ("alice", "bob")]
     network = IPv4Network("192.0.2.0/24")
     link = CommonNetwork(network, tuple(Card("eth1", IPv4Interface(f"192.0.2.{number}/24"))
                                         for number in (11, 12)))

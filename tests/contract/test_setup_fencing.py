@@ -22,9 +22,9 @@ from mailha.cli.questions import Questions, parse
 from mailha.cli.setup_fencing import FencingQuestions
 from mailha.cli.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.setup.host import SetupHost
+from mailha.site.node import SiteNode
 machine = Machine()
-hosts = [SetupHost(machine, name) for name in ("alice", "bob")]
+hosts = [SiteNode(machine, name) for name in ("alice", "bob")]
 questions = Questions(machine, parse(sys.stdin.read()))
 found = FencingQuestions(machine, Terminal(sys.stderr, sys.stderr), questions, hosts).choose()
 print(json.dumps({node: dataclasses.asdict(device) for node, [device] in found.items()}))
