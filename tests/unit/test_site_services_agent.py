@@ -62,7 +62,7 @@ class Node:
 
 
 @pytest.fixture
-def make(monkeypatch):
+def make(monkeypatch, as_root):
     def node(part=SERVICES):
         made = Node(part)
         monkeypatch.setattr(run, "Machine", lambda: made.machine)
