@@ -161,6 +161,11 @@ def test_a_failed_companion_service_never_restarts_or_moves_the_mail(machine, se
         assert touches(machine, cib, mail, failures) == (name == "mysqld" and site.needs_database)
 
 
+def test_a_monitor_of_the_services_that_fails_or_hangs_does_not_restart_the_mail(machine):
+    assert not touches(machine, running(machine, loaded(machine, "dovecot", "")), "dovecot_imapd",
+                       ["dovecot_site_services_monitor_10000@bob=1"])
+
+
 @functools.lru_cache(maxsize=None)
 def converted(machine, server):
     """Return the site and the CIB of a running pair of an earlier release, with the conversion."""
@@ -188,13 +193,20 @@ def test_the_conversion_of_an_earlier_pair_restarts_nothing(machine, server):
         *[f"{server}_site_services_start_0@bob=1"] * (not OF_OLD)])
 
 
-@pytest.mark.parametrize("server", ["dovecot"])
+@EARLIER
 def test_a_converted_pair_fails_over_in_order(machine, server):
     site, cib = converted(machine, server)
     plan = clusterplan.plan(machine, clusterplan.plan(machine, cib).after, "--node-fail", "bob")
     assert plan.in_order(*(f"{name}_start_0 alice" for name in (
         site.volumes[0].resource, f"{server}_site_mounts", f"{server}_site_services",
         site.server[-1].name, f"{server}_site_jobs")))
+
+
+def test_the_mail_of_a_converted_pair_does_not_start_without_its_directories(machine):
+    cib = clusterplan.plan(machine, converted(machine, "dovecot")[1]).after
+    plan = clusterplan.plan(machine, cib, "--node-fail", "bob",
+                            "--op-inject", "dovecot_site_mounts_start_0@alice=1")
+    assert "dovecot_imapd start" not in plan.changed()
 
 
 @pytest.mark.parametrize("major, drbdadm", [(8, "/lib/drbd/drbdadm-84"), (9, "drbdadm")])

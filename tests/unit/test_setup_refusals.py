@@ -118,6 +118,7 @@ def exceptions(text):
     ("neighbour.Backup.service: stays\nneighbour.rspamd.service: both", ["Backup.service"],
      ["rspamd.service"], []),
     ("neighbour./etc/cron.d/news: stays", ["/etc/cron.d/news"], [], []),
+    ("neighbour./etc/cron.d/Backup: stays", ["/etc/cron.d/Backup"], [], []),
     ("neighbour.rspamd.service: mail /var/lib/web", [], [], ["/var/lib/web"]),
     ("neighbour.rspamd.service: mail\nneighbour.removed.service: both", [], [], [])])
 def test_answers_of_this_and_of_earlier_releases_name_the_exceptions(text, stays, both, moves):

@@ -168,6 +168,19 @@ def test_the_program_of_a_staying_service_stays(server):
     assert "/etc/systemd/system/agent.service" in found.excluded
 
 
+def test_mail_moves_although_a_staying_service_has_its_directory_as_an_argument(server):
+    server.put("/var/vmail/anna/cur/1")
+    server.machine.cgroups = FakeMachine().cgroups
+    server.machine.children.answer(["systemctl", "list-units"], stdout=b"backup.service\n")
+    server.machine.children.answer(["systemctl", "show"], stdout=b"""Id=backup.service
+LoadState=loaded\nActiveState=active\nTransient=no\nSourcePath=\nDefaultDependencies=yes\nBefore=
+FragmentPath=/etc/systemd/system/backup.service
+ExecStart={ path=/usr/bin/restic ; argv[]=/usr/bin/restic backup /var/vmail ; ignore_errors=no }
+""")
+    server.units += units.find(server.machine, PackageDatabase(server.machine))
+    assert "/var/vmail" in server.take(stays=["backup"]).directories
+
+
 def test_the_resolver_of_the_machine_stays(server):
     server.run("unbound", listens=["127.0.0.1:53"])
     assert "unbound" in names(server.take().units)

@@ -47,3 +47,10 @@ def test_after_a_failed_copy_the_service_runs_on_its_original_data():
         mount(pair)
     assert START in pair.active.log and "set_aside" not in pair.active.log
     assert not pair.standby.ran
+
+
+def test_a_service_does_not_start_on_the_empty_directory_when_its_mount_fails():
+    pair = with_new_redis({MOUNT: errors.Failed("no room")})
+    with pytest.raises(errors.Failed, match="no room"):
+        mount(pair)
+    assert START not in pair.active.log

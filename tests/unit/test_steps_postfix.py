@@ -35,7 +35,8 @@ def graph(*actions):
 def running(*more):
     """Return a pair that the administrator has made. more: what else Pacemaker would do."""
     document = configuration(resources=MAIL)
-    says = {"ip -json": "[]", "--scope configuration": document.decode()}
+    says = {"ip -json": "[]", "--scope configuration": document.decode(),
+            "mountpoint": errors.Failed("no")}
     return model.Pair(model.of_configuration(cib.parse(document), Contents()), ScriptedNode("bob", {
         "df ": "  500 /var/lib/cyrus", "crm_simulate": graph(*PLANNED, *more), "--locate": "bob",
         f"cat {cluster.DRAFT}": "<cib/>", **says}), ScriptedNode("alice", says))
@@ -69,7 +70,8 @@ def test_nothing_is_done_when_anything_else_would_move():
 
 
 @pytest.mark.parametrize("says, why", [
-    ({"command -v postconf": errors.Failed("")}, "alice has no Postfix")])
+    ({"command -v postconf": errors.Failed("")}, "alice has no Postfix"),
+    ({"mountpoint": "yes"}, "/var/spool/postfix on alice is a disk of its own")])
 def test_a_node_that_cannot_run_postfix_is_named_first(says, why):
     pair = running()
     pair.standby.says.update(says)
