@@ -100,8 +100,15 @@ def find(machine: Machine, database: PackageDatabase) -> list[FoundUnit]:
             listens=held.get(name, []) if name.endswith(".service") else _of_socket(shown),
             triggers=shown.get("Triggers", "").split(), triggered=bool(shown.get("TriggeredBy")),
             oneshot=shown.get("Type") == "oneshot",
-            programs=re.findall(r"(?:path=| )(/[^ ;]+)", shown.get("ExecStart", "")))
+            programs=_programs(machine, shown.get("ExecStart", "")))
     return list(units.values())
+
+
+def _programs(machine: Machine, commands: str) -> list[str]:
+    """Return the executables in the value of ExecStart, and the scripts that they are given."""
+    scripts = re.findall(r"argv\[\]=\S+(?: -[^\s;]*)* (/[^ ;]+)", commands)
+    return [*re.findall(r"path=(/[^ ;]+)", commands),
+            *(path for path in scripts if os.path.isfile(machine.root + path))]
 
 
 def listeners(machine: Machine) -> dict[str, list[str]]:

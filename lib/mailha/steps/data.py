@@ -18,6 +18,7 @@ from mailha.product import Volume
 from mailha.site.model import Pair, Site
 from mailha.site.node import BEFORE, SiteNode, remote
 from mailha.site.packages import PackageDatabase
+from mailha.site.places import is_within, topmost
 from mailha.steps import drbd
 from mailha.steps.state import COMMITTED, Uncommitted
 from mailha.steps.step import Step
@@ -238,12 +239,13 @@ def _add_own_homes(pair: Pair) -> None:
 
 
 @remote
-def set_aside(machine: Machine, directories: Sequence[str]) -> list[str]:
+def set_aside(machine: Machine, directories: Sequence[str], kept: Sequence[str] = ()) -> list[str]:
     """Rename each directory with data to *.before-mailha; return those that were.
 
     Below a mount point, old data would be served by whatever starts there by mistake. In their
     place is what package scripts and administrators need on the standby: the files of the packages,
-    and the SSH keys in /home. A directory with a mount at or below it stays as it is.
+    the SSH keys in /home, and the paths in kept, which belong to the machine. A directory with a
+    mount at or below it stays as it is.
     """
     database, table, renamed = PackageDatabase(machine), mounts.mounts(machine), []
     for directory in directories:
@@ -252,10 +254,15 @@ def set_aside(machine: Machine, directories: Sequence[str]) -> list[str]:
             if table.at(directory) or table.below(directory) or not _has_data(database, directory):
                 continue
             shutil.rmtree(new, ignore_errors=True)
-            _copy_skeleton(database, directory, new)
+            _copy_skeleton(database, directory, new, kept)
             machine.children.run(["mv", "-T", directory, old], timeout=COPY)
             renamed.append(directory)
         if not os.path.lexists(directory):
+            for rest in (path[len(directory):] for path in topmost(kept)
+                         if path.startswith(f"{directory}/")):
+                if os.path.lexists(old + rest):
+                    os.makedirs(os.path.dirname(new + rest), exist_ok=True)
+                    os.rename(old + rest, new + rest)
             os.rename(new, directory)
     os.sync()
     return renamed
@@ -266,14 +273,15 @@ def _has_data(database: PackageDatabase, directory: str) -> bool:
                for parent, _, names in os.walk(directory) for name in names)
 
 
-def _copy_skeleton(database: PackageDatabase, directory: str, new: str) -> None:
+def _copy_skeleton(database: PackageDatabase, directory: str, new: str, kept: Sequence[str]
+                   ) -> None:
     """Copy of a directory what its place needs on the standby."""
     paths = {directory, *(path for path in database.owners if path.startswith(f"{directory}/"))}
     for name in os.listdir(directory) if directory == "/home" else ():
         keys = f"/home/{name}/.ssh/authorized_keys"
         if os.path.realpath(keys) == keys and os.path.isfile(keys):
             paths |= {f"/home/{name}", os.path.dirname(keys), keys}
-    for path in sorted(paths):
+    for path in sorted(path for path in paths if path == directory or not is_within(path, kept)):
         target = new + path[len(directory):]
         if os.path.realpath(os.path.dirname(target)) != os.path.dirname(target) \
                 or not os.path.lexists(path) or not os.path.isdir(os.path.dirname(target)):
@@ -307,4 +315,5 @@ class SetAside(Step):
 
     def apply(self) -> None:
         """Rename the directories."""
-        self.node.call(set_aside, directories=list(self._listed.mounts), timeout=COPY)
+        self.node.call(set_aside, directories=list(self._listed.mounts), kept=self._listed.machine,
+                       timeout=COPY)
