@@ -196,16 +196,21 @@ def test_the_conversion_of_an_earlier_pair_restarts_nothing(machine, server):
 @EARLIER
 def test_a_converted_pair_fails_over_in_order(machine, server):
     site, cib = converted(machine, server)
-    plan = clusterplan.plan(machine, clusterplan.plan(machine, cib).after, "--node-fail", "bob")
+    cib = patched(machine, clusterplan.plan(machine, cib).after,
+                  render.dependence(site, old=OF_OLD))
+    plan = clusterplan.plan(machine, cib, "--node-fail", "bob")
     assert plan.in_order(*(f"{name}_start_0 alice" for name in (
         site.volumes[0].resource, f"{server}_site_mounts", f"{server}_site_services",
         site.server[-1].name, f"{server}_site_jobs")))
 
 
 def test_the_mail_of_a_converted_pair_does_not_start_without_its_directories(machine):
-    cib = clusterplan.plan(machine, converted(machine, "dovecot")[1]).after
+    site, cib = converted(machine, "dovecot")
+    cib = patched(machine, clusterplan.plan(machine, cib).after,
+                  render.dependence(site, old=OF_OLD))
+    assert not clusterplan.plan(machine, cib).changed()
     plan = clusterplan.plan(machine, cib, "--node-fail", "bob",
-                            "--op-inject", "dovecot_site_mounts_start_0@alice=1")
+                            *["--op-inject", "dovecot_site_mounts_start_0@alice=1"] * 3)
     assert "dovecot_imapd start" not in plan.changed()
 
 

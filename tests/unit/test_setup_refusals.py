@@ -89,7 +89,7 @@ def test_a_setting_is_bound_to_a_node_if_it_has_only_that_nodes_address(tmp_path
     for name in ("sogo.conf", "sogo.conf.bak"):
         server.put(f"/etc/sogo/{name}", f"{text}\n")
     assert configuration.bound_files(machine, sample_sites.site().contents.to_json(), [
-        "203.0.113.11"]) == ({"/etc/sogo/sogo.conf": "203.0.113.12"} if is_bound else {})
+        "203.0.113.11"], []) == ({"/etc/sogo/sogo.conf": "203.0.113.12"} if is_bound else {})
 
 
 @pytest.mark.parametrize("of_standby, stays, words", [

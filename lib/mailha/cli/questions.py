@@ -52,6 +52,7 @@ class Questions:
         self._machine = machine
         self._given = None if given is None else \
             {name.lower(): answer for name, answer in given.items()}
+        self._written = given or {}
         self._known = parse(_remembered(machine))
         self._failed = False
 
@@ -96,6 +97,11 @@ class Questions:
         """Return the answers in the file of --answers whose names begin so, by the rest of it."""
         return {name[len(prefix):]: answer for name, answer in (self._given or {}).items()
                 if name.startswith(prefix)}
+
+    def as_written(self, prefix: str) -> dict[str, str]:
+        """Return the same as given(), with the capitals of the names: some of them are paths."""
+        return {name[len(prefix):]: answer for name, answer in self._written.items()
+                if name.lower().startswith(prefix)}
 
     def is_given(self, name: str) -> bool:
         """Tell whether there is an answer, in the file of them or from an earlier call."""

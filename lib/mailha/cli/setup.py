@@ -233,7 +233,8 @@ class Setup:
     def interrupt(self, *, cancel: bool) -> str:
         """Return what the state is after an interruption. cancel: take back a move, if possible."""
         if self._moving is None:
-            return "The mail server runs as before; 'mailha setup' goes on."
+            return "The steps that are done stay; 'mailha setup' goes on." if self._has_mail() \
+                else "The mail server runs as before; 'mailha setup' goes on."
         if not cancel:
             return f"The move goes on by itself on {self._moving.name}."
         self._say("Please wait: the move is being taken back, if it is not committed yet.")

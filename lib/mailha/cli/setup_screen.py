@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 from typing import Iterable, NamedTuple, Sequence
 
 from mailha import errors
@@ -15,6 +16,7 @@ from mailha.site import programs
 from mailha.site.inventory import Inventory
 from mailha.site.model import Site
 from mailha.site.node import SiteNode
+from mailha.site.places import may_move
 from mailha.site.units import ports_of
 
 MACHINE, MOVE, NOTHING = "machine", "move", "nothing"
@@ -85,16 +87,17 @@ def ask(questions: Questions, node: SiteNode, inventory: Inventory, *, settled: 
                                  settled=settled))
     stays, both = [word for word in named if not word.startswith("+/")], []
     moves = [*(word[1:].rstrip("/") for word in named if word not in stays),
-             *_words(questions.given(MOVE).get("", ""))]
-    # The names in a file of answers have lost their capitals.
+             *(word.rstrip("/") for word in _words(questions.given(MOVE).get("", "")))]
+    # In the names of a file of answers capitals do not matter.
     spelling = {name.lower(): name for name in names}
-    for name, answer in questions.given(EARLIER).items():
+    for name, answer in questions.as_written(EARLIER).items():
         word, _, directory = answer.partition(" ")
-        stays += [spelling.get(name, name)] if word == STAYS else []
-        both += [spelling[name]] if word == BOTH and name in spelling else []
+        stays += [spelling.get(name.lower(), name)] if word == STAYS else []
+        both += [spelling[name.lower()]] if word == BOTH and name.lower() in spelling else []
         moves += directory.split()
     for path in moves:
-        if path.count("/") < 2 or not node.test(f"[ -d '{path}' ] && [ ! -L '{path}' ]"):
+        quoted = shlex.quote(path)
+        if not may_move(path) or not node.test(f"[ -d {quoted} ] && [ ! -L {quoted} ]"):
             raise errors.Failed(f"{MOVE}: {path} is no directory of a service on {node.name}",
                                 remedy="correct the answer")
     return Exceptions(stays, both, moves)

@@ -25,7 +25,7 @@ from mailha.site.model import Pair, Site
 from mailha.site.node import CommandFailed, SiteNode
 from mailha.site.places import is_within
 from mailha.site.survey import Survey
-from mailha.steps import alerts, cluster, corosync, drbd, rehearsal, units
+from mailha.steps import alerts, cluster, corosync, drbd, postfix, rehearsal, units
 from mailha.steps.corosync import CommonNetwork
 
 GENERAL_GROUP = "mail"
@@ -86,6 +86,8 @@ class SiteQuestions:
         setup_screen.show_notes(self._terminal, pair.site)
         preflight.require_unbound(pair, found.inventory)
         preflight.require_network_mounts(pair, found.inventory, self._stays)
+        if POSTFIX.agent.name in found.products:
+            postfix.require_movable_queue(pair)
         for number, node in enumerate(self._nodes):
             other = self._links[0].cards[1 - number].interface.ip
             rehearsal.require_lockout(node, self._nodes[1 - number], str(other))

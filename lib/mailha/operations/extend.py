@@ -63,8 +63,11 @@ def plan(pair: Pair, stays: Sequence[str] = (), both: Sequence[str] = (), moves:
                                both=sorted({*before.both, *both}))
     taken = [*before.mounts, *(mount.value("directory").rstrip("/")
                                for mount in filesystems(running))]
-    found = survey.of_node(pair.active, taken=taken, moves=moves, both=answered.both,
-                           stays=[*answered.machine, *before.local.get(pair.active.name, ())])
+    rule = {"taken": taken, "moves": moves, "both": answered.both,
+            "stays": [*answered.machine, *before.local.get(pair.active.name, ())]}
+    found = survey.of_node(pair.active, **rule)
+    if site.database is None and MARIADB.agent.name in found.products:
+        found = survey.of_node(pair.active, **rule, strict=True)
     _claim(found, running, before)
     place = site.volumes[-1].place
     parts = [part for part in (MAILSERVER, MTA) if running.by_id(before.resource(part)) is not None]
@@ -135,8 +138,11 @@ def steps(extension: Extension) -> list[Step]:
 
     result = [*setup.standby_steps(pair, found.inventory), adoption.ConfigurePrograms(pair, rows)]
     if extension.converts:
-        result += [adoption.BeginList(pair), cluster.ApplyPatch(
-            active, "add the resources of the site", lambda: render.conversion(present, old=old))]
+        result += [adoption.BeginList(pair),
+                   cluster.ApplyPatch(active, "add the resources of the site",
+                                      lambda: render.conversion(present, old=old)),
+                   cluster.ApplyPatch(active, "let the mail start only with its directories",
+                                      lambda: render.dependence(present, old=old))]
     for batch in _adoptions(extension):
         result += [adoption.CopyDirectories(batch), adoption.MountDirectories(batch)]
     if site.mta is None and POSTFIX.agent.name in found.products:

@@ -34,7 +34,8 @@ class Site:
     """A mail site on two nodes.
 
     title: the name of the mail server. nodes: their names. active: the one with the mail, "" while
-    it runs nowhere. address: the resource of the floating address. volumes: the mail disks.
+    it runs nowhere. address: the resource of the floating address. address_last: whether that
+    starts after the mail server. volumes: the mail disks.
 
     server: the resources of the mail server in start order, the server itself last. database: the
     resource of MariaDB. needs_database: whether the mail depends on it; only then may its failure
@@ -64,6 +65,7 @@ class Site:
     gateway: str = ""
     recipient: str = ""
     contents: Contents = Contents()
+    address_last: bool = False
 
     @property
     def ip(self) -> str:
@@ -147,7 +149,7 @@ def of_configuration(running: Cib, listed: Contents) -> Site:
             or not {resource.identifier for resource in servers} <= near:
         raise errors.Failed("this cluster is not a pair of nodes with one mail server, its disk "
                             "and its address", remedy="change it with crm or pcs")
-    product = of_resource(server)
+    product, names = of_resource(server), [resource.identifier for resource in members]
     database = next(filter(MARIADB.runs, members), None)
     mta = next((resource for resource in every(running) if POSTFIX.runs(resource)
                 or resource.type == "postfix"
@@ -166,7 +168,9 @@ def of_configuration(running: Cib, listed: Contents) -> Site:
         gateway=_parameter(running, PING, "host_list"),
         recipient=next((element.get("value", "") for alert in running.section("alerts")
                         if alert.get("id") == ALERT for element in alert.iter("recipient")), ""),
-        contents=listed)
+        contents=listed,
+        address_last=addresses[0].containers == server.containers
+        and names.index(addresses[0].identifier) > names.index(server.identifier))
 
 
 def backing_disks(resource_file: str) -> dict[str, list[str]]:

@@ -144,6 +144,12 @@ class Places:
             and not _contains(path, self._programs)
 
 
+def may_move(directory: str) -> bool:
+    """Return whether the administrator may add a directory to those that move."""
+    return directory.startswith("/") and os.path.normpath(directory) == directory \
+        and directory not in (*PARENTS, "/usr") and not _IGNORED(directory)
+
+
 def is_volume(mount: Mount) -> bool:
     """Return whether a mount is a local disk, whose files are copied like any directory."""
     return mounts.kind_of(mount.fstype) in (mounts.DISK, mounts.POOL)

@@ -67,6 +67,10 @@ class Patch:
         """Return the names of the resources."""
         return [element.get("id") for element in self.root.iter("primitive")]
 
+    def parts(self) -> list[str]:
+        """Return the ids of the resources, constraints and sets of options."""
+        return [element.get("id") for section in self.root for element in section]
+
     def add(self, parent: Any, tag: str, identifier: str, **attributes: str) -> Any:
         """Add an element to another one, or to the section with that name."""
         if isinstance(parent, str):
@@ -148,8 +152,11 @@ def mounts(listed: Contents) -> Primitive:
 
 def part(listed: Contents, name: str) -> Primitive:
     """Return the resource that runs one part of the site."""
-    return Primitive(listed.resource(name), SERVICES_AGENT, operations(services_agent.AGENT),
-                     {"part": name})
+    # The mail server follows the services in the group, and would be restarted with them. Their
+    # monitor repairs by itself, so not even its timeout is a reason for that.
+    return Primitive(listed.resource(name), SERVICES_AGENT, [
+        f"{words} on-fail=ignore" if name == SERVICES and words.startswith("monitor") else words
+        for words in operations(services_agent.AGENT)], {"part": name})
 
 
 def start_order(site: Site) -> list[Primitive]:
@@ -211,12 +218,24 @@ def conversion(site: Site, *, old: bool) -> Patch:
         patch.follow(directories.name, volume.resource)
     patch.companion(services)
     patch.follow(services.name, directories.name)
-    patch.order(site.address.name, services.name, "Optional")
+    if not site.address_last:
+        patch.order(site.address.name, services.name, "Optional")
     if site.database:
         patch.order(site.database.name, services.name, "Optional")
     for resource in filter(None, [site.server[-1], site.mta]):
         patch.order(services.name, resource.name, "Optional")
     _jobs(patch, site)
+    return patch
+
+
+def dependence(site: Site, *, old: bool) -> Patch:
+    """Return the constraints that keep the mail of a converted pair off without its directories.
+
+    They come after conversion(): while the mounts have yet to start, they would restart the mail.
+    """
+    patch = Patch(old=old)
+    for resource in filter(None, [site.database, site.server[-1], site.mta]):
+        patch.order(site.contents.resource("mounts"), resource.name)
     return patch
 
 

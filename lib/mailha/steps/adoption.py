@@ -6,13 +6,13 @@ from __future__ import annotations
 import contextlib
 import os
 import shlex
-from typing import Collection, Iterator, Sequence
+from typing import Callable, Collection, Iterator, Sequence
 
 from mailha import errors
 from mailha.node.machine import Machine
 from mailha.services import contents
 from mailha.services.contents import Contents
-from mailha.site import messages, render
+from mailha.site import messages, model, render
 from mailha.site import units as found_units
 from mailha.site.model import Pair
 from mailha.site.node import BEFORE, SiteNode, remote
@@ -157,6 +157,7 @@ class MountDirectories(Step):
         super().__init__(adoption.pair.active)
         self._adoption = adoption
         self._site = site = adoption.pair.site
+        self._may_start = True
         # Only Pacemaker stops a unit that has a resource of its own, unless it is just taken in.
         new = site.contents.guarded.keys() - current(self.node).guarded.keys()
         managed = {MAIL, *(unit.name for unit in site.contents.units if not unit.part)} - new
@@ -173,22 +174,49 @@ class MountDirectories(Step):
     def apply(self) -> None:
         """Move the directories. Until they are in the list, the originals count."""
         adoption, site, node = self._adoption, self._site, self.node
-        with self._mail_stopped(), self._units_stopped():
+        with self._mail_stopped() as require_stopped, self._units_stopped():
             _require_disk(adoption.pair)
             last = data.clock(node)
             data.copy(node, adoption.sources, site.contents.machine, since=adoption.begun)
-            publish(adoption.pair, self._with_these(current(node)))
-            renamed = node.call(data.set_aside, directories=list(adoption.sources),
-                                timeout=data.COPY)
-            rehearsal.call_agent(node, render.mounts(site.contents), "start")
+            require_stopped()
+            renamed = self._switch()
             for directory in renamed:
                 # A program that has no file open there may have written one in between.
                 old = shlex.quote(directory + BEFORE)
                 node.run(f"find {old} -mindepth 1 -type f -newerct @{last - 1} -printf '%P\\0' | "
                          f"rsync -aAX --numeric-ids --update --from0 --files-from=- {old}/ "
                          f"{shlex.quote(directory)}/", timeout=data.COPY)
-        adoption.pair.standby.call(data.set_aside, timeout=data.COPY, directories=[
-            directory for directory in adoption.sources if directory != "/home"])
+        adoption.pair.standby.call(
+            data.set_aside, kept=site.contents.machine, timeout=data.COPY,
+            directories=[directory for directory in adoption.sources if directory != "/home"])
+
+    def _switch(self) -> list[str]:
+        """Let the copies count, and mount them; return the originals that were renamed."""
+        adoption, listed = self._adoption, self._site.contents
+        try:
+            publish(adoption.pair, self._with_these(current(self.node)))
+        except errors.Failed:
+            if adoption.is_listed():
+                self._mount()
+            raise
+        try:
+            return self.node.call(data.set_aside, directories=list(adoption.sources),
+                                  kept=listed.machine, timeout=data.COPY)
+        finally:
+            self._mount()
+
+    def _mount(self) -> None:
+        """Mount the copies. After a failure nothing may start on what is below them."""
+        mounts = render.mounts(self._site.contents)
+        self._may_start = False
+        try:
+            rehearsal.call_agent(self.node, mounts, "start")
+        except errors.Failed as error:
+            # Pacemaker finds the resource failed, and recovers it before it starts the mail.
+            self.node.ask(f"crm_resource --refresh --resource {mounts.name}")
+            raise errors.Failed(error.reason, remedy="the services that use the directory stay "
+                                "stopped; remove the cause, and call 'mailha setup'") from None
+        self._may_start = True
 
     def _with_these(self, listed: Contents) -> Contents:
         """Return a list with these directories and their units in it."""
@@ -212,16 +240,27 @@ done; systemctl daemon-reload""", timeout=units.RELOAD)
             units.stop(self.node, self._units)
             yield
         finally:
-            release(self.node)
-            units.start(self.node, active)
+            if self._may_start:
+                release(self.node)
+                units.start(self.node, active)
 
     @contextlib.contextmanager
-    def _mail_stopped(self) -> Iterator[None]:
-        """Let Pacemaker stop the mail. The order expires, in case this node dies meanwhile."""
+    def _mail_stopped(self) -> Iterator[Callable[[], None]]:
+        """Let Pacemaker stop the mail. The order expires, in case this node dies meanwhile.
+
+        Yields a function that raises errors.Failed if the mail runs nevertheless.
+        """
         site = self._site
         names = [resource.name for resource in filter(None, [
             site.server[-1], site.mta, site.database]) if self._stops_mail
             and cluster.has(self.node, resource.name)]
+
+        def require_stopped() -> None:
+            for name in names:
+                if model.locate(self.node, name):
+                    raise errors.Failed(f"Pacemaker does not keep {name} stopped",
+                                        remedy="end the maintenance mode, and call 'mailha setup'")
+
         try:
             until = self.node.run("date -u -d '30 minutes' +%FT%TZ")
             for name in names:
@@ -232,7 +271,7 @@ done; systemctl daemon-reload""", timeout=units.RELOAD)
                     'name="target-role" value="Stopped"/></meta_attributes></primitive>'))
             if names:
                 cluster.settle(self.node)
-            yield
+            yield require_stopped
         finally:
             for name in names:
                 self.node.run("cibadmin --delete --xml-text "

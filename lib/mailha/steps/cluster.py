@@ -12,7 +12,6 @@ from typing import Callable, Sequence
 from xml.etree import ElementTree
 
 from mailha import errors
-from mailha.cluster.cib import every
 from mailha.prove import scheduler
 from mailha.site import model, render
 from mailha.site.model import Pair, Site
@@ -64,8 +63,15 @@ def draft(node: SiteNode, patch: Patch) -> str:
 
 
 def require_harmless(node: SiteNode, patch: Patch) -> None:
-    """Raise errors.Failed if, with a patch, Pacemaker would touch anything that it has already."""
+    """Raise errors.Failed if, with a patch, Pacemaker would touch anything that it has already,
+    or could not move the mail away from this node."""
     draft(node, patch)
+    if "invalid transition" in node.ask(f"crm_simulate --quiet --simulate --xml-file {DRAFT} "
+                                        '--node-fail "$(crm_node --name)" 2>&1 || :',
+                                        timeout=SIMULATION).lower():
+        raise errors.Failed("with the new constraints the order of the resources would be a "
+                            "circle, and no failover possible", remedy="let the disks start "
+                            f"before all else; {DRAFT} has the configuration that was simulated")
     graph = f"{DIRECTORY}/graph"
     said = node.run(f"umask 077; crm_simulate --quiet --run --xml-file {DRAFT} --save-graph {graph}"
                     f" >/dev/null 2>&1 || :\ncat {graph}; rm -f {graph} {DRAFT}",
@@ -92,7 +98,7 @@ def has(node: SiteNode, identifier: str) -> bool:
 
 
 class ApplyPatch(Step):
-    """Add resources to the cluster. patch: makes the patch when it is needed."""
+    """Add resources or constraints to the cluster. patch: makes the patch when it is needed."""
 
     def __init__(self, node: SiteNode, title: str, patch: Callable[[], Patch]) -> None:
         super().__init__(node)
@@ -100,9 +106,9 @@ class ApplyPatch(Step):
         self._patch = patch
 
     def done(self) -> bool:
-        """Return whether the cluster has all resources of the patch."""
-        present = {resource.identifier for resource in every(model.configuration(self.node))}
-        return present.issuperset(self._patch().resources())
+        """Return whether the cluster has all parts of the patch."""
+        running = model.configuration(self.node)
+        return all(running.by_id(name) is not None for name in self._patch().parts())
 
     def apply(self) -> None:
         """Simulate the patch, apply it, and wait for Pacemaker."""

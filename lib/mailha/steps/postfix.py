@@ -50,6 +50,16 @@ fi"""
 """Messages that a start has taken along go back into the node's own queue."""
 
 
+def require_movable_queue(pair: Pair) -> None:
+    """Raise errors.Failed if the queue of a node is a disk. The agent mounts the shared one there.
+    """
+    for node in pair.nodes:
+        if node.test(f"mountpoint -q {USUAL_QUEUE}"):
+            raise errors.Failed(f"{USUAL_QUEUE} on {node.name} is a disk of its own",
+                                remedy="with Postfix stopped, copy what is on it into the "
+                                       "directory below it, and take it out of /etc/fstab")
+
+
 class AddPostfix(Step):
     """Let Postfix move with the mail, with the messages that wait on both nodes.
 
@@ -86,6 +96,7 @@ class AddPostfix(Step):
         if not standby.test(f"command -v postconf && [ -e {USUAL_QUEUE} ]"):
             raise errors.Failed(f"{standby.name} has no Postfix",
                                 remedy=how_to_install(standby, "postfix"))
+        require_movable_queue(self._pair)
         cluster.require_harmless(self.node, self._patch)
         try:
             self._start_on_the_disk()
