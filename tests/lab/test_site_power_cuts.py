@@ -22,24 +22,28 @@ STATE = "/var/lib/mailha/setup"
 QUEUE = "sendmail far@elsewhere.example <<<x"
 WAITING = "postqueue -c /etc/postfix-out -j | grep -c far@elsewhere.example"
 
-# Setup stops itself when the step in /root/trap has run for a moment, or at its end. The test cuts
+# Setup pauses when the step in /root/trap has run for a moment, or at its end. The test cuts
 # the power then. The runner is wrapped on the node, so that the product needs no hook.
 TRAP = """
 cat >>/usr/lib/ocf/lib/mailha/steps/runner.py <<'END'
 
 
 def _trapped(say):
-    import os, signal, threading
-    timers = []
+    import os, signal, time
+
+    def pause(*_):
+        open("/run/paused", "w").close()
+        while os.path.exists("/run/paused"):
+            time.sleep(0.1)
 
     def trap(line):
-        for timer in timers:
-            timer.join()
+        if signal.setitimer(signal.ITIMER_REAL, 0)[0]:
+            pause()
         say(line)
         if os.path.exists("/root/trap") and line.startswith(open("/root/trap").read()):
-            os.rename("/root/trap", "/root/trapped")
-            timers.append(threading.Timer(0.5, os.kill, (os.getpid(), signal.SIGSTOP)))
-            timers[-1].start()
+            os.remove("/root/trap")
+            signal.signal(signal.SIGALRM, pause)
+            signal.setitimer(signal.ITIMER_REAL, 0.5)
     return trap
 
 
@@ -54,7 +58,7 @@ STEPS = [
     "alice: adjust the settings", "alice: stop the site", "alice: copy what has",
     "alice: give both nodes", "alice: rehearse", "bob: rehearse", "alice: discard", "alice: commit",
     "alice: rename the original", "alice: load the configuration", "alice: wait until the cluster",
-    "alice: relay the mail", "alice: let config-sync"]
+    "alice: relay the mail", "bob: relay the mail"]
 
 
 class Mail:
@@ -81,18 +85,18 @@ class Mail:
 def set_trap(lab, step):
     """Name the step at which setup stops. Only this file is written to the disk at once."""
     lab.copy_in("alice", "/root/trap", step.encode())
-    sh(lab, "alice", "rm -f /root/trapped; sync /root/trap /root")
+    sh(lab, "alice", "sync /root/trap /root")
 
 
 def reach_trap(lab, pool):
-    """Call setup until it has stopped at the trap; return the call."""
+    """Call setup until it has paused at the trap; return the call."""
     calls = [pool.submit(set_up_unattended, lab)]
 
     def is_trapped():
         if calls[-1].done():
             assert len(calls) < 5, "setup does not come to this step"
             calls.append(pool.submit(set_up_unattended, lab))
-        return succeeds(lab, "alice", "[ -e /root/trapped ]; pgrep --runstates T mailha")
+        return succeeds(lab, "alice", "[ -e /run/paused ]")
 
     wait_for("the trap", is_trapped, timeout=900)
     return calls[-1]
@@ -105,7 +109,7 @@ def cut_power(lab, victim, call, *, committed):
     else:
         lab.poweroff(victim)
     if victim == "bob":
-        sh(lab, "alice", "pkill -CONT mailha")
+        sh(lab, "alice", "rm /run/paused")
     if victim == "bob" and not committed:
         # A standby that is back in time would let setup get through, with no step left to try.
         wait_for("the way back", lambda: call.done() or succeeds(
