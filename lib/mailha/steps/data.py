@@ -70,9 +70,7 @@ def copy(node: SiteNode, sources: Mapping[str, str], kept: Sequence[str], *, sin
     ran. rsync compares size and time, which may be equal although a file was written to meanwhile.
     """
     for directory, source in sources.items():
-        excludes = [f"--exclude={_literal(path[len(directory):])}/**" for path in kept
-                    if path.startswith(f"{directory}/")]
-        rsync = shlex.join(["rsync", "-aHAXS", "--numeric-ids", *excludes])
+        rsync = shlex.join(["rsync", "-aHAXS", "--numeric-ids", *_excludes(directory, kept)])
         ends = shlex.join([f"{directory}/", f"{source}/"])
         prune = "".join(f"-path {shlex.quote(path)} -prune -o " for path in kept
                         if path.startswith(f"{directory}/"))
@@ -85,6 +83,12 @@ copy --delete || copy --delete || fail
 """ + (f"""find {shlex.quote(directory)} {prune} -type f -newerct @{since - DIRTY} -printf '%P\\0' |
     {{ copy --ignore-times --from0 --files-from=- || fail; }}
 sync -f {shlex.quote(source)}""" if since else ""), timeout=COPY)
+
+
+def _excludes(directory: str, kept: Sequence[str]) -> list[str]:
+    """Return the options of rsync that leave out what stays on the machine."""
+    return [f"--exclude={_literal(path[len(directory):])}/**" for path in kept
+            if path.startswith(f"{directory}/")]
 
 
 def _literal(path: str) -> str:
@@ -147,9 +151,11 @@ class FirstCopy(CopyStep):
     title = "copy the data to the mail disk while the site runs"
 
     def apply(self) -> None:
-        """Copy all directories."""
+        """Copy all directories. What an earlier attempt has copied is used again."""
         self.copy.begun = clock(self.node)
         with mounted(self.pair):
+            for volume in self.site.volumes:
+                _remove_stale(self.node, volume, self.site.contents.machine)
             copy(self.node, self.site.contents.mounts, self.site.contents.machine)
 
 
@@ -195,6 +201,25 @@ class DiscardRehearsal(CopyStep):
                 self.node.run(f"find {volume.place} -type f \\( {changed} \\) -delete",
                               timeout=COPY)
             copy(self.node, listed.mounts, listed.machine, since=self.copy.rehearsals[0][0])
+
+
+def _remove_stale(node: SiteNode, volume: Volume, kept: Sequence[str]) -> None:
+    """Remove from an earlier copy what is deleted or no longer moves. It may fill the disk."""
+    spared = {"/lost+found", *volume.directories}
+    parents = {path[:match.start()] for path in spared for match in re.finditer("/", path)}
+    for parent in sorted(parents):
+        others = " ".join(f"! -name {shlex.quote(_literal(os.path.basename(path)))}"
+                          for path in sorted(spared | parents) if path.rpartition("/")[0] == parent
+                          and path)
+        place = shlex.quote(volume.place + parent)
+        node.run(f"[ ! -d {place} ] || find {place} -mindepth 1 -maxdepth 1 {others} "
+                 "-exec rm -rf {} +", timeout=COPY)
+    for directory in volume.directories:
+        source = volume.place + directory
+        # With these options rsync only deletes. The copy that follows reports any error.
+        node.ask(f"[ ! -d {shlex.quote(source)} ] || " + shlex.join([
+            "rsync", "-r", "--existing", "--ignore-existing", "--delete", "--delete-excluded",
+            *_excludes(directory, kept), f"{directory}/", f"{source}/"]), timeout=COPY)
 
 
 def _clear(node: SiteNode, volume: Volume) -> None:
