@@ -8,7 +8,6 @@ table: an unknown program may store whatever it is sent.
 from __future__ import annotations
 
 import hashlib
-import os
 import re
 import socket
 import ssl
@@ -58,16 +57,17 @@ def reachable(machine: Machine, address: str, ports: Sequence[int]) -> list[int]
 
 
 @remote
-def banners(machine: Machine, address: str, ports: Sequence[int]) -> dict[str, str]:
-    """Return the banner and the certificate of each port, by what they are."""
+def banners(machine: Machine, address: str, ports: Sequence[int], nodes: Sequence[str]
+            ) -> dict[str, str]:
+    """Return the banner and the certificate of each port, by what they are. nodes: both names."""
     spoken = [port for port in ports if port in PROTOCOLS]
     with ThreadPoolExecutor(len(PROTOCOLS)) as pool:
-        answers = list(pool.map(lambda port: _talk(address, port), spoken))
+        answers = list(pool.map(lambda port: _talk(address, port, nodes), spoken))
     return {f"the {what} on port {port}": text for port, answer in zip(spoken, answers)
             for what, text in zip(("banner", "certificate"), answer)}
 
 
-def _talk(address: str, port: int) -> tuple[str, str]:
+def _talk(address: str, port: int, nodes: Sequence[str]) -> tuple[str, str]:
     """Return the banner and the fingerprint of the certificate; "none" for what is missing."""
     protocol, banner, certificate = PROTOCOLS[port], "none", "none"
     # The certificate is compared, not trusted.
@@ -82,7 +82,7 @@ def _talk(address: str, port: int) -> tuple[str, str]:
                         plain.sendall(f"{command}\r\n".encode())
                         reply = _reply(stream, protocol)
                 if not re.match(r"220|a OK|\+OK|OK", reply):
-                    return _plain(banner, protocol), certificate
+                    return _plain(banner, protocol, nodes), certificate
             with context.wrap_socket(plain) as secure:
                 certificate = hashlib.sha256(secure.getpeercert(True) or b"").hexdigest()[:16]
                 if protocol and port in TLS_FIRST:
@@ -90,7 +90,7 @@ def _talk(address: str, port: int) -> tuple[str, str]:
                         banner = _reply(stream, protocol)
     except OSError:
         pass        # what was seen up to here is the answer
-    return _plain(banner, protocol), certificate
+    return _plain(banner, protocol, nodes), certificate
 
 
 def _reply(stream: BufferedIOBase, protocol: str) -> str:
@@ -101,9 +101,10 @@ def _reply(stream: BufferedIOBase, protocol: str) -> str:
     raise ConnectionResetError
 
 
-def _plain(banner: str, protocol: str) -> str:
+def _plain(banner: str, protocol: str, nodes: Sequence[str]) -> str:
     """Return a banner without what may differ. An MTA's name may not: it decides what is local."""
     if protocol != SMTP:
-        node = re.escape(os.uname().nodename.partition(".")[0])
-        banner = re.sub(rf"\b{node}\b[\w.-]*", "NODE", banner)
+        # A server may keep the name of the original node on both.
+        names = "|".join(re.escape(node.partition(".")[0]) for node in nodes)
+        banner = re.sub(rf"\b({names})\b[\w.-]*", "NODE", banner)
     return " ".join(_CHANGING.sub("", banner).split())

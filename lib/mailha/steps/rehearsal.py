@@ -101,7 +101,7 @@ class Baseline(Uncommitted):
         findings.reached = self.pair.standby.call(observation.reachable, address=self._address,
                                                   ports=ports)
         findings.single = self.node.call(observation.banners, address=self._address, ports=ports,
-                                         timeout=4 * observation.ANSWER)
+                                         nodes=site.nodes, timeout=4 * observation.ANSWER)
         findings.recipients = self.node.call(
             messages.recipients, server=listed.server, address=self._address,
             directories=list(listed.mounts), timeout=messages.LISTING)
@@ -147,7 +147,7 @@ class Rehearse(Uncommitted):
         self._require_ports()
         seen = self._findings.seen[self.node.name] = self.node.call(
             observation.banners, address=self.site.ip, ports=sorted(_ports(self.site)),
-            timeout=4 * observation.ANSWER)
+            nodes=self.site.nodes, timeout=4 * observation.ANSWER)
         before = self._count()
         self._compare_counts(before)
         result = self._send_test(seen)
