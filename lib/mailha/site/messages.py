@@ -32,6 +32,8 @@ ARRIVAL = 60.0
 STORED, LEFT, QUEUED = "is stored in the mailbox", "has left the queue", "stays in the queue"
 
 _DBOX_OR_CYRUS = re.compile(r"[um]\.\d+|\d+\.")
+_CYRUS_OWNER = re.compile(r'([^\s("]+)"?[\t ]lrswip')
+"""The first user with all rights in cyrus.header."""
 
 
 def walk(machine: Machine, directories: Sequence[str]) -> Iterator[tuple[str, list[str]]]:
@@ -85,8 +87,7 @@ def recipients(machine: Machine, server: str, address: str, directories: Sequenc
     """Return up to three addresses of users that the running site accepts. Nothing is sent."""
     users = _doveadm(machine, "user", "*").split() if server == "dovecot" else []
     if server == "cyrus":
-        users = [os.path.basename(path).replace("^", ".") for top in directories
-                 for depth in ("", "*/", "*/*/") for path in glob.glob(f"{top}/{depth}user/*")]
+        users = _cyrus_owners(machine, directories)
     homes = machine.files.names("/home")
     # Dovecot lists accounts of the system, too, which have no mailbox.
     users = sorted(users or homes, key=lambda user: "@" not in user and user not in homes)
@@ -102,6 +103,17 @@ def recipients(machine: Machine, server: str, address: str, directories: Sequenc
     except OSError:
         pass        # too many unknown recipients, or no SMTP at all
     return list(accepted.values())
+
+
+def _cyrus_owners(machine: Machine, directories: Sequence[str]) -> list[str]:
+    """Return up to ten users of Cyrus. Since 3.6 the path of a mailbox does not name its user."""
+    owners: set[str] = set()
+    for directory, names in walk(machine, directories):
+        if "cyrus.header" in names:
+            owners.update(_CYRUS_OWNER.findall(_head(f"{directory}/cyrus.header"))[:1])
+        if len(owners) == 10:
+            break
+    return sorted(owners)
 
 
 def addresses(machine: Machine, account: str) -> list[str]:
