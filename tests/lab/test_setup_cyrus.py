@@ -13,6 +13,7 @@ import runbooks
 from bare_machines import (ADDRESS, INTERRUPT, MAKE_MAILBOX, answer, answer_until_restart, drill,
                            let_in, log_in, machines)
 from foreign_server import ForeignServer
+from mailha.steps.state import BEGUN, PLAN, STOPPED
 from mailserver.recipe import MAIL
 from twonode.bmc import OPERATORS_NUMBER
 from twonode.plan import BMC_PASSWORD
@@ -58,13 +59,20 @@ mount /dev/san-full /mnt; echo mail >/mnt/precious; umount /mnt
 """
 
 
-SLOW = """\
+SLOW = f"""\
 #!/bin/sh
-# Lets a test choose the moment: the mail server is off, or runs yet.
-[ -e /run/mailha-moving ] && moment=off || moment=running
-while [ -e /run/slow-$moment ]; do sleep 0.1; done
+# Lets a test choose the moment of the move: the mail server is off, or still runs.
+[ -e {STOPPED} ] && moment=off || moment=running
+while [ -e {BEGUN} ] && [ -e /run/slow-$moment ]; do sleep 0.1; done
 exec /usr/bin/rsync "$@"
 """
+
+STEP = {"running": "copy the data to the mail disk while", "off": "copy what has changed meanwhile"}
+"""The step at which SLOW holds the move."""
+
+CONFIGURATION = ["sh", "-euc", "cat /etc/imapd.conf /etc/postfix/main.cf /etc/postfix/master.cf; "
+                 "find /etc/systemd/system /run/systemd/system -name '*mailha*'"]
+"""Prints what the move changes, and the way back restores."""
 
 
 def site(mail_layer, main_cf=MAIN_CF):
@@ -121,7 +129,7 @@ def test_a_disk_that_holds_anything_is_left_alone(lab):
     """And that is said before anybody's power is cut."""
     done = answer(lab, ["disk for the mail", "/dev/san-full"], ["disk for the mail", INTERRUPT])
     assert "/dev/san-full holds ext4 with precious" in done.stdout
-    assert "Cyrus runs as before; 'mailha setup' goes on" in done.stdout
+    assert "The mail server runs as before; 'mailha setup' goes on" in done.stdout
     assert "BMC" not in done.stdout
     lab.execute("alice", ["sh", "-euc", "mount /dev/san-full /mnt; cat /mnt/precious; umount /mnt"],
                 timeout=60)
@@ -136,6 +144,8 @@ def test_a_wrong_password_is_told_and_asked_for_again(lab):
 
 @pytest.mark.matrix
 def test_what_was_made_before_the_mail_has_moved_can_be_taken_back(lab):
+    answer(lab, ["restart alice", "n"], ["restart bob", "n"], ["move the mail", INTERRUPT])
+    assert lab.online("alice") == {"alice", "bob"}
     done = lab.execute("alice", ["mailha", "setup", "--undo"], input="\n", timeout=300)
     assert "alice and bob are as before the setup" in done.stdout
     for node in lab.plan.nodes:
@@ -166,51 +176,70 @@ def ready(lab):
     return lab
 
 
+def require_single_server(lab, configuration, subject):
+    """Assert that alice serves alone, with the configuration that it had before the move."""
+    assert lab.execute("alice", CONFIGURATION, timeout=60).stdout == configuration
+    address = lab.plan.address("alice")
+    wait_for("Cyrus as before", lambda: has_old_mail(lab, address))
+    letter_arrives(lab, subject, address)
+
+
 @pytest.mark.matrix
-@pytest.mark.parametrize("moment, ended", [
-    ("running", "stop"), ("off", "stop"), ("off", "kill -s KILL --kill-who=main")])
-def test_whatever_ends_the_move_early_leaves_mail_as_before(ready, moment, ended):
+@pytest.mark.parametrize("moment", STEP)
+def test_ctrl_c_takes_the_move_back(ready, moment):
+    before = ready.execute("alice", CONFIGURATION, timeout=60).stdout
     ready.execute("alice", ["touch", f"/run/slow-{moment}"], timeout=60)
-    words = "is copied while Cyrus runs" if moment == "running" else "Cyrus stops now"
-    done = answer(ready, until=[words], interrupted=True)
-    said = " ".join(done.stdout.split())
-    assert f"Cyrus {'runs' if moment == 'running' else 'is off'} while" in said
-    assert "'mailha setup' shows how far it is" in said
-    ready.execute("alice", ["sh", "-euc", f"systemctl {ended} mailha-move; rm /run/slow-{moment}"],
-                  timeout=120)
+    done = answer(ready, until=[STEP[moment]], interrupted=True)
+    ready.execute("alice", ["rm", f"/run/slow-{moment}"], timeout=60)
+    assert "The single server runs on alice as before" in " ".join(done.stdout.split())
+    require_single_server(ready, before, f"interrupted-{moment}")
+
+
+@pytest.mark.matrix
+def test_a_killed_move_is_taken_back(ready):
+    before = ready.execute("alice", CONFIGURATION, timeout=60).stdout
+    ready.execute("alice", ["touch", "/run/slow-off"], timeout=60)
+    answer(ready, until=[STEP["off"]])
+    ready.execute("alice", ["systemctl", "kill", "-s", "KILL", "--kill-who=main", "mailha-move"],
+                  timeout=60)
     wait_for("the end of the move", lambda: not ready.execute(
-        "alice", ["sh", "-c", "ls /run/mailha-moving /var/lib/mailha/setup/move "
-                  "/etc/systemd/system/*/mailha-moving.conf"], timeout=60, check=False).stdout)
-    wait_for("Cyrus as before", lambda: has_old_mail(ready, ready.plan.address("alice")))
+        "alice", ["ls", PLAN, "/etc/systemd/system/mailha-move.service"], timeout=60,
+        check=False).stdout)
+    ready.execute("alice", ["rm", "/run/slow-off"], timeout=60)
+    require_single_server(ready, before, "killed")
 
 
 @pytest.mark.matrix
 def test_mail_goes_on_as_before_when_it_cannot_be_copied(ready):
-    lab = ready
+    before = ready.execute("alice", CONFIGURATION, timeout=60).stdout
     # More files than the disk has room for, and few bytes.
-    lab.execute("alice", ["sh", "-euc", "cd /var/spool/cyrus; mkdir many; cd many; "
-                          "seq 20000 | xargs touch"], timeout=120)
-    done = answer(lab)
-    assert done.returncode == 1 and "No space left on device" in done.stdout
-    lab.execute("alice", ["sh", "-euc", "systemctl is-active cyrus-imapd; "
-                          "rm -r /var/spool/cyrus/many"], timeout=60)
+    ready.execute("alice", ["sh", "-euc", "cd /var/spool/cyrus; mkdir many; cd many; "
+                            "seq 20000 | xargs touch"], timeout=120)
+    done = answer(ready)
+    ready.execute("alice", ["rm", "-r", "/var/spool/cyrus/many"], timeout=60)
+    assert done.returncode == 1 and "No space left on device" in " ".join(done.stdout.split())
+    require_single_server(ready, before, "full")
 
 
 def test_a_closed_terminal_does_not_end_the_move(ready):
     """Mail stayed off when the connection was lost, and nobody said so."""
     ready.execute("alice", ["touch", "/run/slow-off"], timeout=60)
-    answer(ready, TELL, until=["Cyrus stops now"])
+    answer(ready, TELL, until=[STEP["off"]])
     checked = ready.execute("alice", ["mailha", "check"], timeout=60, check=False)
-    assert checked.returncode == 1 and "Cyrus is off: its mail is being moved" in checked.stdout
     ready.execute("alice", ["rm", "/run/slow-off"], timeout=60)
+    assert checked.returncode == 1 and "Cyrus is off: its mail is being moved" in checked.stdout
 
 
 def test_two_bare_machines_keep_mail_available(lab, elsewhere):
     done = answer(lab, TELL)
-    assert done.returncode == 0 and "Cyrus runs in the cluster, on alice" in done.stdout
     said = " ".join(done.stdout.split())
-    assert "passwords: bert and cyrus." in said and "'saslpasswd2 -u alice -c USER'" in said
+    assert done.returncode == 0 and "Cyrus runs in the cluster, on alice" in said
+    assert said.count(f"a test message for {USER}@town.example is stored in the mailbox") == 2
+    assert "'saslpasswd2 -u alice -c USER'" in said
     assert has_old_mail(lab)
+    client = log_in(lab, USER, PASSWORD)
+    client.select("INBOX")
+    assert client.search(None, "SUBJECT", "mailha-rehearsal")[1] == [b""]
     checked = lab.execute("alice", ["mailha", "check"], timeout=60, check=False)
     assert checked.returncode == 0, checked.stdout
 
@@ -257,6 +286,7 @@ def test_everybody_can_log_in_on_the_other_node(lab):
     log_in(lab, "frida", PASSWORD)
 
 
+@pytest.mark.matrix
 def test_certbot_renews_on_the_node_with_the_mail_alone(lab):
     wait_for("alice in the cluster", lambda: lab.online("bob") == {"alice", "bob"})
     unit = "[Service]\\nType=oneshot\\nExecStart=/usr/bin/touch /run/renewed\\n"
@@ -271,6 +301,7 @@ def test_certbot_renews_on_the_node_with_the_mail_alone(lab):
     assert renewed == ["bob"]
 
 
+@pytest.mark.matrix
 def test_the_password_of_the_bmcs_is_changed_while_the_mail_runs(lab):
     wait_for("alice in the cluster", lambda: lab.online("bob") == {"alice", "bob"})
     editor = f"EDITOR=sed -i s/{BMC_PASSWORD}/n3w/"
