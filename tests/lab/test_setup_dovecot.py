@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`mailha setup` and `mailha drill` from two machines with Debian's Postfix and Dovecot."""
+"""`mailha setup` where both machines have the packages, and Dovecot cannot list its users."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from dovecot_site import PASSWORD
 from mailserver.recipe import DOVECOT
 from waiting import wait_for
 
-pytestmark = pytest.mark.matrix     # test_setup_cyrus shows the setup, and the drill
+pytestmark = pytest.mark.matrix     # test_site_town shows a whole site
 
 USER = "anna@town.example"
 
@@ -26,14 +26,35 @@ find /var/spool/postfix /usr/sbin -group $group -exec chgrp postdrop {} +
 chmod 2555 /usr/sbin/postdrop /usr/sbin/postqueue
 """
 
+# A file of users for each domain, homes that only a setting names, and attachments apart from them.
+UNLISTED = """
+mkdir -p /etc/vmail/town.example; cut -d : -f 1,2 /etc/dovecot/users >/etc/vmail/town.example/passwd
+install -d -o vmail -g vmail /srv/vmail /mnt/attachments
+sed -i 's/^!include auth-passwdfile/#&/' /etc/dovecot/conf.d/10-auth.conf
+cat >>/etc/dovecot/local.conf <<'END'
+mail_home = /srv/vmail/%2.256Nu/%u
+mail_location = mdbox:~/mdbox
+mail_attachment_dir = /mnt/attachments
+passdb {
+  driver = passwd-file
+  args = /etc/vmail/%d/passwd
+}
+userdb {
+  driver = static
+  args = uid=5000 gid=5000
+}
+END
+systemctl restart dovecot
+"""
+
 
 @pytest.fixture(scope="module")
 def lab(image):
     """Two machines with the packages, and users with mail on alice."""
     with machines("d", dovecot_site.package_defaults, disks={"mail": 128}, layers=(DOVECOT,)
                   ) as made:
-        made.execute("alice", ["sh", "-eux"], input=dovecot_site.VIRTUAL + dovecot_site.OLD_LETTER,
-                     timeout=120)
+        made.execute("alice", ["sh", "-eux"], timeout=120,
+                     input=dovecot_site.VIRTUAL + UNLISTED + dovecot_site.OLD_LETTER)
         made.execute("bob", ["sh", "-eux"], input=OTHER_NUMBERS, timeout=60)
         let_in(made)
         yield made
@@ -49,6 +70,7 @@ def test_two_bare_machines_keep_mail_available(lab):
     done = set_up_unattended(lab)
     assert done.returncode == 0 and "Dovecot runs in the cluster, on alice" in done.stdout
     assert has(lab, "from before")
+    lab.execute("alice", ["mountpoint", "/mnt/attachments"], timeout=60)
     letter_arrives(lab, "first", USER, USER, PASSWORD)
     checked = lab.execute("alice", ["mailha", "check"], timeout=60, check=False)
     assert checked.returncode == 0, checked.stdout
@@ -60,7 +82,7 @@ def test_the_drill_shows_that_nothing_is_lost(lab):
     assert has(lab, "from before")
 
 
-def test_letters_of_programs_on_the_standby_node_arrive(lab):
-    """There sendmail returned, and nobody ever saw the letter."""
+def test_mail_of_programs_on_the_standby_arrives(lab):
+    """There sendmail returned, and nobody ever saw the message."""
     lab.execute("alice", ["sendmail", USER], input="Subject: a disk is failing\n\nx\n", timeout=60)
-    wait_for("the letter", lambda: has(lab, "a disk is failing"))
+    wait_for("the message", lambda: has(lab, "a disk is failing"))

@@ -40,7 +40,7 @@ def lab(image):
             sh(made, node, f"{PACKAGES}; cd {LIBRARY}; mv mailha new; tar -xf /run/old.tar")
         sh(made, "alice", dovecot_site.VIRTUAL + dovecot_site.OLD_LETTER)
         let_in(made)
-        assert set_up_unattended(made).returncode == 0
+        assert set_up_unattended(made, "mail: alice").returncode == 0
         for node in made.plan.nodes:
             sh(made, node, f"cd {LIBRARY}; mv mailha old; mv new mailha; rm -r old")
         sh(made, "alice", "redis-cli set learnt alice; "

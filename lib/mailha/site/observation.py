@@ -107,4 +107,7 @@ def _plain(banner: str, protocol: str, nodes: Sequence[str]) -> str:
         # A server may keep the name of the original node on both.
         names = "|".join(re.escape(node.partition(".")[0]) for node in nodes)
         banner = re.sub(rf"\b({names})\b[\w.-]*", "NODE", banner)
+    # SASL lists its mechanisms in the order in which a directory has their plugins.
+    banner = re.sub(r"(?<=\[CAPABILITY )[^]]*", lambda found: " ".join(sorted(found[0].split())),
+                    banner)
     return " ".join(_CHANGING.sub("", banner).split())
