@@ -398,6 +398,17 @@ def test_it_is_degraded_no_more_when_the_monitor_says_so(well_at, degraded):
     assert ("degraded" in answer) == degraded
 
 
+@pytest.mark.parametrize("start, degraded", [(107, False), (50, True)])
+def test_a_resource_that_was_started_again_is_no_longer_degraded(start, degraded):
+    answer = found(situation(seen=status(more=f"""
+        <node_history><node name="bob"><resource_history id="imapd">
+        <operation_history call="{start}" task="start" rc="0"/>
+        <operation_history call="54" task="monitor" rc="190"/></resource_history></node>
+        </node_history><failures><failure op_key="imapd_monitor_30000" node="bob" exitcode="190"
+        call="54" exitreason="no logins"/></failures>""")))
+    assert ("degraded" in answer) == degraded
+
+
 @pytest.mark.parametrize("name, may_be_off", [("imapd", True), ("guard", False)])
 def test_a_mail_server_that_served_nobody_was_said_to_serve(name, may_be_off):
     why = found(situation(seen=status(

@@ -109,8 +109,8 @@ def test_a_stopped_service_is_started_again_alone_but_not_during_an_update(make,
     node.call("start")
     node.machine.files.locked_by_others.update(updating.LOCKS if is_updating else ())
     node.machine.systemd.stop(WEB)
-    assert node.watch(50) == [190] and node.running() == [REDIS]
-    assert node.watch(50) == ([190] if is_updating else [190, 0])
+    assert node.watch(50) == [190 if is_updating else 0] and node.running() == [REDIS]
+    assert node.watch(50) == [190 if is_updating else 0]
     assert (WEB in node.running()) != is_updating and node.units[REDIS].starts == 1
 
 

@@ -155,18 +155,25 @@ def _starting(answer: Element) -> dict[str, float]:
 
 
 def _is_over(failure: Failure, call: str, answer: Element) -> bool:
-    """Tell whether a later run of the same monitor has found nothing degraded any more.
+    """Tell whether a later run of the same monitor has found nothing degraded any more, or the
+    resource has been started again since.
 
     Pacemaker shows it until somebody cleans up. answer: all that crm_mon shows.
     """
     if failure.code not in DEGRADED:
         return False
-    when, is_well = max((
-        (_moment(operation.get("last-rc-change", "")), operation.get("rc") == "0")
-        for node in answer.findall("node_history/node") if node.get("name") == failure.node
-        for resource in node.findall("resource_history") if resource.get("id") == failure.resource
-        for operation in resource.findall("operation_history") if operation.get("call") == call),
-        default=(0.0, False))
+    history = [
+        operation for node in answer.findall("node_history/node")
+        if node.get("name") == failure.node for resource in node.findall("resource_history")
+        if resource.get("id") == failure.resource
+        for operation in resource.findall("operation_history")]
+    if call.isdigit() and any(
+            operation.get("task") == "start" and operation.get("call", "").isdigit()
+            and int(operation.get("call", "")) > int(call) for operation in history):
+        return True
+    when, is_well = max(((_moment(operation.get("last-rc-change", "")), operation.get("rc") == "0")
+                         for operation in history if operation.get("call") == call),
+                        default=(0.0, False))
     return is_well and when > 0
 
 

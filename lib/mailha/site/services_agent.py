@@ -33,7 +33,7 @@ RESTART = 15.0
 """Seconds that the monitor waits for a service that it has started again."""
 
 STOPPED = 60.0
-"""Seconds for which the monitor leaves a service alone that was stopped by hand. Backups and
+"""Seconds for which the monitor neither starts nor reports a service that was stopped. Backups and
 certbot stop a service for a moment."""
 
 RECOVER = 120.0
@@ -202,9 +202,13 @@ def _restart(call: Call, machine: Machine, units: Sequence[SiteUnit]) -> dict[st
     down = {unit.name: _state(states[unit.name]) for unit in dead}
     if not dead or _is_updating(machine):
         return {name: f"{state} while packages are installed" for name, state in down.items()}
-    again = [unit for unit in dead for state in [states[unit.name]]
-             for lasted in [_down(call, machine, unit.name).seconds()]
-             if state.load == "loaded" and (state.active != "inactive" or lasted >= STOPPED)]
+    again = []
+    for unit in dead:
+        state, lasted = states[unit.name], _down(call, machine, unit.name).seconds()
+        if state.load == "loaded" and state.active == "inactive" and lasted < STOPPED:
+            del down[unit.name]
+        elif state.load == "loaded":
+            again.append(unit)
     names = [unit.name for unit in again]
     if names:
         call.log.warning(f"{_describe({name: down.pop(name) for name in names})}; starting again")
