@@ -147,6 +147,8 @@ def test_a_power_cut_at_each_step_loses_no_message(image, victim):
         wait_for("the end of the move", lambda: succeeds(
             lab, "alice", f"[ ! -e {STATE}/plan.json ]"), timeout=600)
         wait_for_pair(lab)
+        wait_for("the whole site", lambda: succeeds(
+            lab, "alice", "crm_mon -1 | grep 'site_jobs.*Started'"))
         mail.require(ADDRESS)
         mail.send(ADDRESS)
         wait_for("a clean check", lambda: check(lab, "alice").returncode == 0)

@@ -19,7 +19,7 @@ from mailha.services import contents
 from mailha.services.contents import Contents
 from mailha.site import programs
 from mailha.site.model import Pair
-from mailha.site.node import BEFORE, KEY, KNOWN_HOSTS, SiteNode, remote, rsync
+from mailha.site.node import BEFORE, KEY, KNOWN_HOSTS, SiteNode, in_time, remote, rsync
 from mailha.site.packages import PackageDatabase, matcher
 from mailha.site.places import is_within
 from mailha.site.programs import Program
@@ -32,6 +32,9 @@ from mailha.sync.scanning import FILE, Scanner
 
 OVERWRITTEN = "/var/lib/mailha/before-setup"
 """Where the standby keeps its files that the first copy has replaced or removed."""
+
+SENDER = 20.0
+"""Seconds for the sender of config-sync to start, also again after a change of its profile."""
 
 SCAN = 600.0
 LARGEST = 1 << 20
@@ -314,10 +317,16 @@ class PushConfiguration(Step):
 
     def apply(self) -> str | None:
         """Compare, and send what differs. The mail runs, so a failure is only a warning."""
-        try:
-            self.node.run(f"mailha sync push {self._resource} --timeout {SCAN:.0f}",
-                          timeout=SCAN + 30)
-        except errors.Failed as error:
-            return f"warning: the standby lacks a part of the configuration: {error}; 'mailha " \
-                "sync status' says more"
-        return None
+        failures: list[errors.Failed] = []
+
+        def is_pushed() -> bool:
+            try:
+                self.node.run(f"mailha sync push {self._resource} --timeout {SCAN:.0f}",
+                              timeout=SCAN + 30)
+            except errors.Failed as error:
+                failures.append(error)
+                return False
+            return True
+
+        return None if in_time(SENDER, is_pushed) else "warning: the standby lacks a part of the " \
+            f"configuration: {failures[-1]}; 'mailha sync status' says more"
