@@ -78,9 +78,9 @@ def letter_arrives(lab, subject):
     bare_machines.letter_arrives(lab, subject, user.email, user.login, user.password)
 
 
-def test_a_power_cut_in_the_middle_of_the_move_loses_nothing(lab):
+def test_a_power_cut_after_the_commit_loses_nothing(lab):
     answer_until_restart(lab, ["disk for the mail", "/dev/san-mail /dev/san-more"])
-    answer(lab, until=["All of it is on the disk"])
+    assert "commit: from now on" in answer(lab, until=["rename the original directories"]).stdout
     lab.reset("bob")
     wait_for("bob after the power cut", lambda: booted(lab, "bob"))
 
