@@ -10,12 +10,13 @@ import urllib.parse
 
 import pytest
 
-from bare_machines import ADDRESS, answer, answer_until_restart, drill, let_in, log_in, machines
+from bare_machines import ADDRESS, answer, booted, drill, let_in, log_in, machines
 from conftest import SUITE
 from mailserver.recipe import MAIL
 from test_setup_cyrus import ACCOUNT, MAIN_CF, PASSWORD, USER, letter_arrives, site
 from twonode import layer
 from twonode.layer import Recipe
+from waiting import wait_for
 
 pytestmark = pytest.mark.matrix     # test_setup_cyrus shows the setup, and the drill
 
@@ -76,7 +77,7 @@ systemctl enable --now rspamd opendkim apache2
 def lab(image):
     """Two machines, and on alice a mailbox, filters and a webmail."""
     packages = layer.ensure(SUITE, SITE, lambda line: print(line, file=sys.stderr))
-    with machines("s", site(packages, MILTERS), disks={"mail": 128, "full": 16},
+    with machines("s", site(packages, MILTERS), disks={"mail": 512, "full": 16},
                   layers=(SITE,)) as made:
         made.execute("alice", ["sh", "-eux"], input=BESIDE, timeout=120)
         made.execute("alice", ["sh", "-eux"], input=ACCOUNT, timeout=120)
@@ -130,15 +131,18 @@ def went_through_the_filters(lab, subject):
     return "Authentication-Results:" in head and "X-Spamd-Result:" in head
 
 
-def test_setup_asks_for_what_one_machine_alone_has(lab):
-    answer_until_restart(lab)
-    done = answer(lab, ["apache2.service", f"mail {DATABASE}"])
+def test_setup_moves_the_filters_and_the_webmail_without_a_question_for_each(lab):
+    first = answer(lab)
+    wait_for("alice after her reset", lambda: booted(lab, "alice"))
+    services = re.search(r"Services (.*?) (Jobs|Data) ", " ".join(first.stdout.split())).group(1)
+    assert {"apache2", "opendkim", "rspamd"} <= set(re.findall(r"[\w-]+", services))
+    done = answer(lab)
     assert done.returncode == 0, done.stdout
-    said = " ".join(done.stdout.split())
-    assert "these run on alice and not on bob" in said
-    asked = re.findall(r"^\? (\S+): mail, both or stays(?: \[(\w+)\])?", done.stdout, re.M)
-    assert dict(asked) == {"apache2.service": "", "opendkim.service": "both",
-                           "rspamd.service": "both"}
+    assert not re.search(r"^\? .*(apache2|opendkim|rspamd)", first.stdout + done.stdout, re.M)
+    assert " ".join(done.stdout.split()).count("is stored in the mailbox") == 2
+    standby = lab.execute("bob", ["systemctl", "is-active", "apache2", "opendkim", "rspamd"],
+                          timeout=60, check=False)
+    assert standby.stdout.split() == ["inactive"] * 3
     checked = lab.execute("alice", ["mailha", "check"], timeout=60, check=False)
     assert checked.returncode == 0, checked.stdout
 
