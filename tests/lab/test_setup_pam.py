@@ -65,8 +65,7 @@ def make_mailbox(lab, user, *address):
 def test_every_user_of_the_system_can_log_in_on_both_nodes(lab):
     answer_until_restart(lab)
     done = answer(lab)
-    said = " ".join(done.stdout.split())
-    assert done.returncode == 0 and "passwords: anna, bert and cyrus." in said
+    assert done.returncode == 0 and "Cyrus runs in the cluster, on alice" in done.stdout
     for user in ("anna", "bert"):
         log_in(lab, user, PASSWORD)
     checked = lab.execute("alice", ["mailha", "check"], timeout=60, check=False)
@@ -76,11 +75,14 @@ def test_every_user_of_the_system_can_log_in_on_both_nodes(lab):
         log_in(lab, user, PASSWORD)
 
 
-def test_a_new_user_is_made_as_setup_says_it(lab):
-    for node in lab.plan.nodes:
-        wait_for(node, lambda: lab.online("bob") == {"alice", "bob"})
-        lab.execute(node, ["sh", "-euc", "useradd -M -s /usr/sbin/nologin carla; passwd carla"],
-                    input=f"{PASSWORD}\n{PASSWORD}\n", timeout=60)
+def test_a_user_who_is_made_on_the_active_node_follows(lab):
+    def password_of_carla(node):
+        return lab.execute(node, ["getent", "shadow", "carla"], timeout=60, check=False).stdout
+
+    wait_for("alice in the cluster", lambda: lab.online("bob") == {"alice", "bob"})
+    lab.execute("bob", ["sh", "-euc", "useradd -M -s /usr/sbin/nologin carla; passwd carla"],
+                input=f"{PASSWORD}\n{PASSWORD}\n", timeout=60)
+    wait_for("carla on the standby", lambda: password_of_carla("alice") == password_of_carla("bob"))
     make_mailbox(lab, "carla")
     drill(lab, "carla", PASSWORD, "--move")
     log_in(lab, "carla", PASSWORD)
