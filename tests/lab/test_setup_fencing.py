@@ -6,10 +6,12 @@ from __future__ import annotations
 import json
 import subprocess
 from pathlib import Path
+from xml.etree import ElementTree
 
 import pytest
 
 from bare_machines import answer, booted, let_in
+from mailha.steps.cluster import DRAFT
 from test_setup_cyrus import lab  # noqa: F401
 from twonode import bmc, proxmox, redfish
 from twonode.plan import BMC_OPERATOR, BMC_PASSWORD, LAN, OUTSIDE_NUMBER
@@ -80,7 +82,9 @@ def test_a_bmc_that_is_silent_by_ipmi_is_asked_by_redfish(lab, hypervisor):  # n
     let_in(lab)
     answer(lab)
     wait_for("alice after her restart", lambda: booted(lab, "alice"))
-    said = answer(lab, ["move the mail", "n"]).stdout
+    answer(lab, ["move the mail", "n"])
     service.kill()
-    assert "primitive fence_bob stonith:fence_bmc_redfish" in said
-    assert "primitive fence_alice stonith:fence_ipmi" in said
+    draft = ElementTree.fromstring(lab.execute("alice", ["cat", DRAFT], timeout=60).stdout)
+    assert {device.get("id"): device.get("type")
+            for device in draft.iterfind(".//primitive[@class='stonith']")} == {
+        "fence_bob": "fence_bmc_redfish", "fence_alice": "fence_ipmi"}
