@@ -88,6 +88,7 @@ def recipients(machine: Machine, server: str, address: str, directories: Sequenc
     users = _doveadm(machine, "user", "*").split() if server == "dovecot" else []
     if server == "cyrus":
         users = _cyrus_owners(machine, directories)
+    users = users or _postfix_mailboxes(machine)
     homes = machine.files.names("/home")
     # Dovecot lists accounts of the system, too, which have no mailbox.
     users = sorted(users or homes, key=lambda user: "@" not in user and user not in homes)
@@ -103,6 +104,20 @@ def recipients(machine: Machine, server: str, address: str, directories: Sequenc
     except OSError:
         pass        # too many unknown recipients, or no SMTP at all
     return list(accepted.values())
+
+
+def _postfix_mailboxes(machine: Machine) -> list[str]:
+    """Return the addresses in those virtual_mailbox_maps of Postfix that can be listed."""
+    def words(*argv: str) -> list[str]:
+        try:
+            said = machine.children.run(argv, timeout=30, accept=(0, 1)).stdout
+        except errors.Failed:
+            return []
+        return re.split(r"[\s,]+", os.fsdecode(said))
+
+    return [word for table in words("postconf", "-xh", "virtual_mailbox_maps")
+            if re.match(r"(hash|btree|lmdb|texthash):", table)
+            for word in words("postmap", "-s", table) if re.fullmatch(r"[^@/]+@[^@/]+", word)]
 
 
 def _cyrus_owners(machine: Machine, directories: Sequence[str]) -> list[str]:

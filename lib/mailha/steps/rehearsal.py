@@ -156,8 +156,9 @@ class Rehearse(Uncommitted):
         self._copy.rehearsals.append((begin, data.clock(self.node)))
         self._compare()
         listeners = sum(len(ports_of(unit.listens)) for unit in self.site.contents.units)
-        return f"ports: {listeners}, mailboxes: {len(before)}, messages: {sum(before.values())}" \
-            f"{result}"
+        counted = f"mailboxes: {len(before)}, messages: {sum(before.values())}" if before else \
+            "no messages were found that could be counted"
+        return f"ports: {listeners}, {counted}{result}"
 
     def _lock_out(self) -> None:
         allowed = " ".join(["localhost", *dict.fromkeys(self._findings.allowed)])
