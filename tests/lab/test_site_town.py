@@ -32,6 +32,8 @@ def lab(image):
     with site("t", FOR_TOWN, TOWN + IN_USE) as made:
         wait_for("the queued message", lambda: succeeds(made, "alice", WAITING))
         sh(made, "bob", TAKEN_ID.format(sh(made, "alice", "id -u dovecot")))
+        for node in made.plan.nodes:
+            sh(made, node, f"echo 'address add {made.plan.address(node)}/24 dev eth0' >/etc/cards")
         yield made
 
 
@@ -132,6 +134,11 @@ def test_the_whole_site_moves_and_the_rehearsal_leaves_no_trace(lab):
     assert subjects(lab, ANNA) == ["old"] and sh(lab, "alice", WAITING) == "1"
     assert check(lab, "alice").returncode == 0
     assert sh(lab, "bob", "ss -Hltn | grep -v ':22 ' || :") == ""
+
+
+def test_the_standby_does_not_get_the_address_of_the_other_node_by_a_script(lab):
+    sh(lab, "alice", "mailha sync push")
+    assert lab.plan.address("bob") in sh(lab, "bob", "cat /etc/cards")
 
 
 def test_a_dead_service_is_restarted_alone(lab):

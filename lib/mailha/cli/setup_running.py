@@ -16,7 +16,7 @@ from mailha.products import mail_servers, of_resource
 from mailha.site import model
 from mailha.site.inventory import Inventory
 from mailha.site.model import Pair, Site
-from mailha.steps import packages, runner, users
+from mailha.steps import configuration, packages, runner, users
 from mailha.steps.postfix import AddPostfix
 
 CONVERT, POSTFIX = "convert", "postfix"
@@ -91,6 +91,7 @@ def _take_in(terminal: Terminal, questions: Questions, pair: Pair, dry_run: bool
         if any(answers):
             extension = extend.plan(pair, *answers)
     planned, inventory = extension.pair, extension.survey.inventory
+    setup_screen.show_own_files(terminal, configuration.keep_own_files(planned))
     preflight.require_unbound(planned, inventory)
     changes = standby_changes(planned, inventory)
     if changes:

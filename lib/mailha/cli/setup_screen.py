@@ -103,6 +103,12 @@ def ask(questions: Questions, node: SiteNode, inventory: Inventory, *, settled: 
     return Exceptions(stays, both, moves)
 
 
+def show_own_files(terminal: Terminal, paths: list[str]) -> None:
+    """Name the files that stay because each machine has its own address in them."""
+    if paths:
+        terminal.say(f"Each machine keeps its own {', '.join(paths)}: its address is in there.")
+
+
 def earlier_trouble(name: str, answer: str) -> str:
     """Return what is wrong with an answer of an earlier release for a service, "" for nothing."""
     word, _, directory = answer.partition(" ")

@@ -25,7 +25,7 @@ from mailha.site.model import Pair, Site
 from mailha.site.node import CommandFailed, SiteNode
 from mailha.site.places import is_within
 from mailha.site.survey import Survey
-from mailha.steps import alerts, cluster, corosync, drbd, postfix, rehearsal, units
+from mailha.steps import alerts, cluster, configuration, corosync, drbd, postfix, rehearsal, units
 from mailha.steps.corosync import CommonNetwork
 
 GENERAL_GROUP = "mail"
@@ -84,6 +84,7 @@ class SiteQuestions:
             for directory in volume.directories})
         pair = Pair(self._site(active, found, listed, address, volumes), active, standby)
         setup_screen.show_notes(self._terminal, pair.site)
+        setup_screen.show_own_files(self._terminal, configuration.keep_own_files(pair))
         preflight.require_unbound(pair, found.inventory)
         preflight.require_network_mounts(pair, found.inventory, self._stays)
         if POSTFIX.agent.name in found.products:

@@ -7,6 +7,7 @@ it could overwrite the original.
 
 from __future__ import annotations
 
+import glob
 import os
 import re
 import shlex
@@ -78,6 +79,32 @@ def bound_files(machine: Machine, listed: str, others: Sequence[str], running: S
     return {path: address for path, text in _texts(machine, listed)
             for address in [own.found_in(re.sub(rb"[\d.]+/(?!32)\d\d?\b", b"", text))]
             if address and not other.found_in(text) and not is_leftover(path)}
+
+
+@remote
+def own_files(machine: Machine, listed: str) -> list[str]:
+    """Return the files outside of the site's packages that have an address of this node."""
+    site = contents.parse(listed)
+    own = never.Identity("", never.gather(machine, [site.address]).addresses)
+    return [path for path, text in _texts(machine, listed)
+            if not is_within(path, site.owned) and own.found_in(text)]
+
+
+def keep_own_files(pair: Pair) -> list[str]:
+    """Give the machines the files in which each has its own address; return these files.
+
+    A script of the administrator may set up the network. With the copy from the other node, both
+    would have the same address after the next boot.
+    """
+    listed = pair.site.contents
+    first, second = (node.call(own_files, listed=listed.to_json(), timeout=SCAN)
+                     for node in pair.nodes)
+    paths = [path for path in first if path in second and len({
+        node.run(f"sha256sum <{shlex.quote(path)}") for node in pair.nodes}) > 1]
+    pair.site.contents = listed._replace(
+        machine=sorted({*listed.machine, *paths}),
+        excluded=sorted({*listed.excluded, *map(glob.escape, paths)}))
+    return paths
 
 
 @remote
