@@ -26,6 +26,9 @@ DIRECTORY = "/run/mailha/site-mounts"
 KILL_AFTER = 5.0
 """Seconds between SIGTERM and SIGKILL for a process that keeps a directory busy."""
 
+SPOOLS = ("/var/mail", "/var/spool/mail")
+"""Where mbox files are. A lock that a power cut has left there blocks a mailbox for minutes."""
+
 PAUSE = 0.2
 
 
@@ -63,6 +66,13 @@ def _mount(call: Call, machine: Machine, directory: str, source: str, kept: Sequ
                 run(*(("mkdir", "-p") if os.path.isdir(machine.root + path) else ("touch",)), place)
                 # As a slave it gets later mounts there, and its unmount leaves the original alone.
                 run("mount", "--rbind", "--make-rslave", path, place)
+    if directory in SPOOLS:
+        # No process can hold a lock before the mount. A file of this size holds no message.
+        try:
+            run("find", source, "-maxdepth", "1", "-type", "f", "-name", "*.lock", "-size", "-32c",
+                "-delete")
+        except ChildFailed as error:
+            call.log.warning(f"stale locks may be left in {directory}: {error.reason}")
     run("mount", "--rbind", source, directory)
 
 
@@ -180,7 +190,7 @@ and writes the list of directories to {contents.FILE} on both nodes. The list is
 parameter, so a new directory restarts nothing.
 
 start mounts what is not mounted yet. Network mounts and other paths that belong to the machine stay
-visible below a directory that moves.
+visible below a directory that moves. Stale locks of mbox files in /var/mail are removed.
 
 monitor reads the mount table, and fails if a directory is no longer mounted.
 
