@@ -67,6 +67,11 @@ def test_a_dry_run_shows_the_steps_and_changes_nothing(lab):
 
 
 @pytest.mark.matrix
+def test_the_mail_server_cannot_belong_to_the_machine(lab):
+    assert "it is the mail server" in refused(lab, "machine: dovecot")
+
+
+@pytest.mark.matrix
 def test_a_listener_on_the_address_of_one_node_is_refused_before_any_change(lab):
     own = lab.plan.address("alice")
     sh(lab, "alice", f"postconf -e inet_interfaces=127.0.0.1,{own}; systemctl restart postfix@-")
@@ -153,6 +158,7 @@ def test_a_dead_service_is_restarted_alone(lab):
 
 
 def test_all_of_the_site_is_on_the_other_node_after_a_power_cut(lab):
+    sh(lab, "alice", "echo mbox >/var/mail/carl; touch /var/mail/carl.lock")
     sh(lab, "alice", "redis-cli set learnt yes; "
        f"echo 'new@town.example:{{PLAIN}}{PASSWORD}:5000:5000::/var/vmail/new::' "
        ">>/etc/dovecot/users; mailha sync push; sync")
@@ -165,6 +171,7 @@ def test_all_of_the_site_is_on_the_other_node_after_a_power_cut(lab):
     assert sh(lab, "bob", f"doveadm sieve list -u {ANNA}") == "mine ACTIVE"
     assert "bert@town.example" in sh(lab, "bob", "cat /var/lib/dovecot/shared/list")
     assert sh(lab, "bob", "redis-cli get learnt") == "yes"
+    assert sh(lab, "bob", "ls /var/mail/carl*") == "/var/mail/carl"
     assert sh(lab, "bob", "curl -s localhost:8080") == "open today"
     assert sh(lab, "bob", SRS) == rewritten and sh(lab, "bob", WAITING) == "1"
 

@@ -301,7 +301,7 @@ class Setup:
                 self._terminal.items(changes)
             runner.show([*preparing, *trying, *formatting, *move.steps(pair, plan)],
                         self._terminal.line)
-            self._say("Nothing was changed.")
+            self._say("Nothing was changed. The next call proposes these answers.")
             return
         self._prepare(pair, links, changes, preparing)
         for step in trying:

@@ -142,9 +142,9 @@ class Disks:
                 f"each, there is no free disk, partition or volume group on {lacking}. If there is "
                 f"one all the same, type its name (or '{MIRRORED}').")
         if len(directories) > 1:
-            self._terminal.say("Several disks, with blanks between them, are for "
-                               + ", ".join(directories[:3])
-                               + (" ..." if len(directories) > 3 else "") + " in this order.")
+            self._terminal.say("One disk is enough. If you name several, with blanks between them, "
+                               f"{directories[0]} gets the first one, and so on; the last one gets "
+                               "all other directories.")
 
     def _show(self, listed: Mapping[str, str]) -> None:
         """Print a numbered list."""

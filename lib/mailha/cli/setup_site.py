@@ -142,7 +142,8 @@ class SiteQuestions:
             found = survey.of_node(active, strict=True, **answers._asdict())
         except CommandFailed as error:
             raise Hopeless(str(error)) from None
-        if not any(unit.ports & survey.MAILBOX_PORTS or unit.name in found.claimed
+        product = survey.product(server)
+        if not any(product.runs_unit(unit.name) if product else unit.ports & survey.MAILBOX_PORTS
                    for unit in found.inventory.units):
             self._ask.forget(setup_screen.MACHINE)
             raise Hopeless(f"{found.title} cannot belong to the machine: it is the mail server",

@@ -71,7 +71,7 @@ case {action}$code in
     status2) echo off ;;
     *0) ;;
     *) printf '%s\\n' "$said" | grep -v -e '^ *$' -e 'for usage' | tail -n 1 | \\
-        sed 's/^[-0-9:, ]*\\(ERROR: \\)\\?//' >&2; exit 1 ;;
+        sed 's/^[0-9]*-[-0-9]* [0-9:,]* //; s/^ERROR: //' >&2; exit 1 ;;
 esac
 """
 

@@ -72,8 +72,8 @@ def reach(by: SiteNode, node: str, address: str, user: str, system: str = "") ->
             if WRONG_PASSWORD in reason:
                 break           # a few more tries would lock the user out
     raise errors.Failed("; ".join(f"by {name}: {reason}" for name, reason in failures.items()),
-                        remedy="correct address, user or password, or enable one of the two in the "
-                               "BMC")
+                        remedy="correct address, user or password, or enable IPMI over LAN or "
+                               "Redfish in the BMC")
 
 
 def _with_certificate(by: SiteNode, device: FencingDevice) -> FencingDevice:

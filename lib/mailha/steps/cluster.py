@@ -19,6 +19,7 @@ from mailha.site.node import DIRECTORY, SiteNode, how_to_install, in_time
 from mailha.site.render import Patch
 from mailha.steps import drbd
 from mailha.steps.state import STOPPED
+from mailha.steps.state import COMMITTED
 from mailha.steps.step import Step
 
 DRAFT = f"{DIRECTORY}/new.xml"
@@ -129,6 +130,8 @@ class LoadSite(Step):
 
     def done(self) -> bool:
         """Return whether the cluster has the group. After a boot it is waited for."""
+        if not self.node.exists(COMMITTED):
+            return False
         in_time(SIMULATION, lambda: self.node.test("cibadmin --query --scope nodes | grep uname"))
         return has(self.node, self._site.contents.group)
 

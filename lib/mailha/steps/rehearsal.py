@@ -158,6 +158,8 @@ class Rehearse(Uncommitted):
         listeners = sum(len(ports_of(unit.listens)) for unit in self.site.contents.units)
         counted = f"mailboxes: {len(before)}, messages: {sum(before.values())}" if before else \
             "no messages were found that could be counted"
+        if before and result and self.node is self.pair.standby:
+            counted += " after the first test"
         return f"ports: {listeners}, {counted}{result}"
 
     def _lock_out(self) -> None:
