@@ -103,7 +103,7 @@ def keep_own_files(pair: Pair) -> list[str]:
         node.run(f"sha256sum <{shlex.quote(path)}") for node in pair.nodes}) > 1]
     pair.site.contents = listed._replace(
         machine=sorted({*listed.machine, *paths}),
-        excluded=sorted({*listed.excluded, *map(glob.escape, paths)}))
+        excluded=sorted({*listed.excluded, *(glob.escape(path) for path in paths)}))
     return paths
 
 
