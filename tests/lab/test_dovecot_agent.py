@@ -11,7 +11,7 @@ from dovecot_node import IDLE, Node
 from mailserver.dovecot import DIRECTORY, FOR_POSTFIX, USERS
 from waiting import wait_for
 
-from mailha.dovecot.product import PRODUCT
+from mailha.site import programs
 
 pytestmark = pytest.mark.releases
 
@@ -155,7 +155,7 @@ def test_a_dead_database_of_users_is_no_failure_of_dovecot(node):
     node.sh("postqueue -f")
     node.await_letter("late")
     # Whom Postfix knows, gets his letters later.
-    node.sh(PRODUCT.settle("") + "postfix reload; mariadb -e 'DELETE FROM mail.users'")
+    node.sh(programs.DOVECOT.configure + "postfix reload; mariadb -e 'DELETE FROM mail.users'")
     degraded = node.call("monitor", level=10)
     assert degraded.code == 190 and "does not find anna@example.com any more" in degraded.reason
     node.send("later")
