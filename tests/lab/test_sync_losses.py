@@ -110,9 +110,10 @@ def test_an_owner_gets_the_number_that_he_has_there(nodes: SyncNodes) -> None:
         entries = [(1, 7, -1), (2, 4, 841), (4, 5, -1), (16, 5, -1), (32, 0, -1)]
         os.setxattr(place, "system.posix_acl_access", struct.pack("<I", 2) + b"".join(
             struct.pack("<HHi", *each) for each in entries))
-        found = wait_for("the other one to be told", lambda: {
-            each["path"]: each["reason"] for each in nodes.alice.peer_state()["problems"]})
-        assert "there is no user 'only-here' here" in found[f"{APP}/other"]
+        # A file that is sent between its creation and chown has another problem for a moment.
+        wait_for("the other one to be told", lambda: any(
+            each["path"] == f"{APP}/other" and "there is no user 'only-here' here" in each["reason"]
+            for each in nodes.alice.peer_state()["problems"]))
         there = nodes.bob.path(f"{APP}/file")
         wait_for("the file", lambda: nodes.bob.read(f"{APP}/file") == "1\n" and (4711).to_bytes(
             4, "little") in os.getxattr(there, "system.posix_acl_access"))
