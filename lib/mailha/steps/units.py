@@ -123,10 +123,14 @@ class StartOnBoth(Uncommitted):
                       timeout=STOP)
 
 
-def note_running(node: SiteNode, listed: Contents) -> None:
-    """Note the units for the way back. A job that runs now is left out, but not its timer."""
+def note_running(node: SiteNode, listed: Contents, path: str = STOPPED) -> list[str]:
+    """Write the units to start again into a file, and return them.
+
+    A job that runs now is left out, but not its timer.
+    """
     active = running(node, [unit.name for unit in listed.units])
-    node.write(STOPPED, "".join(f"{name}\n" for name in active))
+    node.write(path, "".join(f"{name}\n" for name in active))
+    return active
 
 
 @contextlib.contextmanager
@@ -136,8 +140,7 @@ def paused(node: SiteNode, listed: Contents) -> Iterator[None]:
     Redis, for one, keeps its latest changes in memory. If the caller dies and the node does not
     restart, a timer starts the units again.
     """
-    active = running(node, [unit.name for unit in listed.units])
-    node.write(PAUSED, "".join(f"{name}\n" for name in active))
+    active = note_running(node, listed, PAUSED)
     node.ask(f"systemd-run --quiet --collect --unit=mailha-resume --on-active={STOP:.0f} "
              f"systemctl start -- {shlex.join(active)}")
     try:
