@@ -246,7 +246,7 @@ class Setup:
     # A pair that runs
 
     def _has_mail(self) -> bool:
-        """Return whether this machine is in a cluster with a mail server, whoever has made it."""
+        """Return whether this machine is in a cluster with a mail server, also one made by hand."""
         try:
             return bool(mail_servers(model.configuration(self._here)))
         except (CommandFailed, CibUnreadable):

@@ -55,7 +55,7 @@ def mount(machine: Machine, shared: str, own: str, timeout: float) -> None:
     # The queue of a rehearsal is discarded, so no message may move into it.
     is_rehearsal = machine.files.exists(REHEARSAL)
     if not is_rehearsal:
-        # Letters that were tried before have a number of their queue. When that is done, postsuper
+        # Deferred messages have an id of their queue. When they are requeued, postsuper
         # ends with an error where there is no maillog_file yet.
         machine.children.run(["postsuper", "-r", "ALL", "incoming", "active", "deferred"],
                              timeout=timeout, accept=(0, 1))
