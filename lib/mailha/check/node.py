@@ -176,7 +176,7 @@ def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts
     if cib is not None:
         known = cib
         parts += [lambda: _disks(machine, known, facts), lambda: _units(machine, known, facts),
-                  lambda: (_site if site.is_whole(known) else _neighbours)(machine, known, facts),
+                  lambda: (_site if site.has_site(known) else _neighbours)(machine, known, facts),
                   lambda: facts.mailboxes.update(
                       mailboxes.collect(machine, known, used, facts.unknown))]
         if any(each.agent == mirrors.AGENT for each in every(cib)):
@@ -378,7 +378,7 @@ def _passwords(machine: Machine, cib: Cib | None, used: Iterable[Product], facts
     """Find out whether users' passwords are in a file of this node, and not on the mail's disk."""
     shared = [each.value("directory") for each in disks.filesystems(cib)] if cib else []
     file = next(filter(None, (each.accounts(machine, TIMEOUT).sasldb for each in used)), "")
-    if cib is not None and site.is_whole(cib):
+    if cib is not None and site.has_site(cib):
         return          # config-sync copies the file, and setup has fixed the realm
     if not file or any(file.startswith(f"{each.rstrip('/')}/") for each in shared if each) \
             or not machine.files.exists(file):

@@ -15,7 +15,6 @@ from typing import Iterator, Mapping
 from mailha.check.finding import NOTE, WARNING, Finding
 from mailha.check.neighbours import BY_SETUP
 from mailha.cluster.cib import Cib, every
-from mailha.cluster.disks import filesystems
 from mailha.errors import listed
 from mailha.node.machine import Machine
 from mailha.products import in_cluster
@@ -44,8 +43,8 @@ class SiteFacts:
     bound: list[str] = field(default_factory=list)
 
 
-def is_whole(cib: Cib) -> bool:
-    """Return whether a cluster moves its whole site."""
+def has_site(cib: Cib) -> bool:
+    """Return whether a cluster has the resources of a whole site."""
     return any(resource.agent == MOUNTS_AGENT for resource in every(cib))
 
 
@@ -58,10 +57,7 @@ def collect(machine: Machine, cib: Cib, node: str) -> SiteFacts:
                       sorted(guarding.missing(machine, site)))
     if not records.is_active(machine, site.resource(SERVICES)):
         return facts
-    inventory = survey.take(
-        machine, stays=[*site.machine, *site.local.get(node, ())], both=site.both,
-        taken=[*site.mounts, *(mount.value("directory").rstrip("/") for mount in filesystems(cib))]
-    ).inventory
+    inventory = survey.take(machine, **survey.rule(site, cib, node)).inventory
     products = in_cluster(cib).values()
     known = {*(unit.name for unit in site.units),
              *(resource.type + suffix for resource in every(cib) for suffix in ("", ".service"))}

@@ -13,7 +13,6 @@ from typing import NamedTuple, Sequence
 from mailha import errors
 from mailha.check import neighbours
 from mailha.cluster.cib import Cib, every
-from mailha.cluster.disks import filesystems
 from mailha.mariadb.product import PRODUCT as MARIADB
 from mailha.operations import setup
 from mailha.postfix.product import PRODUCT as POSTFIX
@@ -61,10 +60,7 @@ def plan(pair: Pair, stays: Sequence[str] = (), both: Sequence[str] = (), moves:
     before = site.contents if site.contents.group else _first_list(pair, running)
     answered = before._replace(machine=sorted({*before.machine, *stays}),
                                both=sorted({*before.both, *both}))
-    taken = [*before.mounts, *(mount.value("directory").rstrip("/")
-                               for mount in filesystems(running))]
-    rule = {"taken": taken, "moves": moves, "both": answered.both,
-            "stays": [*answered.machine, *before.local.get(pair.active.name, ())]}
+    rule = {**survey.rule(answered, running, pair.active.name), "moves": moves}
     found = survey.of_node(pair.active, **rule)
     if site.database is None and MARIADB.agent.name in found.products:
         found = survey.of_node(pair.active, **rule, strict=True)

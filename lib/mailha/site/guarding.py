@@ -37,3 +37,8 @@ def install(machine: Machine, site: Contents) -> bool:
     for unit, text in texts.items():
         guards.write(machine, unit, text)
     return bool(texts)
+
+
+def pattern(unit: str) -> str:
+    """Return what systemctl needs to find a unit; for a template, all its instances."""
+    return unit.replace("@.", "@*.")

@@ -144,7 +144,7 @@ def _to_stop(call: Call, machine: Machine) -> list[str]:
                      if resource == call.resource)
     except errors.MailhaError as error:
         call.log.warning(str(error))
-    return sorted(name.replace("@.", "@*.") for name in names)
+    return sorted(map(guarding.pattern, names))
 
 
 def _running(call: Call, machine: Machine, patterns: Sequence[str]) -> list[str]:

@@ -10,6 +10,8 @@ from dataclasses import asdict, dataclass, field
 from typing import Any, Collection, Iterator, Mapping, Sequence
 
 from mailha import errors
+from mailha.cluster.cib import Cib
+from mailha.cluster.disks import filesystems
 from mailha.mariadb.product import PRODUCT as MARIADB
 from mailha.node.machine import Machine
 from mailha.postfix.agent import USUAL_QUEUE
@@ -63,6 +65,13 @@ class Survey:
 def product(agent: str) -> Product | None:
     """Return the product whose agent has this name."""
     return next((known for known in PRODUCTS if known.agent.name == agent), None)
+
+
+def rule(listed: Contents, running: Cib, node: str) -> dict[str, Any]:
+    """Return the arguments of take() that leave out what a running pair has decided already."""
+    disks = [mount.value("directory").rstrip("/") for mount in filesystems(running)]
+    return {"taken": [*listed.mounts, *disks], "both": listed.both,
+            "stays": [*listed.machine, *listed.local.get(node, ())]}
 
 
 def of_node(node: SiteNode, **arguments: Any) -> Survey:

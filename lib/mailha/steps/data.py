@@ -203,8 +203,8 @@ class DiscardRehearsal(CopyStep):
             copy(self.node, listed.mounts, listed.machine, since=self.copy.rehearsals[0][0])
 
 
-def _remove_stale(node: SiteNode, volume: Volume, kept: Sequence[str]) -> None:
-    """Remove from an earlier copy what is deleted or no longer moves. It may fill the disk."""
+def _clear(node: SiteNode, volume: Volume) -> None:
+    """Remove all from a disk that is no copy of a directory, such as the records of the agents."""
     spared = {"/lost+found", *volume.directories}
     parents = {path[:match.start()] for path in spared for match in re.finditer("/", path)}
     for parent in sorted(parents):
@@ -214,20 +214,17 @@ def _remove_stale(node: SiteNode, volume: Volume, kept: Sequence[str]) -> None:
         place = shlex.quote(volume.place + parent)
         node.run(f"[ ! -d {place} ] || find {place} -mindepth 1 -maxdepth 1 {others} "
                  "-exec rm -rf {} +", timeout=COPY)
+
+
+def _remove_stale(node: SiteNode, volume: Volume, kept: Sequence[str]) -> None:
+    """Remove from an earlier copy what is deleted or no longer moves. It may fill the disk."""
+    _clear(node, volume)
     for directory in volume.directories:
         source = volume.place + directory
         # With these options rsync only deletes. The copy that follows reports any error.
         node.ask(f"[ ! -d {shlex.quote(source)} ] || " + shlex.join([
             "rsync", "-r", "--existing", "--ignore-existing", "--delete", "--delete-excluded",
             *_excludes(directory, kept), f"{directory}/", f"{source}/"]), timeout=COPY)
-
-
-def _clear(node: SiteNode, volume: Volume) -> None:
-    """Remove all from a disk that is no copy of a directory, such as the records of the agents."""
-    tops = {"lost+found", *(directory.split("/")[1] for directory in volume.directories)}
-    others = " ".join(f"! -name {shlex.quote(name)}" for name in tops)
-    node.run(f"find {volume.place} -mindepth 1 -maxdepth 1 {others} -exec rm -rf {{}} +",
-             timeout=COPY)
 
 
 class Commit(Uncommitted):

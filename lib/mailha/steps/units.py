@@ -23,19 +23,19 @@ RELOAD = 120.0
 
 
 @remote
-def _guard(machine: Machine, listed: str, apply: bool) -> bool:
-    """Return whether a guard is missing; with apply, write it."""
-    site = contents.parse(listed)
-    if not apply:
-        return bool(guarding.missing(machine, site))
-    is_changed = guarding.install(machine, site)
+def _lacks_guard(machine: Machine, listed: str) -> bool:
+    return bool(guarding.missing(machine, contents.parse(listed)))
+
+
+@remote
+def _write_guards(machine: Machine, listed: str) -> None:
+    guarding.install(machine, contents.parse(listed))
     machine.systemd.reload(timeout=RELOAD)
-    return is_changed
 
 
 def guard(node: SiteNode, listed: Contents) -> None:
     """Write the guards of all units of a site. Raises errors.Failed."""
-    node.call(_guard, listed=listed.to_json(), apply=True, timeout=2 * RELOAD)
+    node.call(_write_guards, listed=listed.to_json(), timeout=2 * RELOAD)
 
 
 def unguard(node: SiteNode, names: Collection[str]) -> None:
@@ -47,7 +47,7 @@ def unguard(node: SiteNode, names: Collection[str]) -> None:
 
 def running(node: SiteNode, names: Collection[str]) -> list[str]:
     """Return those of some units that are active; a template stands for its instances."""
-    patterns = shlex.join(name.replace("@.", "@*.") for name in names)
+    patterns = shlex.join(map(guarding.pattern, names))
     return node.run("systemctl list-units --plain --no-legend --full "
                     f"--state=active,activating,reloading,deactivating -- {patterns} "
                     "| cut -d ' ' -f 1").split() if names else []
@@ -93,7 +93,7 @@ class GuardStandby(Step):
 
     def done(self) -> bool:
         """Return whether each unit has its guard and is stopped."""
-        return not self.node.call(_guard, listed=self._listed.to_json(), apply=False) \
+        return not self.node.call(_lacks_guard, listed=self._listed.to_json()) \
             and not running(self.node, [*self._listed.guarded, *self._conflicts])
 
     def apply(self) -> None:
