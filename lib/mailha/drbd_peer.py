@@ -2,7 +2,7 @@
 """Keep Pacemaker from promoting an old copy of DRBD's disks.
 
 DRBD calls this on a node that has lost the copy of the other one ("fence-peer"), and suspends all
-writes until it ends. So no letter is acknowledged on one disk alone before the other one is
+writes until it ends. So no message is acknowledged on one disk alone before the other one is
 forbidden to take over. DRBD calls it again when both copies are the same ("unfence-peer").
 
 It works for DRBD 8.4 and 9, and for Pacemaker 2.0 to 3.0.
@@ -17,8 +17,6 @@ from typing import Callable, Mapping
 
 from mailha import errors
 from mailha.cluster import cib, mirrors, pacemaker
-from mailha.cluster.cib import Cib, every
-from mailha.cluster.mirrors import QUESTION
 from mailha.node import drbd
 from mailha.node.machine import Machine
 
@@ -29,13 +27,19 @@ OUTDATED, GONE, SWITCHED_OFF = 4, 5, 7
 not there; it is off."""
 
 FENCING = 120.0
-"""Promise: seconds for which writes wait until a lost node is fenced. If it lived, it would have
-fenced this one by then. One that has lost its power, BMC included, must not stop the mail."""
+"""Promise: seconds for which writes wait until a lost node is fenced. One that has lost its power,
+BMC included, must not stop the mail. One that lives has fenced this node by then, unless the BMCs
+are cut off, too: docs/guarantees.md has what is lost then."""
+PROMOTION = 60.0
+"""The same for a promotion, to which Pacemaker gives 90 s. It fences a node that is lost meanwhile
+only after the promotion, and starts nothing else before."""
 LONGEST = 400.0
 """Seconds after that for Pacemaker to take the constraint: drbdadm ends a handler after 600."""
 LONGEST_REMOVAL = 30.0
 """Seconds for taking it away: DRBD sends nothing meanwhile."""
 PAUSE = 1.0
+QUESTION = 30.0
+"""Seconds for an answer of Pacemaker or DRBD: the node may be busy."""
 ANSWER = 5.0
 """Seconds for another node. A dead one has none, and is fenced while it is asked."""
 
@@ -45,7 +49,8 @@ def fence(machine: Machine, resource: str, peers: set[str]) -> int:
 
     resource: of DRBD. peers: the nodes with the other copies, as DRBD calls them.
     """
-    return _try(machine, resource, FENCING, lambda: _fence(machine, resource, peers)) \
+    patience = PROMOTION if _is_secondary(machine, resource) else FENCING
+    return _try(machine, resource, patience, lambda: _fence(machine, resource, peers)) \
         or _try(machine, resource, LONGEST, lambda: _fence(machine, resource, peers, sure=False)) \
         or FAILED
 
@@ -77,60 +82,48 @@ def _fence(machine: Machine, resource: str, peers: set[str], *, sure: bool = Tru
     sure: whether a node that does not answer has to be off.
     """
     configuration = cib.read(machine, QUESTION)
-    clone = _clone(configuration, resource)
-    if not clone:
+    if not mirrors.clone_of(configuration, resource):
         _log(resource, "is no resource of the cluster, which promotes no other copy of it")
         return GONE
     own, states = pacemaker.own_name(machine, QUESTION), pacemaker.node_states(machine, QUESTION)
     others = [each.name for each in configuration.members() if each.name != own]
     # The cluster may call its nodes otherwise than DRBD does: then all of them count.
     others = [node for node in others if _short(node) in map(_short, peers)] or others
-    online = [node for node in others if states.get(node.lower()) != pacemaker.OFF] if sure else []
+    alive = [node for node in others if states.get(node.lower()) != pacemaker.OFF] if sure else []
+    # A Pacemaker that was stopped promotes nothing, and gets the constraint when it starts.
+    online = [node for node in alive if states.get(node.lower()) != pacemaker.STOPPED]
     # Pacemaker notices a dead node later than DRBD: it is online when it has answered.
     for node in online:
         _require_answer(machine, node, states)
-    if len(online) < len(others) and not _has_newest_data(machine, resource):
-        _log(resource, "may be older here than on the other node: start that one, too")
-        return GONE
-    with mirrors.alone(machine, resource):
+    with mirrors.locked(machine, resource):
         known = mirrors.newest(cib.read(machine, QUESTION), resource)
         if known not in ("", own):
             _log(resource, f"is newer on {known}")
             return FAILED
+        # OUTDATED and SWITCHED_OFF turn any Consistent disk into an UpToDate one, however old it
+        # is. The constraint is no proof on a node that is alone: its CIB may be old, too.
+        mirror = drbd.status(machine, QUESTION).get(resource)
+        if not (mirror and mirror.is_up_to_date or known and alive == others):
+            _log(resource, "may be older here than on the other node: bring that one online, too")
+            # With one good disk of several, DRBD would go on after GONE.
+            return FAILED if mirror and drbd.UP_TO_DATE in mirror.own else GONE
         if not known:
-            mirrors.change(machine, "--create", _constraint(configuration, resource, clone, own))
+            mirrors.reserve(machine, configuration, resource, own, QUESTION)
     # Messages of the cluster keep their order: who answers now has the constraint, too.
     for node in online:
         _require_answer(machine, node, states)
     # DRBD may see the other copy again by now, and then never asks for the end of it.
-    if mirrors.release(machine, resource):
+    if mirrors.release(machine, resource, QUESTION):
         _log(resource, f"is promoted on {own} alone, until the copies are the same again")
-    return GONE if not sure else OUTDATED if online else SWITCHED_OFF
+    return GONE if not sure else OUTDATED if alive else SWITCHED_OFF
 
 
 def _unfence(machine: Machine, resource: str) -> int:
     """Try it once. Raises errors.Failed where it has to be tried again."""
-    behind = mirrors.release(machine, resource)
+    behind = mirrors.release(machine, resource, QUESTION)
     _log(resource, f"is promoted nowhere else yet: {behind}" if behind else
          "may be promoted on each node: the copies are the same")
     return FAILED if behind else 0
-
-
-def _constraint(configuration: Cib, resource: str, clone: str, node: str) -> str:
-    """Return a constraint that lets a clone be promoted on one node alone."""
-    name = mirrors.constraint(resource)
-    version = cib.certain(cib.property_values(configuration, "dc-version"))
-    role = "Master" if version.startswith("2.0.") else "Promoted"
-    return (f'<rsc_location id="{name}" rsc="{clone}"><rule id="{name}-rule" score="-INFINITY" '
-            f'role="{role}"><expression id="{name}-node" '
-            f'attribute="#uname" operation="ne" value="{node}"/></rule></rsc_location>')
-
-
-def _clone(configuration: Cib, resource: str) -> str:
-    """Return the clone in which the cluster has a resource of DRBD, "" if it has none."""
-    return next((each.containers[0] for each in every(configuration)
-                 if each.agent == mirrors.AGENT and each.is_cloned
-                 and each.value("drbd_resource") == resource), "")
 
 
 def _require_answer(machine: Machine, node: str, states: Mapping[str, str]) -> None:
@@ -142,10 +135,13 @@ def _require_answer(machine: Machine, node: str, states: Mapping[str, str]) -> N
         raise errors.Failed(f"{node} does not answer")
 
 
-def _has_newest_data(machine: Machine, resource: str) -> bool:
-    """Tell whether no other copy can be newer, as far as DRBD knows."""
-    found = drbd.status(machine, QUESTION).get(resource)
-    return found is not None and set(found.own) == {"UpToDate"}
+def _is_secondary(machine: Machine, resource: str) -> bool:
+    """Return whether DRBD calls for a promotion, and not for suspended writes."""
+    try:
+        mirror = drbd.status(machine, QUESTION).get(resource)
+    except errors.MailhaError:
+        return False
+    return mirror is not None and not mirror.is_primary
 
 
 def _short(name: str) -> str:

@@ -31,8 +31,8 @@ def lab(make_lab):
     """Two nodes without a fencing device, which know a resource of DRBD."""
     def provision(node, disk):
         (disk / "usr/sbin").mkdir(parents=True, exist_ok=True)
-        (disk / "usr/sbin/drbdadm").write_text(STATUS)
-        (disk / "usr/sbin/drbdadm").chmod(0o755)
+        (disk / "usr/sbin/drbdsetup").write_text(STATUS)
+        (disk / "usr/sbin/drbdsetup").chmod(0o755)
 
     lab = make_lab(disks={}, provision=[provision])
     old = " 2.0." in lab.execute("alice", ["crm_mon", "--version"], timeout=30).stdout
@@ -60,6 +60,15 @@ def test_the_other_node_knows_at_once_that_its_copy_may_not_be_used(lab):
     assert 'value="alice"' in constraints(lab, "bob")
     assert handler(lab, "unfence") == 0
     assert "drbd-newest" not in constraints(lab, "bob")
+
+
+def test_a_promotion_does_not_wait_for_a_pacemaker_that_was_stopped(lab):
+    lab.execute("bob", ["systemctl", "stop", "pacemaker"], timeout=120)
+    assert handler(lab, "fence") == 4
+    lab.execute("bob", ["systemctl", "start", "pacemaker"], timeout=120)
+    lab.wait_online()
+    assert 'value="alice"' in constraints(lab, "bob")
+    assert handler(lab, "unfence") == 0
 
 
 def test_writes_wait_until_a_lost_node_is_off_for_sure(lab):

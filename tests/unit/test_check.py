@@ -286,6 +286,8 @@ def test_ordinary_clusters_are_left_alone(resources, more):
     ("failed-too-often", "'imapd' may not start on alice any more: no such user", {
         "seen": status(more='<failures><failure op_key="imapd_monitor_0" node="alice" exitcode="5" '
                        'exitreason="no such user"/></failures>')}),
+    ("mirror-differs", "DRBD's 'mail': the copies differ in 4 KiB", {
+        "bob": facts("bob", mirrors={"mail": "the copies differ in 4 KiB"})}),
     ("mirror-behind", "DRBD's 'mail': no second copy until about 14:30", {
         "bob": facts("bob", mirrors={"mail": "no second copy until about 14:30"})}),
     # nodes

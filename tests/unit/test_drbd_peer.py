@@ -22,8 +22,9 @@ STATES = '<x><node_state uname="alice" in_ccm="1700000000"/><node_state uname="b
 ONLINE = 'in_ccm="1700000000" expected="member"'
 LOST = 'in_ccm="0" expected="member"'
 OFF = 'in_ccm="0" expected="down"'
+STOPPED = 'in_ccm="{}" crmd="{}" expected="down"'
 
-STATUS = "mail role:Primary\n  disk:{}\n  bob role:Secondary\n    peer-disk:{}\n"
+STATUS = "mail role:{}\n  disk:{}\n  bob role:Secondary\n    peer-disk:{}\n"
 
 MINE = '<rsc_location id="drbd-newest-mail"><rule id="drbd-newest-mail-rule">' \
     '<expression id="drbd-newest-mail-node" value="alice"/></rule></rsc_location>'
@@ -36,11 +37,12 @@ class Cluster:
         self.machine = FakeMachine()
         self.constraints, self.bob, self.answers, self.version = "", ONLINE, True, "2.1.7"
         self.disk, self.peer_disk, self.said = "UpToDate", "DUnknown", []
+        self.role = "Primary"
         monkeypatch.setattr(drbd_peer.syslog, "syslog", self.said.append)
         answer = self.machine.children.answer
         answer(["/usr/sbin/crm_node"], stdout=b"alice\n")
-        answer(["drbdadm", "status"], function=lambda ran: Finished(
-            0, STATUS.format(self.disk, self.peer_disk).encode()))
+        answer(["drbdsetup", "status"], function=lambda ran: Finished(
+            0, STATUS.format(self.role, self.disk, self.peer_disk).encode()))
         answer(["/usr/sbin/crmadmin"], function=lambda ran: Finished(
             0, b"Controller on bob in state S_NOT_DC: ok" if self.answers else b""))
         answer(["/usr/sbin/cibadmin"], function=self._cibadmin)
@@ -106,6 +108,39 @@ def test_without_pacemaker_nothing_is_written_on_one_disk_alone(cluster):
 def test_an_old_copy_is_not_promoted_although_the_other_node_is_off(cluster):
     cluster.bob, cluster.disk = OFF, "Consistent"
     assert cluster.fence() == drbd_peer.GONE and not cluster.constraints
+
+
+def test_an_old_copy_is_not_promoted_while_the_other_node_is_in_standby(cluster):
+    """A disk that has failed for a moment stays Consistent, and 4 would make it UpToDate."""
+    cluster.role, cluster.disk = "Secondary", "Consistent"
+    assert cluster.fence() == drbd_peer.GONE and not cluster.constraints
+
+
+@pytest.mark.parametrize("bob, answer", [(ONLINE, drbd_peer.OUTDATED), (OFF, drbd_peer.GONE)])
+def test_the_constraint_proves_the_newest_copy_only_while_the_other_node_agrees(
+        cluster, bob, answer):
+    cluster.role, cluster.disk, cluster.constraints, cluster.bob = \
+        "Secondary", "Consistent", MINE, bob
+    assert cluster.fence() == answer
+
+
+def test_the_only_good_copy_of_a_second_disk_is_not_barred(cluster):
+    cluster.disk = "UpToDate\n  volume:1 disk:Diskless"
+    assert cluster.fence() == drbd_peer.FAILED and not cluster.constraints
+
+
+@pytest.mark.parametrize("state", [("true", "offline"), ("1700000000", "0")])
+def test_the_promotion_does_not_wait_for_a_pacemaker_that_was_stopped(cluster, state):
+    cluster.role, cluster.bob, cluster.answers = "Secondary", STOPPED.format(*state), False
+    assert cluster.fence() == drbd_peer.OUTDATED
+    assert cluster.machine.clock.slept < 1 and "alice" in cluster.constraints
+
+
+def test_a_node_that_dies_during_the_promotion_does_not_make_it_time_out(cluster):
+    """Pacemaker fences only after the promotion has ended, and gives it 90 s."""
+    cluster.role, cluster.bob = "Secondary", LOST
+    assert cluster.fence() == drbd_peer.GONE
+    assert cluster.machine.clock.slept < 80 and "alice" in cluster.constraints
 
 
 def test_a_node_with_an_old_copy_does_not_take_the_place_of_the_newer_one(cluster):

@@ -390,12 +390,17 @@ COPIED = COPYING.replace(b"Inconsistent done:5.43", b"UpToDate")
     (COPYING, b"", ["--update", "no second copy: 5.43 % copied"]),
     (b"mail role:Primary\n  disk:UpToDate\n  bob connection:Connecting\n", b"",
      ["--update", "no second copy: not connected"]),
+    (COPIED + b"        received:0 sent:12 out-of-sync:4\n", b"",
+     ["--update", "the copies differ in 4 KiB"]),
+    (b"mail role:Primary\n  disk:UpToDate\n  bob connection:StandAlone\n", b"",
+     ["--update", "no second copy: StandAlone"]),
     (COPIED, b"", ["--delete", ""])])
 def test_crm_mon_shows_until_when_there_is_no_second_copy(
         guard: GuardNode, said: bytes, progress: bytes, shown: List[str]) -> None:
     guard.configure(resources=BOTH + MIRRORED, constraints=PROMOTED)
-    guard.machine.children.answer(["drbdadm", "status", "all"], stdout=said)
+    guard.machine.children.answer(["drbdsetup", "status"], stdout=said)
     guard.machine.children.answer(["/usr/sbin/attrd_updater"])
+    guard.machine.children.answer(["/usr/sbin/cibadmin", "--create"])
     guard.machine.files.put("/proc/drbd", progress)
     guard.start()
     assert guard.monitor().code == 0
@@ -404,6 +409,26 @@ def test_crm_mon_shows_until_when_there_is_no_second_copy(
     assert "".join(updates[0][4:]).startswith(shown[1])
     guard.stop()
     assert guard.machine.children.ran[-1].argv[1:] == ["--name", "guard", "--delete"]
+
+
+@pytest.mark.parametrize("action", ["monitor", "stop"])
+@pytest.mark.parametrize("own, peer, is_barred", [
+    ("UpToDate", "Diskless", True), ("UpToDate", "Inconsistent", True),
+    ("UpToDate", "UpToDate", False), ("UpToDate", "DUnknown", False),
+    ("Diskless", "UpToDate", False), ("Inconsistent", "UpToDate", False)])
+def test_a_standby_whose_disk_has_failed_may_not_be_promoted(guard, action, own, peer, is_barred):
+    """DRBD calls no handler while the connection lives."""
+    guard.configure(resources=BOTH + MIRRORED, constraints=PROMOTED)
+    said = f"mail role:Primary\n  disk:{own}\n  bob role:Secondary\n    peer-disk:{peer}\n"
+    guard.machine.children.answer(["drbdsetup", "status"], stdout=said.encode())
+    guard.machine.children.answer(["/usr/sbin/attrd_updater"])
+    guard.machine.children.answer(["/usr/sbin/cibadmin", "--create"])
+    guard.machine.files.put("/proc/drbd", b"")
+    guard.start()
+    assert getattr(guard, action)().code == 0
+    created = [ran.argv[-1] for ran in guard.machine.children.ran if "--create" in ran.argv]
+    assert ['rsc="drbd"' in text and 'operation="ne" value="alice"' in text
+            for text in created] == [True] * is_barred
 
 
 def test_a_constraint_that_drbd_forgot_about_does_not_keep_the_other_node_from_taking_over(
@@ -417,7 +442,7 @@ def test_a_constraint_that_drbd_forgot_about_does_not_keep_the_other_node_from_t
     guard.machine.children.answer(["/usr/sbin/cibadmin", "--delete"])
     guard.start()
     for said, times in ((COPYING, 0), (COPIED, 1)):
-        guard.machine.children.answer(["drbdadm", "status", "all"], stdout=said)
+        guard.machine.children.answer(["drbdsetup", "status"], stdout=said)
         assert guard.monitor().code == 0
         assert len([each for each in guard.machine.children.ran if "--delete" in each.argv
                     and "cibadmin" in each.argv[0]]) == times

@@ -12,6 +12,7 @@ from mailha.check.node import local_disks
 from mailha.cluster import disks
 from mailha.cluster.cib import Resource, every
 from mailha.cluster.constraints import on_same_node, started_after
+from mailha.node import drbd
 from mailha.products import in_cluster, of_resource
 
 GUARD = "ocf:mailha:fencing-guard"
@@ -103,14 +104,24 @@ def _mirrors(found: Situation) -> Iterator[Finding]:
     """Yield what DRBD mirrors and is not the same on all nodes; each node knows the others'."""
     if not set(found.status.nodes) <= set(found.status.online):
         return          # that is the finding, and the mirror follows when the node is back
-    behind = {name: why for facts in found.facts.values()
-              for name, why in facts.mirrors.items() if why}
-    for name, why in behind.items():
-        yield Finding(
-            "mirror-behind", WARNING, f"DRBD's '{name}': {why}",
-            "When the node with the mail dies, nothing may take over.",
-            f"where it is being copied, wait; else 'drbdadm status {name}' shows which node it is, "
-            f"and 'drbdadm adjust {name}' connects it")
+    # Only one of the two may stand alone, and that reason says more.
+    reasons = sorted(((name, why) for facts in found.facts.values()
+                      for name, why in facts.mirrors.items() if why),
+                     key=lambda reason: reason[1].endswith(drbd.STAND_ALONE))
+    for name, why in dict(reasons).items():
+        if why.startswith(drbd.DIFFER):
+            yield Finding("mirror-differs", WARNING, f"DRBD's '{name}': {why}",
+                          "One disk has damaged data, and a failover may serve them.",
+                          "see 'man mailha-drbd', The copies differ")
+            continue
+        if why.endswith(drbd.STAND_ALONE):
+            remedy = f"'drbdadm adjust {name}' on both nodes connects it; if the kernel then " \
+                "logs 'Split-Brain', see 'man mailha-drbd', Split brain"
+        else:
+            remedy = f"where it is being copied, wait; else 'drbdadm status {name}' shows which " \
+                f"node it is, and 'drbdadm adjust {name}' there attaches and connects its disk"
+        yield Finding("mirror-behind", WARNING, f"DRBD's '{name}': {why}",
+                      "When the active node dies, nothing may take over.", remedy)
 
 
 def _needs_more(found: Situation, disk: Resource) -> bool:

@@ -227,7 +227,8 @@ def _disks(machine: Machine, cib: Cib, facts: Facts) -> None:
 
 def _mirrors(machine: Machine, facts: Facts) -> None:
     """Find out whether the disks that DRBD mirrors are the same on all nodes."""
-    facts.mirrors = drbd.trouble(machine, TIMEOUT)
+    facts.mirrors = {name: drbd.trouble(machine, mirror)
+                     for name, mirror in drbd.status(machine, TIMEOUT).items()}
 
 
 def _fstab(machine: Machine) -> list[tuple[str, str]]:

@@ -83,7 +83,7 @@ def _check_fencing(call: Call, machine: Machine) -> None:
     configuration = cib.read(machine, call.left() / 4)
     # One question for each node, one for the resources, one for the state of the nodes.
     share = call.left() / (len(configuration.members()) + 2)
-    mirrors.show(machine, configuration, call.resource)
+    mirrors.watch(machine, configuration, call.resource, call.node)
     manual_node = call.parameters["manual_node"]
     failed = pacemaker.status(machine, share).failed
     found = stonith.examine(machine, configuration, call.node, call.resource, share,
@@ -126,7 +126,7 @@ def stop(call: Call, machine: Machine) -> None:
         if held:
             raise errors.Failed(f"{held}, and the next node would damage it",
                                 remedy="end what holds it; Pacemaker switches this node off")
-        mirrors.hide(machine, call.resource)
+        mirrors.leave(machine, call.resource, call.node)
     warning = mark.clear()
     if warning:
         call.log.warning(warning)
@@ -207,6 +207,8 @@ disabled, a fencing device has failed or is for no node, a setting lets Pacemake
 fencing (requires=nothing, startup-fencing=false), a second resource mounts a disk of the group,
 ext4 has recorded errors on one. Before DRBD, it also shows why there is no second copy of the data,
 and until when: crm_mon -A has it as an attribute of the node, under the name of this resource.
+While the other node's disk has failed or is being copied, monitor and stop bar that node from the
+promotion; see mailha-drbd(8).
 
 Nothing else may mount a disk that starts after the guard, in its group or by order and colocation.
 start and stop unmount it if a container, a service with mounts of its own or a person still has it.

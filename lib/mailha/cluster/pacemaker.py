@@ -24,6 +24,7 @@ _KEPT_VARIABLES = ("PCMK_ipc_buffer", "PCMK_ipc_type")
 """Variables of our environment that tools of Pacemaker are given."""
 
 ONLINE = "online"
+STOPPED = "stopped"
 OFF = "off"
 
 
@@ -41,8 +42,9 @@ def ask(machine: Machine, command: Sequence[str], timeout: float) -> bytes:
 
 
 def node_states(machine: Machine, timeout: float) -> dict[str, str]:
-    """Return ONLINE or OFF for each node, in lower case; one that is lost and unfenced is left out.
+    """Return the state of each node, by its name in lower case, but for lost and unfenced ones.
 
+    STOPPED means that Pacemaker has left in order, and Corosync still runs.
     OFF means fenced, confirmed to be off, or shut down: Pacemaker then expects it to be down. Of a
     lost node it expects "member" until it has been fenced, and of one that it has never seen it has
     no record. Raises errors.Failed.
@@ -50,10 +52,11 @@ def node_states(machine: Machine, timeout: float) -> dict[str, str]:
     found = {}
     for state in ask_xml(machine, NODE_STATES, timeout).iter("node_state"):
         # "false", or since Pacemaker 2.1.7 the time of joining, which is then 0.
+        name, has_left = state.get("uname", "").lower(), state.get("expected") == "down"
         if state.get("in_ccm", "false") not in ("false", "0"):
-            found[state.get("uname", "").lower()] = ONLINE
-        elif state.get("expected") == "down":
-            found[state.get("uname", "").lower()] = OFF
+            found[name] = STOPPED if has_left and state.get("crmd") in ("offline", "0") else ONLINE
+        elif has_left:
+            found[name] = OFF
     return found
 
 

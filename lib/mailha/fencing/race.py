@@ -69,7 +69,8 @@ def is_rival(machine: Machine, target: str) -> bool:
     answer the target is taken for a rival.
     """
     try:
-        if pacemaker.node_states(machine, QUESTION).get(target.lower()) == pacemaker.ONLINE:
+        if pacemaker.node_states(machine, QUESTION).get(target.lower()) in (
+                pacemaker.ONLINE, pacemaker.STOPPED):
             return False
         own = pacemaker.own_name(machine, QUESTION)
         places = pacemaker.status(machine, QUESTION).places

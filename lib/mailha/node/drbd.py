@@ -18,59 +18,83 @@ RESOURCES = "/sys/kernel/debug/drbd/resources"
 ROUNDED = 300
 """Seconds. An estimate that changes all the time is none."""
 
+STATUS = ("drbdsetup", "status", "all", "--statistics")
+
+UP_TO_DATE = "UpToDate"
+
+STAND_ALONE = "StandAlone"
+"""The state of a connection that DRBD no longer tries to make, as after a split brain."""
+
+DIFFER = "the copies differ"
+
 
 class Mirror(NamedTuple):
     """A resource. own, peer: states of its disks here, and of those on other nodes, if known.
 
-    done: how far the slowest is copied, in percent, "" if none is being copied.
+    done: how far the slowest is copied, in percent, "" if none is being copied. out_of_sync: the
+    KiB that DRBD knows to differ.
     """
 
     own: list[str]
     peer: list[str]
     done: str
+    is_primary: bool
+    stands_alone: bool
+    out_of_sync: int
+
+    @property
+    def is_up_to_date(self) -> bool:
+        """Return whether no other copy can be newer than this node's, as far as DRBD knows."""
+        return set(self.own) == {UP_TO_DATE}
+
+    @property
+    def is_ahead(self) -> bool:
+        """Return whether this node's copy is good, and a connected node's is not."""
+        return self.is_up_to_date and any(state != UP_TO_DATE for state in self.peer)
 
     @property
     def behind(self) -> str:
         """Return why another node could not take over, "" if it could."""
         if len(self.peer) < len(self.own):
-            return "not connected"
-        if {*self.own, *self.peer} == {"UpToDate"}:
+            return STAND_ALONE if self.stands_alone else "not connected"
+        if {*self.own, *self.peer} == {UP_TO_DATE}:
             return ""
         return f"{self.done} % copied" if self.done else \
-            next(each for each in (*self.own, *self.peer) if each != "UpToDate")
+            next(state for state in (*self.own, *self.peer) if state != UP_TO_DATE)
 
 
 def parse(said: str) -> dict[str, Mirror]:
-    """Return the resources in what 'drbdadm status' prints, by name."""
-    found = {}
+    """Return the resources in the output of STATUS, by name."""
+    resources = {}
     for section in re.split(r"^(?=\S)", said, flags=re.MULTILINE):
-        name = re.match(r"(\S+) role:", section)
-        if name:
-            own = re.findall(r"(?<!peer-)\bdisk:(\w+)", section)
+        head = re.match(r"(\S+) role:(\w+)", section)
+        if head:
             peer = re.findall(r"\bpeer-disk:(\w+)", section)
-            done = re.findall(r"\bdone:([\d.]+)", section)
-            found[name[1]] = Mirror(own, [each for each in peer if each != "DUnknown"],
-                                    min(done, key=float, default=""))
-    return found
+            resources[head[1]] = Mirror(
+                own=re.findall(r"(?<!peer-)\bdisk:(\w+)", section),
+                peer=[state for state in peer if state != "DUnknown"],
+                done=min(re.findall(r"\bdone:([\d.]+)", section), key=float, default=""),
+                is_primary=head[2] == "Primary",
+                stands_alone=f"connection:{STAND_ALONE}" in section,
+                out_of_sync=sum(map(int, re.findall(r"\bout-of-sync:(\d+)", section))))
+    return resources
 
 
 def status(machine: Machine, timeout: float) -> dict[str, Mirror]:
     """Return all resources by name, none where DRBD does not run. Raises errors.Failed."""
-    said = machine.children.run(["drbdadm", "status", "all"], timeout=timeout, accept=range(256))
+    said = machine.children.run(STATUS, timeout=timeout, accept=range(256))
     return parse(said.stdout.decode("utf-8", "replace"))
 
 
-def trouble(machine: Machine, timeout: float) -> dict[str, str]:
-    """Return "no second copy until about 14:30", or why there is none, for each resource by name.
+def trouble(machine: Machine, mirror: Mirror) -> str:
+    """Return why there is no good second copy, as in "no second copy until about 14:30", or "".
 
-    "" for a resource whose copies are the same. Raises errors.Failed.
+    Blocks that 'drbdadm verify' has found to differ leave both disks UpToDate.
     """
-    found = {}
-    for name, each in status(machine, timeout).items():
-        moment = _ready(machine) if each.done else ""
-        why = f" until about {moment}" if moment else f": {each.behind}"
-        found[name] = f"no second copy{why}" if each.behind else ""
-    return found
+    if not mirror.behind:
+        return f"{DIFFER} in {mirror.out_of_sync} KiB" if mirror.out_of_sync else ""
+    moment = _ready(machine) if mirror.done else ""
+    return f"no second copy until about {moment}" if moment else f"no second copy: {mirror.behind}"
 
 
 def _ready(machine: Machine) -> str:

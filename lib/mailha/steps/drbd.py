@@ -40,6 +40,9 @@ SAMPLE = 64
 SYNCHRONISE = 7 * 24 * 3600.0
 """Seconds for the first synchronisation: as long as it takes."""
 
+MODULE = "Debian's own kernels have it; on Ubuntu install linux-modules-extra-$(uname -r), on " \
+    "RHEL kmod-drbd9x from ELRepo, on SUSE drbd-kmp-default"
+
 BY_HAND = "/usr/share/doc/mailha/docs/drbd.md"
 
 
@@ -56,8 +59,7 @@ def require(hosts: Sequence[SiteNode]) -> None:
         releases[host.name] = found = release(host)
         if found < (8, 4):
             raise errors.Failed(f"the kernel of {host.name} has no module of DRBD 8.4 or 9",
-                                remedy="start a kernel of Debian's own, which have 8.4; on RHEL "
-                                       "install kmod-drbd9x")
+                                remedy=MODULE)
         others = set(host.ask("drbdadm sh-resources 2>/dev/null").split()) - {NAME}
         if others:
             raise errors.Failed(f"{host.name} has the DRBD resource {', '.join(sorted(others))} "

@@ -42,6 +42,8 @@ disabled, a fencing device has failed or is for no node, a setting lets Pacemake
 fencing (requires=nothing, startup-fencing=false), a second resource mounts a disk of the group,
 ext4 has recorded errors on one. Before DRBD, it also shows why there is no second copy of the data,
 and until when: crm_mon -A has it as an attribute of the node, under the name of this resource.
+While the other node's disk has failed or is being copied, monitor and stop bar that node from the
+promotion; see mailha-drbd(8).
 
 Nothing else may mount a disk that starts after the guard, in its group or by order and colocation.
 start and stop unmount it if a container, a service with mounts of its own or a person still has it.
