@@ -44,9 +44,9 @@ class Block(NamedTuple):
 
 
 def blocks(page: str) -> List[Block]:
-    """Return the commands of a page."""
-    return [Block(name, plain(text), word == "PLAYED")
-            for word, name, text in _BLOCK.findall(manual.render(f"{page}.7"))]
+    """Return the commands of a page, which is in section 7 unless its name says otherwise."""
+    text = manual.render(page if "." in page else f"{page}.7")
+    return [Block(name, plain(roff), word == "PLAYED") for word, name, roff in _BLOCK.findall(text)]
 
 
 def plain(roff: str) -> str:

@@ -11,7 +11,7 @@ import tempfile
 import time
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Callable, Dict, FrozenSet, List, Optional, Set, TypeVar
+from typing import Any, Callable, Dict, FrozenSet, List, Optional, Set, Type, TypeVar
 from xml.etree import ElementTree
 
 from failover import configuration
@@ -76,16 +76,16 @@ class Cluster:
     """The cluster of a product's example in a laboratory."""
 
     def __init__(self, product: Product, name: str, suite: str = "", *, as_shipped: bool = False,
-                 **options: Any) -> None:
+                 kind: Type[Lab] = Lab, **options: Any) -> None:
         """Describe it; `up` makes it.
 
-        name, suite, options: as of Lab.
+        name, suite, options: as of Lab. kind: the class of the laboratory.
         as_shipped: whether Corosync and the monitors have the times of the examples.
         """
         self.product = product
         self._as_shipped = as_shipped
-        self.lab = Lab(name, suite=suite or product.suite, disks=product.disks,
-                       layers=product.layers, provision=[self._provision], **options)
+        self.lab = kind(name, suite=suite or product.suite, disks=product.disks,
+                        layers=product.layers, provision=[self._provision], **options)
         self.nodes = self.lab.plan.nodes
         self.text = configuration.cluster(product, self.lab.plan, as_shipped=as_shipped)
         self.resources = configuration.resources(self.text)

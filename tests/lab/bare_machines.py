@@ -113,10 +113,10 @@ def answer(lab, *first, until=(), interrupted=False):
     return done
 
 
-def set_up_unattended(lab, *lines):
+def set_up_unattended(lab, *lines, disk="/dev/san-mail"):
     """Call `mailha setup` on alice with a file of answers, which lets no machine restart."""
     answers = ["other: bob", f"bmc-user: {BMC_OPERATOR}", f"bmc-password: {BMC_PASSWORD}",
-               "disk: /dev/san-mail", f"address: {ADDRESS}", "reset.alice: no", "reset.bob: no",
+               f"disk: {disk}", f"address: {ADDRESS}", "reset.alice: no", "reset.bob: no",
                *lines]
     lab.copy_in("alice", "/root/answers", "\n".join([*answers, ""]).encode(), 0o600)
     done = lab.execute("alice", ["mailha", "setup", "--answers", "/root/answers"], timeout=1200,

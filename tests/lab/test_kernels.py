@@ -16,8 +16,8 @@ import pytest
 from bare_machines import (ADDRESS, MAKE_MAILBOX, answer, answer_until_restart, drill, let_in,
                            log_in, machines)
 from kernels import Kernels
-from mailha.node import drbd
 from mailserver.recipe import MAIL
+from mirrored import PATIENCE, SOME, active, hurry, wait_for_both_copies
 from waiting import wait_for
 
 pytestmark = [pytest.mark.kernels, pytest.mark.timeout(7200)]
@@ -38,12 +38,6 @@ python3 - <<END
 {MAKE_MAILBOX.format(user=USER, password=PASSWORD)}
 END
 """
-
-PATIENCE = 1200.0
-"""Seconds for what a machine does in one minute that is not simulated."""
-
-SOME = 10
-"""Letters after which mail counts as being there."""
 
 
 def letter(number):
@@ -136,30 +130,12 @@ def serves(lab, address=ADDRESS):
         return False
 
 
-def active(lab):
-    """Return the machine with the mail, "" if none has it."""
-    return next((node for node in lab.plan.nodes if not lab.execute(
-        node, ["mailha", "here"], timeout=20, check=False).returncode), "")
-
-
-def whole(lab):
-    """Tell whether either machine could take over."""
-    node = active(lab)
-    said = node and lab.execute(node, ["sh", "-c", "drbdadm status mail; cibadmin --query "
-                                       "--scope constraints"], timeout=20, check=False).stdout
-    found = drbd.parse(said or "").get("mail")
-    return bool(found) and not found.behind and "drbd-newest-mail" not in said \
-        and lab.online(node) == set(lab.plan.nodes)
-
-
 def test_two_bare_machines_without_a_san_keep_mail_available(lab):
     answer_until_restart(lab, *DRBD)
     done = answer(lab, *DRBD)
     assert done.returncode == 0 and "Cyrus runs in the cluster, on alice" in done.stdout
     assert serves(lab)
-    # With one core for everything, Pacemaker would do one thing at a time, and wait in between.
-    lab.execute("alice", ["crm_attribute", "--name", "load-threshold", "--update", "10000%"],
-                timeout=60)
+    hurry(lab)
 
 
 def test_the_drill_shows_that_nothing_is_lost(lab):
@@ -167,8 +143,7 @@ def test_the_drill_shows_that_nothing_is_lost(lab):
 
 
 def test_it_is_shown_until_when_there_is_no_second_copy(lab):
-    wait_for("both copies", lambda: whole(lab), timeout=PATIENCE)
-    node = active(lab)
+    node = wait_for_both_copies(lab)
     other, = {*lab.plan.nodes} - {node}
     # With 9 the option is one for each other node.
     lab.execute(other, ["sh", "-euc", "drbdadm disk-options --c-max-rate=1M mail || "
@@ -185,8 +160,7 @@ def test_it_is_shown_until_when_there_is_no_second_copy(lab):
 @pytest.mark.parametrize("cable", [True, False, False, False, True, False, False, False, False,
                                    False])
 def test_a_power_cut_loses_no_letter_and_no_old_copy_is_used(lab, letters, cable):
-    wait_for("both copies", lambda: whole(lab), timeout=PATIENCE)
-    node = active(lab)
+    node = wait_for_both_copies(lab)
     letters.wait("letters before the cut")
     if cable:
         lab.cut(node, "interconnect")

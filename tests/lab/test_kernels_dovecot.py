@@ -1,0 +1,134 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Dovecot and Postfix, made a pair by `mailha setup` on a real DRBD: its faults and its runbooks.
+
+Messages arrive during each test, and none that was acknowledged may be missing at its end.
+"""
+
+from __future__ import annotations
+
+import pytest
+
+import dovecot_site
+import runbooks
+from bare_machines import ADDRESS, let_in, machines, set_up_unattended
+from failover import mailboxes
+from failover.mail import Postman, Smtp
+from kernels import Kernels
+from mailserver.recipe import DOVECOT
+from mirrored import PATIENCE, Traffic, active, ask, hurry, other, wait_for_both_copies
+from waiting import wait_for
+from whole_sites import check, sh, words
+
+pytestmark = [pytest.mark.kernels, pytest.mark.timeout(7200)]
+
+USER = "anna@town.example"
+MANUAL = "mailha-drbd.8"
+DISK = "disk=$(drbdadm sh-ll-dev mail)\n"
+
+FAIL = DISK + """dmsetup table $disk >/run/table
+dmsetup load $disk --table "0 $(blockdev --getsz $disk) error"; dmsetup resume $disk"""
+RECOVER = DISK + "dmsetup load $disk /run/table; dmsetup resume $disk"
+
+
+@pytest.fixture(scope="module")
+def lab(image):
+    """The pair, with a logical volume of each node below DRBD."""
+    with machines("kd", dovecot_site.package_defaults, disks={"mail": 128}, layers=(DOVECOT,),
+                  kind=Kernels) as made:
+        made.execute("alice", ["sh", "-eux"], input=dovecot_site.VIRTUAL, timeout=120)
+        for node in made.plan.nodes:
+            made.execute(node, ["vgcreate", "--yes", "data", "/dev/ubdb"], timeout=60)
+        let_in(made)
+        done = set_up_unattended(made, "disk.alice: data", "disk.bob: data", disk="drbd")
+        assert done.returncode == 0 and "Dovecot runs in the cluster, on alice" in done.stdout
+        hurry(made)
+        yield made
+
+
+@pytest.fixture
+def traffic(lab, monkeypatch):
+    def port(number):
+        return lambda timeout: lab.connect(ADDRESS, number, timeout)
+
+    wait_for_both_copies(lab)
+    sent = Traffic(monkeypatch, Postman(port(25), [USER], 1, protocol=Smtp),
+                   lambda: mailboxes.by_imap(port(143), [(USER, dovecot_site.PASSWORD)]))
+    yield sent
+    sent.require_all()
+
+
+def shows(lab, node, script, text):
+    wait_for(f"'{text}' on {node}", lambda: text in ask(lab, node, script), timeout=PATIENCE)
+
+
+@pytest.mark.parametrize("turn", range(3))
+def test_a_power_cut_loses_no_message(lab, traffic, turn):
+    traffic.cut_power(lab, active(lab))
+
+
+def test_old_mail_is_not_served_after_a_short_disk_error_on_the_standby(lab, traffic):
+    newest = active(lab)
+    stale = other(lab, newest)
+    sh(lab, stale, FAIL)
+    shows(lab, stale, "drbdadm dstate mail", "Diskless")
+    sh(lab, stale, RECOVER)
+    traffic.flows("on one disk")
+    sh(lab, newest, f"crm_standby --node {newest} --update on")
+    shows(lab, newest, "drbdadm status mail >/dev/null 2>&1 || echo down", "down")
+    assert f'value="{newest}"' in sh(lab, stale, "cibadmin --query --scope constraints")
+    # The handler alone has to refuse, too: a constraint can come too late.
+    sh(lab, stale, "drbdadm attach mail; cibadmin --delete --xml-text "
+       "'<rsc_location id=\"drbd-newest-mail\"/>'; drbdadm primary mail || :")
+    shows(lab, stale, "journalctl -t mailha-drbd", "may be older here")
+    assert sh(lab, stale, "drbdadm dstate mail").startswith("Consistent")
+    sh(lab, newest, f"crm_standby --node {newest} --delete; crm_resource --cleanup")
+    traffic.flows("when the newest copy is back")
+    wait_for_both_copies(lab)
+    sh(lab, newest, "crm_resource --cleanup")
+
+
+def test_the_standby_takes_over_when_pacemaker_is_stopped_on_the_active_node(lab, traffic):
+    # The DC leaves last, and so would still answer the handler.
+    dc = sh(lab, "alice", "crmadmin --dc_lookup").split()[-1]
+    node = other(lab, dc)
+    if active(lab) == dc:
+        sh(lab, dc, f"crm_resource -r dovecot --move --node {node}")
+        shows(lab, node, "crm_mon -1 | grep site_jobs", f"Started {node}")
+        sh(lab, dc, "crm_resource -r dovecot --clear")
+    wait_for_both_copies(lab)
+    traffic.flows("before the stop")
+    sh(lab, node, "systemctl stop pacemaker")
+    traffic.flows("after the stop")
+    assert active(lab) == dc and "promote" not in sh(lab, dc, "crm_mon -1 --exclude=resources")
+    sh(lab, node, "systemctl start pacemaker")
+
+
+def test_check_reports_the_differences_that_verify_has_found(lab, traffic):
+    node = active(lab)
+    standby = other(lab, node)
+    sh(lab, standby, DISK + "dd if=/dev/urandom of=$disk bs=4k count=1 oflag=direct "
+       "seek=$(($(blockdev --getsz /dev/drbd0) / 8 - 1))")
+    sh(lab, node, "drbdadm verify mail")
+    shows(lab, node, "dmesg", "Online verify done")
+    assert "DRBD's 'mail': the copies differ in 4 KiB" in words(check(lab, node))
+    runbooks.play(lab, standby, "differ", MANUAL)
+    wait_for_both_copies(lab)
+    assert "the copies differ" not in words(check(lab, node))
+
+
+def test_the_manual_ends_a_split_brain_and_saves_what_only_the_standby_has(lab, traffic):
+    node = active(lab)
+    standby = other(lab, node)
+    sh(lab, standby, """crm_attribute --name maintenance-mode --update true; crm_resource --wait
+drbdadm disconnect mail; drbdadm primary --force mail
+mount /dev/drbd0 /mnt; echo kept >/mnt/only-here; umount /mnt
+drbdadm secondary mail; drbdadm connect mail""")
+    shows(lab, standby, "dmesg", "Split-Brain detected")
+    sh(lab, standby, "crm_attribute --name maintenance-mode --delete")
+    traffic.flows("during the split brain")
+    assert "'man mailha-drbd', Split brain" in words(check(lab, node))
+    runbooks.play(lab, standby, "save", MANUAL)
+    runbooks.play(lab, standby, "discard", MANUAL)
+    runbooks.play(lab, node, "reconnect", MANUAL)
+    assert wait_for_both_copies(lab) == node
+    assert sh(lab, standby, "cat /var/backups/split-brain/only-here") == "kept"

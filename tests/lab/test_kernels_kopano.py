@@ -1,0 +1,105 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""examples/kopano-drbd on a real DRBD, with the two tests of Kopano's manual.
+
+Kopano's services are the stand-in; MariaDB is real. Messages arrive during each test, and none that
+was acknowledged may be missing at its end.
+"""
+
+from __future__ import annotations
+
+import os
+
+import pytest
+
+from bare_machines import booted
+from conftest import keep
+from failover.cluster import Cluster
+from failover.product import NodeFile
+from failover.products import kopano
+from kernels import Kernels
+from kopano import provision
+from mirrored import PATIENCE, Traffic, active, hurry, wait_for_both_copies
+from twonode.plan import INTERCONNECT
+from waiting import wait_for
+
+pytestmark = [pytest.mark.kernels, pytest.mark.timeout(7200)]
+
+# "Set it up by hand" in docs/drbd.md. The disks are new, so the first synchronisation is skipped.
+# Corosync gets the token of virtual machines.
+ON_BOTH = """sed -i '/^totem/a token: 10000' /etc/corosync/corosync.conf
+systemctl restart corosync pacemaker
+vgcreate --yes data /dev/ubdb
+lvcreate --yes --name mysql --size 256M data; lvcreate --yes --name kopano --size 128M data
+drbdadm create-md all; drbdadm up all"""
+ON_BOB = """drbdadm wait-connect all; drbdadm new-current-uuid --clear-bitmap all
+drbdadm primary all"""
+
+
+class KopanoOnDrbd(kopano.Kopano):
+    """Kopano with two logical volumes on each node."""
+
+    example = "kopano-drbd"
+    disks = {"mail": 400}
+    differences = {old: new for old, new in kopano.Kopano.differences.items() if "ip=" in old}
+
+    def provision(self, node, disk, plan):
+        addresses = {"192.0.2.25": plan.address("bob", INTERCONNECT),
+                     "192.0.2.26": plan.address("alice", INTERCONNECT)}
+        self.node_files = (
+            *kopano.Kopano.node_files,
+            NodeFile("drbd/nodes/global_common.conf", "etc/drbd.d/global_common.conf", 0o600),
+            *(NodeFile(f"kopano-drbd/nodes/{name}.res", f"etc/drbd.d/{name}.res", 0o644,
+                       {partition: f"/dev/data/{name}", **addresses})
+              for name, partition in (("mysql", "/dev/sdb1"), ("kopano", "/dev/sdb2"))))
+        super().provision(node, disk, plan)
+
+
+@pytest.fixture(scope="module")
+def cluster(image):
+    made = Cluster(KopanoOnDrbd(), f"t{os.getpid()}-kk", as_shipped=True, kind=Kernels)
+    lab = made.lab
+    with keep(lab):
+        lab.up(wait=False)
+        for node in lab.plan.nodes:
+            wait_for(f"the boot of {node}", lambda: booted(lab, node), timeout=PATIENCE)
+            lab.execute(node, ["sh", "-euc", ON_BOTH], timeout=60)
+        lab.execute("bob", ["sh", "-euc", ON_BOB], timeout=60)
+        provision.prepare_shared(lab.execute, "bob", mysql_device="/dev/drbd0",
+                                 kopano_device="/dev/drbd1")
+        lab.execute("bob", ["drbdadm", "secondary", "all"], timeout=60)
+        for node in lab.plan.nodes:
+            lab.execute(node, ["drbdadm", "down", "all"], timeout=60)
+        lab.wait_online(PATIENCE)
+        hurry(lab)
+        made.load("alice")
+        wait_for_both_copies(lab)
+        made.guard()
+        yield made
+
+
+@pytest.fixture
+def traffic(cluster, monkeypatch):
+    wait_for_both_copies(cluster.lab)
+    [postman] = cluster.product.postmen(cluster.connect)
+    sent = Traffic(monkeypatch, postman, lambda: kopano.by_pop3(cluster.connect))
+    yield sent
+    sent.require_all()
+
+
+@pytest.mark.parametrize("turn", range(3))
+def test_a_node_failure_loses_no_message(cluster, traffic, turn):
+    traffic.cut_power(cluster.lab, active(cluster.lab))
+
+
+def test_each_service_that_is_killed_comes_back_on_the_same_node(cluster, traffic):
+    lab, product = cluster.lab, cluster.product
+    node = active(lab)
+    for service in product.killed:
+        traffic.flows(f"before the death of {service}")
+        before = product.processes(lab, node, service)
+        product.kill(lab, node, service)
+        wait_for(f"a new {service}", lambda: product.processes(lab, node, service) - before,
+                 timeout=PATIENCE)
+        wait_for("Kopano", lambda: cluster.state().only_place(kopano.KOPANO) == node,
+                 timeout=PATIENCE)
+    traffic.flows("at the end")
