@@ -26,11 +26,14 @@ cd {0}
 state=$(cat state)
 [ "$1 $2" = "--connect qemu:///system" ] || exit 9
 [ "$3" = uri ] && exec echo "$2"
+[ "$4" != --force-boot ] || {{ rm -f saved; set -- $1 $2 $3 $5 $6; }}
 [ "$4 $5" = "-- mail-bob" ] || {{ echo "error: failed to get domain '$5'" >&2; exit 1; }}
 echo $3 >>asked
 case "$LC_ALL $3 $state" in
-    "C domstate "*) cat state ;;
-    *" domstate running") echo laufend ;;
+    "C dominfo "*) printf '%-15s %s\n' Name: mail-bob State: "$state" Persistent: yes \
+        "Managed save:" $([ -e saved ] && echo yes || echo no) ;;
+    *" dominfo running") echo "Status: laufend" ;;
+    *" managedsave-remove "*) rm -f saved ;;
     *" destroy shut off") printf "%s\n" "error: Failed to destroy domain 'mail-bob'" \
         "error: Requested operation is not valid: domain is not running" >&2; exit 1 ;;
     *" destroy "*) [ -e deaf ] || echo "shut off" >state ;;
@@ -86,12 +89,23 @@ def test_off_is_ordered_whatever_the_state_is(host, state):
     host.state = state
     assert host.fence("off") == (0, "")
     assert host.state == "shut off" and "destroy" in host.asked
-    assert host.asked[-2:] == ["domstate", "domstate"], "two readings"
+    assert host.asked[-2:] == ["dominfo", "dominfo"], "two readings"
 
 
 def test_a_reboot_starts_it_again(host):
     assert host.fence("reboot") == (0, "")
     assert host.state == "running" and "start" in host.asked
+
+
+@pytest.mark.parametrize("action", ["off", "reboot", "on"])
+def test_a_saved_virtual_machine_is_never_resumed(host, tmp_path, action):
+    """It has its disks still mounted."""
+    host.state = "shut off"
+    (tmp_path / "saved").touch()
+    assert host.fence("status")[0] == 0 and (tmp_path / "saved").exists()
+    assert host.fence(action) == (0, "")
+    assert not (tmp_path / "saved").exists()
+    assert host.state == ("shut off" if action == "off" else "running")
 
 
 def test_only_one_answer_means_off(host):

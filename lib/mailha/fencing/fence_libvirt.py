@@ -4,6 +4,9 @@
 fence_virsh takes every answer that it does not know for "off", and then gives no order: that of a
 virsh that speaks German, and that of a virtual machine which is shutting down or sleeps, and so may
 still write. Here the order is always given, virsh speaks English, and one answer means off.
+
+A virtual machine that its host has saved is "shut off", too, and would resume with its disks still
+mounted. So it counts as on until its saved memory is removed.
 """
 
 from __future__ import annotations
@@ -21,8 +24,10 @@ from mailha.fencing.failures import (BadAnswer, FencingFailed, NoAnswer, OrderRe
 
 OFF = "shut off"
 ON = ("running", "idle", "paused", "in shutdown", "crashed", "pmsuspended", "no state")
-"""What "virsh domstate" says. Of the second kind some cannot write now, and all may do so again."""
+"""The states of "virsh dominfo". Of the second kind some cannot write now, and all may do so again."""
 
+_INFO = re.compile(rf"\bState: (?P<state>{'|'.join((OFF, *ON))}) "
+                   r".*\bManaged save: (?P<saved>\w+)")
 _SO_ALREADY = re.compile("domain is not running|domain is already (?:active|running)",
                          re.IGNORECASE)
 _PRIVILEGE = re.compile("authentication (?:failed|unavailable)|access denied|permission denied",
@@ -106,9 +111,12 @@ class Libvirt:
 
         Pacemaker's monitor names none: then it is enough that libvirt answers.
         """
-        code, said = self._virsh("domstate" if self._guest else "uri")
-        if code == 0 and (said in (OFF, *ON) or not self._guest):
-            return said != OFF
+        code, said = self._virsh("dominfo" if self._guest else "uri")
+        if code == 0 and not self._guest:
+            return True
+        info = _INFO.search(said)
+        if code == 0 and info:
+            return (info["state"], info["saved"]) != (OFF, "no")
         self._raise_known(said)
         raise BadAnswer(f"{self._where} does not say the state of the virtual machine "
                         f"{self._guest}: {ssh.quoted(said)}",
@@ -120,7 +128,8 @@ class Libvirt:
         if not self._guest:
             raise WrongInput("option plug: it is not set, where the name of the virtual machine is "
                              "expected")
-        code, said = self._virsh("start" if on else "destroy")
+        code, said = self._virsh("start --force-boot") if on \
+            else self._virsh("managedsave-remove", "destroy")
         if code and _SO_ALREADY.search(said):
             raise OrderRefused(f"{self._where} refuses the order: {ssh.quoted(said)}", look=True)
         if code:
@@ -137,15 +146,18 @@ class Libvirt:
                                   f"libvirt: {ssh.quoted(said)}",
                                   remedy="use root, or put the user into the group libvirt")
 
-    def _virsh(self, command: str) -> tuple[int, str]:
-        """Return the exit code of virsh, and what it says on one line. Raises FencingFailed."""
+    def _virsh(self, *commands: str) -> tuple[int, str]:
+        """Return the exit code of the last command, and what all say on one line.
+
+        Raises FencingFailed.
+        """
         deadline = self._settings.deadline
         virsh = "virsh"
         if self._settings["use_sudo"]:
             virsh = f"{shlex.quote(self._settings['sudo_path'])} -n virsh"
-        remote = f"LC_ALL=C {virsh} --connect qemu:///system {command}"
-        if self._guest:
-            remote += f" -- {shlex.quote(self._guest)}"
+        guest = f" -- {shlex.quote(self._guest)}" if self._guest else ""
+        remote = "; ".join(f"LC_ALL=C {virsh} --connect qemu:///system {command}{guest}"
+                           for command in commands)
         try:
             done = subprocess.run(
                 [*ssh.command(self._settings, deadline.contact() or deadline.left()), remote],
@@ -153,7 +165,8 @@ class Libvirt:
                 env=ssh.ENVIRONMENT, timeout=deadline.left())
         except subprocess.TimeoutExpired:
             raise NoAnswer(f"{self._where} began to talk and then gave no answer to 'virsh "
-                           f"{command}'", remedy="restart libvirtd there, if it goes on") from None
+                           f"{commands[-1]}'", remedy="restart libvirtd there, if it goes on"
+                           ) from None
         except OSError:
             raise ssh.missing_client(self._settings["ssh_path"]) from None
         said = ssh.shown(done.stderr)
@@ -170,13 +183,14 @@ AGENT = FenceAgent(
     short="Fence agent for virtual machines of KVM that reads them as off before it says so",
     long="""
 fence_libvirt switches a virtual machine off by its KVM host: it logs in over SSH with a key and
-executes virsh destroy, start and domstate. off and reboot succeed only when virsh has said "shut
-off" twice, half a second apart; the order is given whatever was said before, and repeated while the
-virtual machine stays on. Within 25 seconds, under Pacemaker too, it is off, or one line says why
-not. ip is the host on which the virtual machine runs, and must never be another one: a host that it
-has left goes on saying that it is off. When the host itself is dead, nobody can say that the
-virtual machine is off. Set node to the name of the cluster node that the virtual machine is; the
-agent then acts on no other node.
+executes virsh managedsave-remove, destroy, start --force-boot and dominfo. off and reboot succeed
+only when virsh has said "shut off" and "Managed save: no" twice, half a second apart. So a saved
+virtual machine loses its memory, and never resumes with its disks mounted. The order is given
+whatever was said before, and repeated while the virtual machine stays on. Within 25 seconds, under
+Pacemaker too, it is off, or one line says why not. ip is the host on which the virtual machine
+runs, and must never be another one: a host that it has left goes on saying that it is off. When the
+host itself is dead, nobody can say that the virtual machine is off. Set node to the name of the
+cluster node that the virtual machine is; the agent then acts on no other node.
 """,
     vendor_url="https://libvirt.org/",
     options=OPTIONS, connect=Libvirt, check=check)
