@@ -22,43 +22,45 @@ STATE = "/var/lib/mailha/setup"
 QUEUE = "sendmail far@elsewhere.example <<<x"
 WAITING = "postqueue -c /etc/postfix-out -j | grep -c far@elsewhere.example"
 
-# Setup pauses when the step in /root/trap has run for a moment, or at its end. The test cuts
-# the power then. The runner is wrapped on the node, so that the product needs no hook.
+# While /root/armed exists, setup pauses in each step that /root/cut does not name: when the step
+# has run for a moment, or at its end. The test cuts the power then. The runner is wrapped on the
+# node, so that the product needs no hook.
 TRAP = """
 cat >>/usr/lib/ocf/lib/mailha/steps/runner.py <<'END'
 
 
-def _trapped(say):
+def _trapped_run(steps, say, run=run):
     import os, signal, time
+    shown = []
 
     def pause(*_):
-        open("/run/paused", "w").close()
+        with open("/run/paused", "w") as paused:
+            paused.write(f"{shown[-1]} ({shown.count(shown[-1])})\\n")
         while os.path.exists("/run/paused"):
             time.sleep(0.1)
 
-    def trap(line):
+    def end_of_step():
         if signal.setitimer(signal.ITIMER_REAL, 0)[0]:
             pause()
+
+    def trap(line):
+        end_of_step()
         say(line)
-        if os.path.exists("/root/trap") and line.startswith(open("/root/trap").read()):
-            os.remove("/root/trap")
-            signal.signal(signal.SIGALRM, pause)
-            signal.setitimer(signal.ITIMER_REAL, 0.5)
-    return trap
+        if not line.startswith(" "):
+            shown.append(line)
+            if os.path.exists("/root/armed") \\
+                    and f"{line} ({shown.count(line)})" not in open("/root/cut").read():
+                signal.signal(signal.SIGALRM, pause)
+                signal.setitimer(signal.ITIMER_REAL, 0.5)
+
+    run(steps, trap)
+    end_of_step()
 
 
-_run, run = run, lambda steps, say: _run(steps, _trapped(say))
+run = _trapped_run
 END
+touch /root/cut
 """
-
-STEPS = [
-    "bob: stop the site's services", "bob: create the users", "bob: install the packages",
-    "alice: configure Corosync", "bob: start Corosync", "alice: exchange the keys",
-    "alice: format", "alice: copy the data", "alice: look at", "bob: copy /etc",
-    "alice: adjust the settings", "alice: stop the site", "alice: copy what has",
-    "alice: give both nodes", "alice: rehearse", "bob: rehearse", "alice: discard", "alice: commit",
-    "alice: rename the original", "alice: load the configuration", "alice: wait until the cluster",
-    "alice: relay the mail", "bob: relay the mail"]
 
 
 class Mail:
@@ -82,24 +84,26 @@ class Mail:
         wait_for("the queue", lambda: succeeds(self.lab, serving[0], f"[ $({WAITING}) = 1 ]"))
 
 
-def set_trap(lab, step):
-    """Name the step at which setup stops. Only this file is written to the disk at once."""
-    lab.copy_in("alice", "/root/trap", step.encode())
-    sh(lab, "alice", "sync /root/trap /root")
+def arm(lab, *, armed=True):
+    """Switch the trap on or off. Only its files are written to the disk at once."""
+    sh(lab, "alice", f"{'touch' if armed else 'rm'} /root/armed; sync /root/cut /root")
 
 
 def reach_trap(lab, pool):
-    """Call setup until it has paused at the trap; return the call."""
+    """Call setup until it has paused; return the call, or None if the move has ended instead."""
     calls = [pool.submit(set_up_unattended, lab)]
+    has_moved = f"[ -e {STATE}/committed -a ! -e {STATE}/plan.json ]"
 
     def is_trapped():
+        if succeeds(lab, "alice", f"[ -s /run/paused ] || {has_moved}"):
+            return True
         if calls[-1].done():
-            assert len(calls) < 5, "setup does not come to this step"
+            assert len(calls) < 5, "setup does not come to the next step"
             calls.append(pool.submit(set_up_unattended, lab))
-        return succeeds(lab, "alice", "[ -e /run/paused ]")
+        return False
 
     wait_for("the trap", is_trapped, timeout=900)
-    return calls[-1]
+    return None if succeeds(lab, "alice", has_moved) else calls[-1]
 
 
 def cut_power(lab, victim, call, *, committed):
@@ -125,27 +129,27 @@ def cut_power(lab, victim, call, *, committed):
 @pytest.mark.timeout(7200)
 @pytest.mark.parametrize("victim", ["alice", "bob"])
 def test_a_power_cut_at_each_step_loses_no_message(image, victim):
-    with ThreadPoolExecutor(len(STEPS)) as pool, \
+    with ThreadPoolExecutor(64) as pool, \
             site(f"p{victim[0]}", FOR_TOWN, TOWN + TRAP + QUEUE) as lab:
         mail, own = Mail(lab), lab.plan.address("alice")
         sh(lab, "alice", "sync")
         mail.send(own)
-        set_trap(lab, STEPS[0])
-        for step, following in zip(STEPS, [*STEPS[1:], "none"]):
-            print("power cut at", step, flush=True)
-            call = reach_trap(lab, pool)
+        arm(lab)
+        while call := reach_trap(lab, pool):
+            print("power cut at", sh(lab, "alice", "tee -a /root/cut </run/paused"), flush=True)
             committed = succeeds(lab, "alice", f"[ -e {STATE}/committed ]")
-            # After the commit the move goes on by itself, and comes to the next trap.
-            set_trap(lab, following if committed else "none")
+            # After the commit the move goes on by itself, and comes to the next step.
+            arm(lab, armed=committed)
             cut_power(lab, victim, call, committed=committed)
             if not committed:
                 wait_for("the end of the move", lambda: succeeds(
                     lab, "alice", f"[ ! -e {STATE}/plan.json ]"), timeout=600)
                 mail.require(own)
                 mail.send(own)
-                set_trap(lab, following)
-        wait_for("the end of the move", lambda: succeeds(
-            lab, "alice", f"[ ! -e {STATE}/plan.json ]"), timeout=600)
+                arm(lab)
+        cut = sh(lab, "alice", "cat /root/cut")
+        assert all(step in cut for step in ("bob: create the users", "bob: rehearse",
+                                            "alice: commit", "let config-sync compare"))
         wait_for_pair(lab)
         wait_for("the whole site", lambda: succeeds(
             lab, "alice", "crm_mon -1 | grep 'site_jobs.*Started'"))

@@ -13,7 +13,7 @@ from configurations import Pacemaker, configuration
 from fake_machine import FakeMachine, FakeUnit
 from test_check import COROSYNC, DEVICES, MAIL
 
-from mailha.cluster import pacemaker, stonith
+from mailha.cluster import boot, pacemaker, stonith
 from mailha.cluster.cib import QUERY
 from mailha.node.commands import Children, ChildTimedOut, Finished
 from mailha.prove import proof
@@ -56,6 +56,7 @@ def node(monkeypatch, played):
     made.files.put("/etc/passwd", b"root:x:0:0::/root:/bin/sh\ncyrus:x:107:8::/:/bin/false\n")
     made.files.put("/etc/imapd.conf", b"configdirectory: /var/lib/cyrus\n")
     made.files.put(stonith.COROSYNC, COROSYNC.encode())
+    made.files.put(boot.LINK, b"")
     made.files.put("/sys/class/block/san/dev", b"8:21\n")
     made.mount("/var/lib/cyrus", source="/dev/san")
     made.systemd.add("pacemaker.service", FakeUnit(active="active"))

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 import mailha
 from mailha import errors
 from mailha.check import (addresses, cluster, disks, faults, fencing, mailboxes, nodes, power,
-                          services)
+                          reboot, services)
 from mailha.check.cluster import Situation
 from mailha.check.finding import CRITICAL, LEVELS, Finding
 from mailha.check.node import Facts, collect, content_of, parse
@@ -108,7 +108,7 @@ def examine(machine: Machine, given: list[Facts], *, login: bool, play: bool = F
                        for reason in found.facts[node].unknown]
     report.findings = [*fencing.examine(found), *disks.examine(found), *services.examine(found),
                        *nodes.examine(found, moments), *addresses.examine(found),
-                       *power.examine(found.power, here, status),
+                       *power.examine(found.power, here, status), *reboot.examine(found),
                        *mailboxes.examine({node: facts.mailboxes
                                            for node, facts in found.facts.items()})]
     if play:

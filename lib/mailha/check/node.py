@@ -19,7 +19,7 @@ from mailha.check import block_lists, certificates, logins, mailboxes, neighbour
 from mailha.check.logins import Logins
 from mailha.check.neighbours import Neighbour
 from mailha.check.site import SiteFacts
-from mailha.cluster import disks, mirrors, stonith
+from mailha.cluster import boot, disks, mirrors, stonith
 from mailha.cluster.cib import Cib, Resource, every
 from mailha.node import drbd, systemd
 from mailha.node.commands import ChildMissing
@@ -92,6 +92,7 @@ class Facts:
     has. neighbours: what runs beside the cluster's own, None where that is not known. one_node: the
     names of those that are to run on one node alone. dangers: as in mailha.check.settings.
     certificates, block_lists, logins, mailboxes, site: see the modules with these names.
+    boot_delay: whether Corosync waits after a boot; None from a release without that delay.
     """
 
     node: str
@@ -114,6 +115,7 @@ class Facts:
     mailboxes: dict[str, MailboxState] = field(default_factory=dict)
     logins: Logins = field(default_factory=Logins)
     site: SiteFacts = field(default_factory=SiteFacts)
+    boot_delay: bool | None = None
     unknown: list[str] = field(default_factory=list)
 
     def to_json(self) -> str:
@@ -146,7 +148,7 @@ def parse(document: str) -> Facts:
                        for name, each in given.get("mailboxes", {}).items()},
             logins=Logins(**_known(Logins, given.get("logins", {}))),
             site=SiteFacts(**_known(SiteFacts, given.get("site", {}))),
-            unknown=list(given["unknown"]))
+            boot_delay=given.get("boot_delay"), unknown=list(given["unknown"]))
     except (ValueError, TypeError, KeyError, AttributeError):
         raise errors.Failed("this is not what 'mailha check --facts' prints",
                             remedy="use the same release of mailha on all nodes") from None
@@ -163,7 +165,7 @@ def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts
     cib: None without a cluster: then all mail servers are looked for. name: of this node.
     release: of mailha.
     """
-    facts = Facts(name, machine.clock.wall(), release)
+    facts = Facts(name, machine.clock.wall(), release, boot_delay=machine.files.exists(boot.LINK))
     used = list(dict.fromkeys(in_cluster(cib).values())) if cib else list(PRODUCTS)
     parts: list[Callable[[], None]] = [
         lambda: _versions(machine, used, facts), lambda: _users(machine, used, facts),

@@ -25,6 +25,7 @@ from mailha.node.machine import Machine
 
 COMMANDS = {
     "accept-version": "allow a new release to upgrade the data",
+    "boot-delay": "keep Corosync from starting too soon after a boot; for systemd",
     "check": "say if this cluster is safe now, and how to repair it",
     "drill": "test a failover: cut the power of the node with the mail",
     "guards": "let only the cluster start the units of a resource",

@@ -42,6 +42,8 @@ class FencingMethod(NamedTuple):
     one address; empty if an address belongs to one machine. one_node: whether it refuses to act for
     another node than the one in its parameter "node". addressed_by: the parameters that
     belong to the address, such as a port or a controller to which the first one passes orders on.
+    resumes: whether it treats a virtual machine as off that its host may have suspended, and then
+    resumes it in a reboot. That is only a warning: as "unproven" it would stop the next failover.
     """
 
     kind: str
@@ -49,6 +51,7 @@ class FencingMethod(NamedTuple):
     chosen_by: tuple[str, ...] = ()
     one_node: bool = False
     addressed_by: tuple[str, ...] = ("ipport",)
+    resumes: bool = False
 
 
 PLUG = ("plug", "port")
@@ -59,6 +62,7 @@ _TABLE = (
     (FencingMethod(CONTROLLER, chosen_by=("systems_uri",), one_node=True), "fence_bmc_redfish"),
     (FencingMethod(CONTROLLER, chosen_by=("module", *PLUG), one_node=True), "fence_racadm"),
     (FencingMethod(MANAGER, chosen_by=PLUG, one_node=True), "fence_libvirt"),
+    (FencingMethod(MANAGER, chosen_by=PLUG, resumes=True), "fence_virsh fence_vmware*"),
     (FencingMethod(CONTROLLER, chosen_by=("systems_uri",)), "fence_redfish"),
     # The controller of a Dell chassis speaks like that of one server.
     (FencingMethod(CONTROLLER, chosen_by=PLUG), "fence_drac5"),

@@ -22,7 +22,7 @@ from mailha.site import model, programs, render, survey
 from mailha.site.model import Pair, Site
 from mailha.site.render import Patch
 from mailha.site.survey import Survey
-from mailha.steps import adoption, cluster, configuration, postfix
+from mailha.steps import adoption, cluster, configuration, corosync, postfix
 from mailha.steps.adoption import Adoption
 from mailha.steps.step import Step
 
@@ -132,7 +132,8 @@ def steps(extension: Extension) -> list[Step]:
         render.add_database(patch, site)
         return patch
 
-    result = [*setup.standby_steps(pair, found.inventory), adoption.ConfigurePrograms(pair, rows)]
+    result = [*setup.standby_steps(pair, found.inventory), *map(corosync.DelayBoot, pair.nodes),
+              adoption.ConfigurePrograms(pair, rows)]
     if extension.converts:
         result += [adoption.BeginList(pair),
                    cluster.ApplyPatch(active, "add the resources of the site",

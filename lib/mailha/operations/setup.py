@@ -52,10 +52,11 @@ def disk_steps(pair: Pair, nodes: Sequence[SiteNode], mark: str, mirror: Callabl
     site, server = pair.site, survey.product(pair.site.contents.server)
     mirroring = [*(volumes.CreateMirror(node, pair, mirror) for node in nodes),
                  volumes.StartMirror(pair)]
-    return [configuration.PairNodes(*nodes), *(mirroring if site.mirror else []), *(
-        volumes.FormatDisk(pair, volume, mark,
-                           journal_data=not server or server.journals_data(volume.directories))
-        for volume in site.volumes)]
+    formatting = [volumes.FormatDisk(
+        pair, volume, mark, journal_data=not server or server.journals_data(volume.directories))
+        for volume in site.volumes]
+    return [*map(corosync.DelayBoot, nodes), configuration.PairNodes(*nodes),
+            *(mirroring if site.mirror else []), *formatting]
 
 
 def prove(machine: Machine, here: SiteNode, site: Site) -> str:

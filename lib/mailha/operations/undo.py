@@ -7,6 +7,7 @@ from typing import Sequence
 
 from mailha import errors
 from mailha.check.fencing import TRIED
+from mailha.cluster import boot
 from mailha.cluster.fence_agents import KEY
 from mailha.operations import move
 from mailha.services.contents import FILE
@@ -51,7 +52,7 @@ if ours {drbd.FILE}; then
 fi
 if ours {corosync.FILE}; then
     systemctl stop pacemaker corosync
-    systemctl disable --quiet pacemaker corosync 2>/dev/null || :
+    systemctl disable --quiet {boot.UNIT} pacemaker corosync 2>/dev/null || :
     rm -f {corosync.FILE} {corosync.KEY} {corosync.CIB}/cib*
     [ ! -e {corosync.FILE}{BEFORE} ] || mv {corosync.FILE}{BEFORE} {corosync.FILE}
 fi

@@ -20,7 +20,7 @@ from mailha.products import mail_servers, of_resource
 from mailha.services import contents
 from mailha.services.contents import MTA, SERVICES_AGENT, Contents
 from mailha.site.devices import FencingDevice
-from mailha.site.node import SiteNode
+from mailha.site.node import CommandFailed, SiteNode
 
 ADDRESS, SYNC, PING = "ocf:heartbeat:IPaddr2", "ocf:mailha:config-sync", "ocf:pacemaker:ping"
 STORAGE = "ocf:mailha:cyrus-storage"
@@ -111,7 +111,11 @@ class Pair(NamedTuple):
 
 def configuration(node: SiteNode) -> Cib:
     """Return the configuration of the running cluster. Raises errors.Failed."""
-    return cib.parse(node.run("cibadmin --query --local --scope configuration").encode())
+    try:
+        return cib.parse(node.run("cibadmin --query --local --scope configuration").encode())
+    except CommandFailed as error:
+        raise CommandFailed(f"Pacemaker does not answer {error.reason}", remedy="if it does not "
+                            "run there: systemctl start corosync pacemaker") from None
 
 
 def locate(node: SiteNode, resource: str) -> str:

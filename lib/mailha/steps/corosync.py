@@ -5,11 +5,13 @@ from __future__ import annotations
 
 import ipaddress
 import json
+import os
 import re
 import secrets
 from typing import NamedTuple, Sequence
 
 from mailha import errors
+from mailha.cluster import boot
 from mailha.site.node import SiteNode, in_time
 from mailha.steps.step import Step
 
@@ -194,6 +196,20 @@ class StartCluster(Step):
         self.node.run("for unit in corosync pacemaker; do systemctl is-enabled --quiet $unit "
                       "|| systemctl enable --quiet $unit; done\nsystemctl start corosync pacemaker",
                       timeout=STOP)
+
+
+class DelayBoot(Step):
+    """Keep a fenced node from joining before its fencing has been reported."""
+
+    title = "let Corosync wait for some seconds after a boot"
+
+    def done(self) -> bool:
+        """Return whether the unit is enabled."""
+        return self.node.exists(boot.LINK)
+
+    def apply(self) -> None:
+        """Enable the unit."""
+        self.node.run(f"systemctl enable --quiet {boot.UNIT}; sync {os.path.dirname(boot.LINK)}")
 
 
 class WaitForCluster(Step):

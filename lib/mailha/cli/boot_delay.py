@@ -1,0 +1,37 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""``mailha boot-delay``: what mailha-boot-delay.service runs before Corosync."""
+
+from __future__ import annotations
+
+import argparse
+
+from mailha.cli.terminal import Terminal
+from mailha.cluster import boot
+from mailha.cluster.stonith import COROSYNC
+from mailha.node.machine import Machine
+
+DESCRIPTION = f"""\
+Wait until the other node has had the time to report the fencing of this one:
+token + consensus of Corosync + {boot.REPORT:.0f} s after the start of systemd. A node that
+joins sooner stops its Pacemaker. {boot.UNIT} calls this."""
+
+
+def declare(parser: argparse.ArgumentParser) -> None:
+    """Add no arguments."""
+
+
+def needs_root(options: argparse.Namespace) -> bool:
+    """Return whether only root may do it."""
+    return False
+
+
+def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
+    """Wait."""
+    try:
+        corosync = machine.files.read(COROSYNC).decode("utf-8", "replace")
+    except OSError:
+        corosync = ""       # Corosync reports that itself
+    seconds = boot.remaining(machine, corosync)
+    if seconds:
+        terminal.line(f"Corosync starts in {seconds:.0f} s: this node may just have been fenced.")
+        machine.clock.sleep(seconds)

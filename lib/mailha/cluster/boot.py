@@ -1,0 +1,41 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A node that boots stays out of the cluster until its fencing has been reported.
+
+The other node needs token + consensus to form a membership without it. A virtual machine can be
+back sooner. It then hears of its own fencing ("We were allegedly just fenced"), and Pacemaker stops
+until an administrator starts it.
+"""
+
+from __future__ import annotations
+
+import re
+
+from mailha.node.machine import Machine
+
+UNIT = "mailha-boot-delay.service"
+LINK = f"/etc/systemd/system/corosync.service.wants/{UNIT}"
+
+TOKEN, TOKEN_COEFFICIENT, CONSENSUS_FACTOR = 3000, 650, 1.2
+"""The defaults of Corosync 3.1; the first two in milliseconds."""
+
+REPORT = 10.0
+"""Seconds for the fence agent to end and for Pacemaker to report that."""
+
+
+def detection(corosync: str) -> float:
+    """Return the seconds until the other nodes have dropped a dead one. corosync: the file's text.
+    """
+    def setting(name: str, default: float) -> float:
+        match = re.search(rf"^\s*{name}\s*:\s*(\d+)", corosync, re.MULTILINE)
+        return int(match[1]) if match else default
+
+    nodes = len(re.findall(r"^\s*node\s*\{", corosync, re.MULTILINE))
+    token = setting("token", TOKEN) \
+        + max(0, nodes - 2) * setting("token_coefficient", TOKEN_COEFFICIENT)
+    return (token + setting("consensus", CONSENSUS_FACTOR * token)) / 1000
+
+
+def remaining(machine: Machine, corosync: str) -> float:
+    """Return the seconds that Corosync still has to wait. They count from the start of systemd."""
+    init = machine.processes.read(1)
+    return max(0.0, detection(corosync) + REPORT - (machine.processes.age(init) if init else 0.0))

@@ -1,0 +1,43 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A fenced node comes back: the delay at boot, and virtual machines that were only suspended."""
+
+from __future__ import annotations
+
+import pytest
+from cli_machine import call, node
+from test_check import COROSYNC, facts, primitive, situation
+
+from mailha.check import reboot
+from mailha.cluster import boot
+
+SLOW = "totem {\n    token: 10000\n    token_retransmit: 200\n}\n"
+
+
+@pytest.mark.parametrize("corosync, age, waits", [
+    (SLOW, 4, 28), (SLOW + "consensus: 600\n", 4, 16.6), ("", 4, 12.6), (SLOW, 3600, 0),
+    ("node {\n}\n" * 4, 0, 19.46)])
+def test_corosync_waits_after_a_boot_and_not_after_a_restart(monkeypatch, corosync, age, waits):
+    machine = node()
+    machine.files.put("/etc/corosync/corosync.conf", corosync.encode())
+    monkeypatch.setattr(machine.processes, "read", lambda pid: pid == 1)
+    monkeypatch.setattr(machine.processes, "age", lambda process: age)
+    assert call(machine, "boot-delay").code == 0
+    assert machine.clock.slept == pytest.approx(waits)
+
+
+@pytest.mark.parametrize("delay, corosync, levels", [
+    (False, SLOW, ["WARNING"]), (False, COROSYNC, ["note"]), (True, SLOW, []), (None, SLOW, [])])
+def test_check_names_a_node_without_the_delay(delay, corosync, levels):
+    findings = list(reboot.examine(situation(corosync=corosync,
+                                             alice=facts("alice", boot_delay=delay))))
+    assert [(finding.level.upper(), finding.node, finding.remedy) for finding in findings] == [
+        (level.upper(), "alice", f"systemctl enable {boot.UNIT}") for level in levels]
+
+
+@pytest.mark.parametrize("agent, parameters, remedy", [
+    ("fence_virsh", {}, "use fence_libvirt"), ("fence_vmware_rest", {}, "pcmk_reboot_action"),
+    ("fence_vmware_rest", {"pcmk_reboot_action": "off"}, ""), ("fence_libvirt", {}, "")])
+def test_check_warns_of_a_device_that_resumes_a_suspended_machine(agent, parameters, remedy):
+    device = primitive("fence_bob", f"stonith:{agent}", **parameters)
+    assert [remedy in finding.remedy for finding in reboot.examine(situation(devices=device))] \
+        == [True] * bool(remedy)
