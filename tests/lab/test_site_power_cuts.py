@@ -19,6 +19,7 @@ pytestmark = pytest.mark.matrix
 
 ANNA = "anna@town.example"
 STATE = "/var/lib/mailha/setup"
+COMMITTED = f"[ -e {STATE}/committed ] || grep -q site_mounts /var/lib/pacemaker/cib/cib.xml"
 QUEUE = "sendmail far@elsewhere.example <<<x"
 WAITING = "postqueue -c /etc/postfix-out -j | grep -c far@elsewhere.example"
 
@@ -92,10 +93,10 @@ def arm(lab, *, armed=True):
 def reach_trap(lab, pool):
     """Call setup until it has paused; return the call, or None if the move has ended instead."""
     calls = [pool.submit(set_up_unattended, lab)]
-    has_moved = f"[ -e {STATE}/committed -a ! -e {STATE}/plan.json ]"
+    has_moved = f"{{ {COMMITTED}; }} && [ ! -e {STATE}/plan.json ]"
 
     def is_trapped():
-        if succeeds(lab, "alice", f"[ -s /run/paused ] || {has_moved}"):
+        if succeeds(lab, "alice", f"[ -s /run/paused ] || {{ {has_moved}; }}"):
             return True
         if calls[-1].done():
             assert len(calls) < 5, "setup does not come to the next step"
@@ -103,7 +104,7 @@ def reach_trap(lab, pool):
         return False
 
     wait_for("the trap", is_trapped, timeout=900)
-    return None if succeeds(lab, "alice", has_moved) else calls[-1]
+    return calls[-1] if succeeds(lab, "alice", "[ -s /run/paused ]") else None
 
 
 def cut_power(lab, victim, call, *, committed):
@@ -137,7 +138,7 @@ def test_a_power_cut_at_each_step_loses_no_message(image, victim):
         arm(lab)
         while call := reach_trap(lab, pool):
             print("power cut at", sh(lab, "alice", "tee -a /root/cut </run/paused"), flush=True)
-            committed = succeeds(lab, "alice", f"[ -e {STATE}/committed ]")
+            committed = succeeds(lab, "alice", COMMITTED)
             # After the commit the move goes on by itself, and comes to the next step.
             arm(lab, armed=committed)
             cut_power(lab, victim, call, committed=committed)
@@ -147,6 +148,7 @@ def test_a_power_cut_at_each_step_loses_no_message(image, victim):
                 mail.require(own)
                 mail.send(own)
                 arm(lab)
+        arm(lab, armed=False)
         cut = sh(lab, "alice", "cat /root/cut")
         assert all(step in cut for step in ("bob: create the users", "bob: rehearse",
                                             "alice: commit", "let config-sync compare"))
