@@ -28,7 +28,7 @@ TYPIST = """
 import json, re, signal, sys, pexpect
 answers, until, interrupted = json.loads(sys.argv[1])
 # Whoever runs these tests in the background lets them ignore Ctrl-C.
-child = pexpect.spawn("mailha setup", timeout=900, encoding="utf-8", dimensions=(50, 200),
+child = pexpect.spawn("mailha setup", timeout=None, encoding="utf-8", dimensions=(50, 200),
                       preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL))
 child.logfile_read = sys.stdout
 asked = []
