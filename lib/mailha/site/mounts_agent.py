@@ -37,7 +37,7 @@ def start(call: Call, machine: Machine) -> None:
     site = contents.read(machine)
     table = mounts.mounts(machine)
     for source in site.mounts.values():
-        if not _is_on_own_disk(table, source):
+        if not _is_on_separate_disk(table, source):
             raise errors.Failed(f"{source} is on the disk of this node, not on the mail disk",
                                 remedy="start the Filesystem resource of the mail disk first")
     # The record comes first, so that a stop finds all that a failed start has mounted.
@@ -142,7 +142,7 @@ def _known(call: Call, machine: Machine) -> dict[str, str]:
     return {**listed, **_recorded(call, machine)}
 
 
-def _is_on_own_disk(table: Table, source: str) -> bool:
+def _is_on_separate_disk(table: Table, source: str) -> bool:
     """Return whether a source is on another disk than the operating system."""
     return table.find(source).mount_point not in ("/", "/var", "/var/lib", "/srv")
 

@@ -18,8 +18,7 @@ from mailha.site.model import Pair, Site
 from mailha.site.node import DIRECTORY, SiteNode, how_to_install, in_time
 from mailha.site.render import Patch
 from mailha.steps import drbd
-from mailha.steps.state import STOPPED
-from mailha.steps.state import COMMITTED
+from mailha.steps.state import COMMITTED, STOPPED
 from mailha.steps.step import Step
 
 DRAFT = f"{DIRECTORY}/new.xml"
