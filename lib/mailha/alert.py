@@ -20,7 +20,7 @@ from email.message import EmailMessage
 from typing import Mapping
 
 from mailha.cluster import pacemaker
-from mailha.errors import DEGRADED, MailhaError
+from mailha.errors import DEGRADED, MailhaError, plain
 from mailha.node.machine import Machine
 
 VARIABLE = "CRM_alert_"
@@ -135,14 +135,19 @@ def _short(name: str) -> str:
 def letter(recipient: str, moment: str, what: str, reason: str) -> EmailMessage:
     """Return the letter that says what has happened. reason: "" if none is known."""
     made = EmailMessage()
-    made["To"] = recipient
-    made["Subject"] = f"mail cluster: {what}"
+    made["To"] = _header(recipient)
+    made["Subject"] = _header(f"mail cluster: {what}")
     made["Auto-Submitted"] = "auto-generated"
     made.set_content(f"{moment} {what}.\n\n".lstrip() + (f"{reason}\n\n" if reason else "") +
                      "On one of the nodes, as root:\n"
                      "    mailha check        is the mail safe now, and what is to be done\n"
                      "    crm_mon -1rf        what runs where, and what has failed\n")
     return made
+
+
+def _header(text: str) -> str:
+    """Return a text for one header. Python would decode an encoded word, also to a line break."""
+    return plain(text).replace("=?", "= ?")
 
 
 def mail_server(machine: Machine, service: str, lost: str) -> str:
@@ -193,7 +198,7 @@ def failover(machine: Machine, letters: Letters, service: str, lost: str) -> str
 
 def main() -> int:
     """Send the letter about the event in the environment; return the exit code."""
-    event = {name[len(VARIABLE):]: " ".join(value.split()) for name, value in os.environ.items()
+    event = {name[len(VARIABLE):]: plain(value) for name, value in os.environ.items()
              if name.startswith(VARIABLE)}
     event["service"] = os.environ.get("service", "")
     what, recipient = words(event, os.uname().nodename), event.get("recipient", "")

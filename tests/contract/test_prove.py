@@ -120,6 +120,61 @@ def test_the_votes_are_those_of_the_file(sandbox: Sandbox, votes: str, expected:
     assert found(prove(sandbox, SOUND_PAIR, "--corosync", "/corosync.conf", code=None)) == expected
 
 
+@pytest.mark.parametrize("node, decides, other", [
+    ("highest", "bob", "alice"), pytest.param("lowest", "alice", "bob", marks=pytest.mark.matrix)])
+def test_only_the_tie_breaker_goes_on_alone(sandbox: Sandbox, node: str, decides: str, other: str
+                                            ) -> None:
+    sandbox.path("/corosync.conf").write_text(COROSYNC.format(
+        votes=f"auto_tie_breaker: 1\nauto_tie_breaker_node: {node}"))
+    document = prove(sandbox, SOUND_PAIR.replace("pcmk_delay_max=5s", ""), "--corosync",
+                     "/corosync.conf", code=1)
+    [finding] = document["findings"]
+    assert {fault for [fault] in [finding["fault"], *finding["alike"]]} == {
+        f"power:{decides}", f"blackout:{decides}", f"blackout:{other}"}
+    assert "in place of auto_tie_breaker" in finding["remedy"]
+
+
+def test_a_script_from_windows_keeps_its_continued_lines(sandbox: Sandbox) -> None:
+    """The device lost its pcmk_host_map. The name of the file made the JUnit report ill-formed."""
+    sandbox.path("/new\x1b").write_bytes(SOUND_PAIR.replace("\n", "\r\n").encode("utf-8-sig"))
+    done = sandbox.run(["mailha", "prove", "/new\x1b", "--junit", "/junit.xml"], timeout=LIMIT)
+    assert done.returncode == 0 and "the nodes are" not in done.stdout, done.stdout + done.stderr
+    assert ElementTree.parse(sandbox.path("/junit.xml")).getroot().get("failures") == "0"
+
+
+@pytest.mark.parametrize("options, words", [
+    (["--corosync", "/dev/zero"], "/dev/zero is larger than the limit of 1 MiB"),
+    (["--junit", "/missing/junit.xml"], "cannot write /missing/junit.xml")])
+def test_a_wrong_option_is_refused_before_the_configuration_is_read(
+        sandbox: Sandbox, options: List[str], words: str) -> None:
+    done = sandbox.run(["mailha", "prove", "/missing/draft", *options], timeout=LIMIT)
+    assert done.returncode == 3 and words in done.stderr
+
+
+@pytest.mark.matrix
+def test_a_remedy_may_exceed_the_limit_of_resources(sandbox: Sandbox) -> None:
+    """After the whole simulation 100 resources were refused as 101."""
+    text = PAIR_WITH_BMCS + "".join(f"pcs resource create p{number} Dummy --disabled\n"
+                                    for number in range(96))
+    assert "Remedy: a second way to switch each node off" in read(sandbox, text, code=1)
+
+
+def test_two_devices_with_the_address_of_one_bmc_endanger_the_data(sandbox: Sandbox) -> None:
+    text = PAIR_WITH_BMCS.replace("192.0.2.4", "192.0.2.3")
+    said = read(sandbox, text, "--bmc-power", "own", code=1)
+    assert "both switch off the machine with the BMC at 192.0.2.3" in said and "NOT SAFE" in said
+
+
+@pytest.mark.parametrize("text, remedy", [
+    (SOUND_PAIR.replace("fence_apc", "fence_compute"), "a fence device for each node that really"),
+    pytest.param(SOUND_PAIR + "pcs property set fencing-enabled=false\n",
+                 "fencing that works: fencing-enabled=true", marks=pytest.mark.matrix)])
+def test_stonith_enabled_is_not_advised_where_it_changes_nothing(
+        sandbox: Sandbox, text: str, remedy: str) -> None:
+    said = read(sandbox, text, code=1)
+    assert f"Remedy: {remedy}" in said and "stonith-enabled" not in said
+
+
 @pytest.mark.parametrize("text, words", [
     ("<cib>", "not well-formed"), ("<crm_mon/>", "begins with <crm_mon>"),
     ("<cib validate-with='pacemaker-3.0' epoch='1' num_updates='0' admin_epoch='0'>\n<wrong/>"

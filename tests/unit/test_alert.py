@@ -129,3 +129,9 @@ def test_a_failover_that_takes_long_is_told_before_it_is_over(report, alice):
 
 def test_the_letter_has_the_reason(report):
     assert "nobody can log in: saslauthd does not start" in report({**MONITORED, "rc": "190"})[0]
+
+
+def test_an_encoded_word_in_an_event_adds_no_header(report):
+    [message] = report({**MONITORED, "rc": "1", "desc": "=?utf-8?q?=0ABcc:_x@example.com?= \x1b"})
+    headers = message.partition("\n\n")[0]
+    assert "\nBcc" not in headers and "=?" not in headers and "\x1b" not in message

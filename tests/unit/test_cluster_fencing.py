@@ -11,6 +11,8 @@ import pytest
 from configurations import BOTH, NODES, configuration, device, properties
 from guard_node import GuardNode
 
+from mailha.cluster import cib, stonith
+
 ALICE = device("st-alice", targets="alice")
 
 
@@ -266,6 +268,16 @@ def test_the_new_name_wins_only_where_pacemaker_knows_it(guard: GuardNode, versi
     guard.configure(options=properties(fencing_enabled=new, stonith_enabled=old,
                                        dc_version=version))
     assert guard.start().code == code
+
+
+@pytest.mark.parametrize("version, new, old, name", [
+    ("3.0.2-1", "false", "true", "fencing"), ("3.0.2-1", "false", "false", "fencing"),
+    ("2.1.5-1", "false", "false", "stonith"), ("", "true", "false", "stonith")])
+def test_the_remedy_names_the_property_that_decides(version: str, new: str, old: str, name: str
+                                                    ) -> None:
+    reason, remedy = stonith.fencing_disabled(cib.parse(configuration(options=properties(
+        fencing_enabled=new, stonith_enabled=old, dc_version=version))))
+    assert f"{name}-enabled=false" in reason and f"set {name}-enabled=true" in remedy
 
 
 def property_set(name: str, value: str, score: str = "", rule: str = "") -> str:

@@ -32,7 +32,12 @@ def test_a_script_is_followed_without_running_it(script, expected):
 
 @pytest.mark.parametrize("script, said", [
     ("for x in a; do\npcs $x\n", "line 1: there is no 'done'"), ("pcs 'a\n", "line 1: a quotation"),
-    ("f() { f; }\nf", "line 1: the script never ends")])
+    ("f() { f; }\nf", "line 1: the script never ends"),
+    ("pcs a \\ \n  b\n", "line 1: a blank follows the backslash"),
+    ("for x in 0 1 2 3 4 5 6 7 8 9; do " * 9 + "y=1; " + "done; " * 9, "more than 10000 commands"),
+    ("for x in 0; do " * 60 + "pcs; " + "done; " * 60, "more than 50 levels"),
+    ("x=a\n" + "x=$x$x\n" * 60, "more than 65536 characters")],
+    ids=["loop", "quote", "recursion", "backslash", "long loops", "deep loops", "long value"])
 def test_a_script_that_makes_no_sense_is_refused_with_its_line(script, said):
     with pytest.raises(errors.Failed, match=said):
         shell.commands(script)

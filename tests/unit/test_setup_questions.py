@@ -116,7 +116,7 @@ class Begun(Exception):
     ("Load: no\nload: yes", "lines 1 and 2 have different answers for 'load'"),
     ("load: yes\n\nload: no", ""),
     ("load: nein", "load: 'nein' is neither yes nor no"),
-    ("load: no # later", "load: 'no # later' is neither yes nor no"),
+    ("load: no, later", "load: 'no, later' is neither yes nor no"), ("load: no # later", ""),
     ("load:", "load: '' is neither"), ("cluster: nein", "neither"), ("postfix: ja", "neither"),
     ("reset.MAILB: nein", "neither"), ("selinux: ja", "neither"), ("convert: ja", "neither"),
     ("neighbour.rspamd.service: stay", "answer mail, both or stays"),

@@ -9,7 +9,7 @@ from typing import Sequence
 
 from mailha.check.node import Facts
 from mailha.check.power import PowerReading
-from mailha.cluster import stonith
+from mailha.cluster import quorum, stonith
 from mailha.cluster.cib import Cib, boolean, property_values
 from mailha.cluster.pacemaker import Status
 from mailha.node.machine import Machine
@@ -39,6 +39,11 @@ class Situation:
     strangers: dict[str, str] = field(default_factory=dict)
     tried: str = ""
     power: Sequence[PowerReading] = ()
+
+    @property
+    def votes(self) -> quorum.Quorum:
+        """How the nodes vote."""
+        return quorum.parse_or_assume(self.corosync)
 
 
 def is_on(cib: Cib, name: str) -> bool:

@@ -8,8 +8,9 @@ from typing import Iterator
 from mailha import errors
 from mailha.check.cluster import Situation
 from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
+from mailha.cluster import quorum
 from mailha.node.machine import Machine
-from mailha.prove import proof, quorum, reading, verdict
+from mailha.prove import proof, reading, verdict
 
 _SAID_BY = {
     verdict.DOUBLED: ("fencing", "starts-without-fencing"),

@@ -3,19 +3,17 @@
 
 from __future__ import annotations
 
-import re
+import shlex
 from typing import Iterator
 
 from mailha.check.cluster import Situation
 from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
-from mailha.cluster.cib import Resource, every, is_zero, property_values
-from mailha.cluster.devices import Device, devices, hosts_of_map, wrong_names
-from mailha.cluster.fence_agents import CONTROLLER, PLUG
+from mailha.cluster.cib import every, is_zero, property_values
+from mailha.cluster.devices import devices, hosts_of_map, shared_addresses, wrong_names
 
 TRIED = "/var/lib/mailha/setup/proved"
 """The devices with which `mailha setup` has switched a node off and on: "NODE ADDRESS PLUG"."""
 
-_ADDRESS = ("ip", "ipaddr", "hostname")
 _DELAYS = ("pcmk_delay_base", "pcmk_delay_max", "delay", "race_delay")
 
 
@@ -85,38 +83,20 @@ def _names(found: Situation) -> Iterator[Finding]:
 
 def _shared_address(found: Situation) -> Iterator[Finding]:
     """Yield two devices that switch off different nodes by the controller of one machine."""
-    known = devices(found.cib)
-    seen: dict[tuple[str, ...], str] = {}
-    for resource in every(found.cib):
-        name = resource.identifier
-        address = next((resource.value(each) for each in _ADDRESS if resource.value(each)), "")
-        if name not in known or not address or known[name].method.kind != CONTROLLER:
-            continue
-        other = seen.setdefault((address, *_machine_behind(resource, known[name])), name)
-        mine, theirs = known[name].nodes, known[other].nodes
-        if mine and theirs and mine.isdisjoint(theirs):
-            yield Finding(
-                "fence-address-twice", CRITICAL,
-                f"'{other}' and '{name}' switch off different nodes at the same "
-                f"address, {address}",
-                "One of them switches off the wrong machine, perhaps the healthy one.",
-                "give each device the address of its own node's BMC; 'ipmitool lan print' on a "
-                "node shows it")
-
-
-def _machine_behind(resource: Resource, device: Device) -> Iterator[str]:
-    """Yield what chooses one machine behind the address of a device."""
-    for parameter in (*device.method.addressed_by, *device.method.chosen_by):
-        yield resource.value(parameter)
-    if set(PLUG) <= set(device.method.chosen_by):
-        yield resource.value("pcmk_host_map")       # from which Pacemaker takes the plug
+    for first, second, address in shared_addresses(found.cib):
+        yield Finding(
+            "fence-address-twice", CRITICAL,
+            f"'{first}' and '{second}' switch off different nodes at the same address, {address}",
+            "One of them switches off the wrong machine, perhaps the healthy one.",
+            "give each device the address of its own node's BMC; 'ipmitool lan print' on a "
+            "node shows it")
 
 
 def _race(found: Situation) -> Iterator[Finding]:
     """Yield that two nodes which lose each other both switch the other one off."""
     known = devices(found.cib)
-    if len(found.cib.members()) != 2 or len(known) < 2 or re.search(
-            r"^\s*device\s*\{", found.corosync, re.MULTILINE):
+    if len(found.cib.members()) != 2 or len(known) < 2 or found.votes.device_votes \
+            or found.votes.tie_breaker:
         return
     delay = property_values(found.cib, "priority-fencing-delay")
     if any(each and not is_zero(each) for each in delay) or any(
@@ -173,4 +153,5 @@ def _never_fired(found: Situation) -> Iterator[Finding]:
             f"since this cluster was started, {' and '.join(names)} "
             f"{'was' if len(names) == 1 else 'were'} never switched off by it",
             "A BMC with the address or the password of another one is found by a test alone.",
-            f"at a quiet hour, while the mail is elsewhere: stonith_admin --reboot {names[0]}")
+            "at a quiet hour, while the mail is elsewhere: "
+            f"stonith_admin --reboot {shlex.quote(names[0])}")

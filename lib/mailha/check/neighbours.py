@@ -15,6 +15,7 @@ from typing import Collection, Iterator, Mapping, Sequence
 
 from mailha.check.finding import WARNING, Finding
 from mailha.cluster.cib import Cib, every
+from mailha.node import typed
 from mailha.node.cgroups import usual
 from mailha.node.machine import Machine
 from mailha.products import PRODUCTS, in_cluster
@@ -110,7 +111,7 @@ def settled(machine: Machine) -> list[str]:
 
     One unit stands for all of the same program: Debian's Postfix has two.
     """
-    found = _lines(machine, STAYS)
+    found = typed.names("\n".join(_lines(machine, STAYS)))
     return found + [unit for each in PRODUCTS if not set(found).isdisjoint(each.units)
                     for unit in each.units if unit not in found]
 
@@ -224,7 +225,7 @@ def _cron(machine: Machine) -> Iterator[tuple[str, Neighbour]]:
 def _lines(machine: Machine, path: str) -> list[str]:
     """Return the lines of a file that say something, none if it cannot be read."""
     try:
-        text = machine.files.read(path).decode("utf-8", "replace")
+        text = typed.decode(machine.files.read(path))
     except OSError:
         return []
     return [" ".join(line.split()) for line in text.splitlines()

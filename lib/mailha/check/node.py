@@ -21,7 +21,7 @@ from mailha.check.neighbours import Neighbour
 from mailha.check.site import SiteFacts
 from mailha.cluster import boot, disks, mirrors, stonith
 from mailha.cluster.cib import Cib, Resource, every
-from mailha.node import drbd, systemd
+from mailha.node import drbd, systemd, typed
 from mailha.node.commands import ChildMissing
 from mailha.node.disks import EXT4, name_of, text
 from mailha.node.machine import Machine
@@ -338,7 +338,7 @@ def _files(machine: Machine, used: Iterable[Product], facts: Facts) -> None:
 def content_of(machine: Machine, path: str) -> str:
     """Return a file of this node, "" if there is none."""
     try:
-        return machine.files.read(path).decode("utf-8", "replace")
+        return typed.decode(machine.files.read(path))
     except OSError:
         return ""
 

@@ -197,13 +197,20 @@ def _corosync(found: Situation) -> Iterator[Finding]:
     text = found.corosync
     if not text:
         return
-    if len(found.cib.members()) == 2 and not re.search(r"^\s*two_node:\s*1", text, re.M) \
-            and not re.search(r"^\s*device\s*\{", text, re.M) \
+    votes, members = found.votes, found.cib.members()
+    if len(members) == 2 and not votes.two_node and not votes.device_votes \
             and "ignore" not in property_values(found.cib, "no-quorum-policy"):
-        yield Finding("two-node", WARNING, "corosync.conf does not say 'two_node: 1'",
-                      "When one node dies the other one has no quorum, and stops the mail.",
-                      "write it into the section 'quorum' on both nodes; then, on one: "
-                      "corosync-cfgtool -R")
+        deciding = votes.tie_breakers({node.name: node.identifier for node in members})
+        if deciding:
+            yield Finding("two-node", WARNING, "corosync.conf has 'auto_tie_breaker: 1'",
+                          f"When {deciding[0]} dies the other node has no quorum, and stops the "
+                          "mail.", "replace it with 'two_node: 1' or a quorum device on both "
+                          "nodes, and restart Corosync on both")
+        else:
+            yield Finding("two-node", WARNING, "corosync.conf does not say 'two_node: 1'",
+                          "When one node dies the other one has no quorum, and stops the mail.",
+                          "write it into the section 'quorum' on both nodes; then, on one: "
+                          "corosync-cfgtool -R")
     addresses = re.findall(r"^\s*(?:ring(\d)_addr|linknumber):", text, re.M)
     if addresses and set(addresses) == {"0"}:
         yield Finding("one-link", NOTE, "Corosync has one link between the nodes",

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import argparse
 import json
-import sys
 from dataclasses import asdict
 from typing import Sequence
 
@@ -15,6 +14,7 @@ from mailha.check.examine import SafetyReport
 from mailha.check.finding import CRITICAL, LEVELS, NOTE, WARNING, Finding
 from mailha.check.node import Facts
 from mailha.cli.terminal import Terminal
+from mailha.node import typed
 from mailha.node.machine import Machine
 from mailha.operations import move
 from mailha.site.node import KEY
@@ -41,6 +41,9 @@ FORMAT = 1
 
 TROUBLE = 3
 """The exit code where there is no answer, for Nagios, too: UNKNOWN."""
+
+LARGEST_FACTS = 64 << 20
+"""Bytes in the output of --facts, which has some lines for each user of the system."""
 
 NAGIOS = {CRITICAL: 2, WARNING: 1, NOTE: 0}
 
@@ -102,15 +105,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
 
 def _read(path: str) -> Facts:
     """Return what another node has said. Raises errors.Failed."""
-    try:
-        if path == "-":
-            return node.parse(sys.stdin.read())
-        with open(path, encoding="utf-8") as file:
-            return node.parse(file.read())
-    except (OSError, UnicodeDecodeError) as error:
-        raise errors.Failed(f"cannot read {path}: {error}",
-                            remedy="name a file with what 'mailha check --facts' has printed"
-                            ) from None
+    return node.parse(typed.decode(typed.load(path, LARGEST_FACTS)))
 
 
 def _print(terminal: Terminal, report: SafetyReport, ignored: Sequence[str]) -> None:

@@ -22,6 +22,7 @@ from mailha.drill.mail import (REFUSED, DrillAccount, DrillMailbox, DrillSender,
                                takes_letters)
 from mailha.drill.reasons import Reasons
 from mailha.drill.report import DrillReport
+from mailha.node import typed
 from mailha.node.machine import Machine
 
 DESCRIPTION = """\
@@ -93,8 +94,8 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
                  "takes half a minute, and longer with large databases.")
     name = options.account or questions.read(
         "account whose mailbox gets the messages, as it logs in: ", OTHERWISE)
-    password = sys.stdin.readline().rstrip("\n") if options.yes \
-        else questions.secret("password: ", OTHERWISE)
+    password = typed.decode(os.fsencode(sys.stdin.readline()), "surrogateescape").rstrip("\n") \
+        if options.yes else questions.secret("password: ", OTHERWISE)
     account = DrillAccount(group.address, options.port, name, password, uuid.uuid4().hex)
     candidates = _addresses(machine, terminal, options, account)
     if not options.yes and not questions.agrees("begin", OTHERWISE):

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import shlex
 import signal
 import sys
 import time
@@ -13,11 +14,13 @@ import mailha
 from mailha import errors
 from mailha.agent.values import Invalid
 from mailha.cli.terminal import Negative, Terminal
+from mailha.cluster import quorum
+from mailha.cluster.quorum import Quorum
+from mailha.node import typed
 from mailha.node.machine import Machine
-from mailha.prove import faults, junit, proof, quorum, reading, verdict
+from mailha.prove import faults, junit, proof, reading, verdict
 from mailha.prove.accepted import parse
 from mailha.prove.proof import Proof, ProofFinding
-from mailha.prove.quorum import Quorum
 
 DESCRIPTION = """\
 Simulate every single failure of a Pacemaker cluster, whatever runs on it, and
@@ -101,9 +104,11 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     for end in (signal.SIGTERM, signal.SIGHUP):     # copies with passwords are removed then, too
         signal.signal(end, signal.default_int_handler)
     if options.trace:
-        _trace(terminal, proof.trace(_draft(machine, options).cib, _quorum(options),
-                                     _faults(options.trace)))
+        struck, votes = _faults(options.trace), _quorum(options)
+        _trace(terminal, proof.trace(_draft(machine, options).cib, votes, struck, _Progress()))
         return
+    if options.junit:
+        _write(options.junit, "", "a")      # a wrong path is refused before the work
     report, version = Proof(), ""
     try:
         report = _proved(machine, options)
@@ -117,10 +122,10 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
 
 def _proved(machine: Machine, options: argparse.Namespace) -> Proof:
     """Return what comes of the faults that the command line asks for."""
-    accepted = list(map(parse, options.ignore))
+    accepted, votes = list(map(parse, options.ignore)), _quorum(options)
     draft = _draft(machine, options)
     than = reading.read(machine.children, options.than).cib if options.than else None
-    report = proof.prove(draft.cib, _quorum(options), double=options.double,
+    report = proof.prove(draft.cib, votes, double=options.double,
                          bmc_power=options.bmc_power or "", limit=options.limit,
                          progress=_Progress(), accepted=accepted, than=than)
     report.assumed += draft.notes
@@ -152,11 +157,7 @@ def _report(terminal: Terminal, options: argparse.Namespace, report: Proof, vers
     name = " ".join(options.files) or "the running cluster"
     if options.junit:
         failure = str(error) if code in (WRONG_USAGE, TROUBLE) else ""
-        try:
-            with open(options.junit, "w", encoding="utf-8") as file:
-                file.write(junit.document(report, name, failure))
-        except OSError as reason:
-            raise errors.Failed(f"cannot write {options.junit}: {reason.strerror}") from None
+        _write(options.junit, junit.document(report, name, failure), "w")
     if options.json:
         why = str(error or "").partition("; see above")[0]
         terminal.line(json.dumps({
@@ -164,6 +165,15 @@ def _report(terminal: Terminal, options: argparse.Namespace, report: Proof, vers
             "exit": {"code": code, "reason": why}, **report.document(version)}, indent=2))
     elif version:
         _print(terminal, report, version)
+
+
+def _write(path: str, text: str, mode: str) -> None:
+    """Write a file. Raises errors.Failed."""
+    try:
+        with open(path, mode, encoding="utf-8") as file:
+            file.write(text)
+    except OSError as error:
+        raise errors.Failed(f"cannot write {path}: {error.strerror}") from None
 
 
 def _faults(text: str | None) -> list[faults.Fault]:
@@ -180,12 +190,12 @@ def _quorum(options: argparse.Namespace) -> Quorum:
     if not path:
         return Quorum()
     try:
-        with open(path, encoding="utf-8", errors="replace") as file:
-            return quorum.parse(file.read())
-    except OSError as error:
-        if not options.corosync:
-            return Quorum()
-        raise errors.Failed(f"cannot read {path}: {error.strerror}") from None
+        data = typed.load(path)
+    except errors.Failed:
+        if options.corosync:
+            raise
+        return Quorum()
+    return quorum.parse(typed.decode(data))
 
 
 class _Progress:
@@ -194,12 +204,12 @@ class _Progress:
     def __init__(self) -> None:
         self._since = time.monotonic()
 
-    def __call__(self, done: int, of: int) -> None:
-        if sys.stderr is None or not sys.stderr.isatty() \
-                or time.monotonic() - self._since < PATIENT:
+    def __call__(self, text: str) -> None:
+        seconds = time.monotonic() - self._since
+        if sys.stderr is None or not sys.stderr.isatty() or seconds < PATIENT:
             return
         # \r and ESC[K: the line is written over, and gone at the end.
-        sys.stderr.write(f"\r\x1b[K{done} of {of}" if done < of else "\r\x1b[K")
+        sys.stderr.write(f"\r\x1b[K{text} ({seconds:.0f} s)" if text else "\r\x1b[K")
         sys.stderr.flush()
 
 
@@ -217,7 +227,8 @@ def _print(terminal: Terminal, report: Proof, version: str) -> None:
             _print_finding(terminal, "-", finding)
     played = [finding.fault for finding in report.findings if finding.fault]
     if played:
-        terminal.say(f"'--trace {','.join(played[0])}' shows each step of such a failure.")
+        terminal.say(f"'--trace {shlex.quote(','.join(played[0]))}' shows each step of such a "
+                     "failure.")
     if report.accepted:
         terminal.say(f"Left out with --ignore: {', '.join(report.accepted)}.")
     if report.unused:

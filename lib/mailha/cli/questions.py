@@ -12,6 +12,7 @@ from typing import Callable, Iterable, Iterator, Sequence, TypeVar
 
 from mailha import errors
 from mailha.cli.terminal import WIDTH
+from mailha.node import typed
 from mailha.node.machine import Machine
 from mailha.site.node import DIRECTORY, Unreachable
 
@@ -163,6 +164,12 @@ class Questions:
             answer = secret(f"? {text}: ", OTHERWISE)
         return answer
 
+    def password_hint(self, name: str) -> str:
+        """Return why a password in the file of --answers may not be what was meant, or ""."""
+        written = (self._given or {}).get(name, "")
+        return "" if typed.value(written) == written else \
+            f"quotes and '#' in {name} count as a part of the password; remove them if they are not"
+
     def require_known(self, names: Iterable[str], nodes: Sequence[str] = ()) -> None:
         """Raise errors.Failed for an answer in the file of --answers that no question has.
 
@@ -214,22 +221,23 @@ class Questions:
 def load(path: str) -> dict[str, str]:
     """Return the answers in a file. Raises errors.Failed, also for "Load" beside "load".
 
-    Of lines with the very same name the last one counts: scripts append to the file.
+    Of lines with the very same name the last one counts: scripts append to the file. Quotes and
+    a comment are removed from every answer but a password, of which they may be a part.
     """
-    try:
-        with open(path, encoding="utf-8") as file:
-            text = file.read()
-    except (OSError, UnicodeDecodeError) as error:
-        raise errors.Failed(f"cannot read {path}: {error}",
-                            remedy="name a file with lines 'name: answer'") from None
+    answers = {}
     seen: dict[str, tuple[int, str, str]] = {}
-    for number, name, answer in _lines(text):
+    for number, name, written in _lines(typed.decode(typed.load(path), "surrogateescape")):
+        answer = written if name.lower().endswith("password") else typed.value(written)
+        if re.search("[\udc80-\udcff]", answer):
+            raise errors.Failed(f"line {number} of the answers is not in UTF-8",
+                                remedy=f"save {path} as UTF-8")
         first, spelling, earlier = seen.setdefault(name.lower(), (number, name, answer))
         if name != spelling and answer != earlier:
             # The answers are not shown: they may be passwords.
             raise errors.Failed(f"lines {first} and {number} have different answers for '{name}'",
                                 remedy=f"remove one of them from {path}")
-    return parse(text)
+        answers[name] = answer
+    return answers
 
 
 def parse(text: str) -> dict[str, str]:

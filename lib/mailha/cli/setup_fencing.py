@@ -78,6 +78,9 @@ class FencingQuestions:
         except Unreachable:
             raise
         except errors.Failed:
+            hint = self._ask.password_hint("bmc-password" if kind == BMC else "fence-password")
+            if hint:
+                self._terminal.warn(hint)
             # So that the password is asked for again.
             for host in self._hosts:
                 host.run(f"rm -f {program}")

@@ -362,11 +362,17 @@ def renamed_property_values(cib: Cib, new: str, old: str) -> frozenset[str | Non
     version of the controller is unknown both readings count.
     """
     older = property_values(cib, old)
-    version = _controller_version(cib)
-    if version is not None and version < (3, 0, 2):
+    is_known = knows_new_names(cib)
+    if is_known is False:
         return older
     newer = join_layers([property_values(cib, new), older])
-    return newer if version is not None else newer | older
+    return newer if is_known else newer | older
+
+
+def knows_new_names(cib: Cib) -> bool | None:
+    """Return whether the controller knows the names of Pacemaker 3.0.2; None if that is unknown."""
+    version = _controller_version(cib)
+    return None if version is None else version >= (3, 0, 2)
 
 
 def _controller_version(cib: Cib) -> tuple[int, ...] | None:

@@ -9,13 +9,13 @@ report success without switching anything off.
 from __future__ import annotations
 
 import re
-from typing import Collection, Mapping, NamedTuple
+from typing import Collection, Iterator, Mapping, NamedTuple
 
 from mailha import errors
 from mailha.cluster import pacemaker
 from mailha.cluster.cib import (Cib, Node, Resource, boolean, every, is_zero, property_values,
                                 renamed_property_values)
-from mailha.cluster.fence_agents import FencingMethod, method_of
+from mailha.cluster.fence_agents import CONTROLLER, PLUG, FencingMethod, method_of
 from mailha.node.machine import Machine
 
 FENCER = "/usr/sbin/stonith_admin"
@@ -89,6 +89,29 @@ def hosts_of_map(text: str) -> dict[str, str]:
     """Return the name that a device has for each node, from pcmk_host_map ("bob:3;alice:4")."""
     return {words[0]: words[-1] for entry in re.split(r"[;\s]+", text) if entry
             for words in [re.split("[=:]", entry, maxsplit=1)]}
+
+
+def shared_addresses(cib: Cib) -> Iterator[tuple[str, str, str]]:
+    """Yield two devices that are for different nodes and ask the same BMC, and its address."""
+    known = devices(cib)
+    seen: dict[tuple[str, ...], str] = {}
+    for resource in every(cib):
+        name = resource.identifier
+        address = next(filter(None, map(resource.value, ("ip", "ipaddr", "hostname"))), "")
+        if name not in known or not address or known[name].method.kind != CONTROLLER:
+            continue
+        other = seen.setdefault((address, *_machine_behind(resource, known[name])), name)
+        mine, theirs = known[name].nodes, known[other].nodes
+        if mine and theirs and mine.isdisjoint(theirs):
+            yield other, name, address
+
+
+def _machine_behind(resource: Resource, device: Device) -> Iterator[str]:
+    """Yield what chooses one machine behind the address of a device."""
+    for parameter in (*device.method.addressed_by, *device.method.chosen_by):
+        yield resource.value(parameter)
+    if set(PLUG) <= set(device.method.chosen_by):
+        yield resource.value("pcmk_host_map")       # from which Pacemaker takes the plug
 
 
 # Which devices would be used for a node

@@ -15,13 +15,15 @@ the node that takes over, at night.
 
 from __future__ import annotations
 
-import re
+import shlex
 from typing import Mapping, NamedTuple
 
 from mailha import errors
-from mailha.cluster import devices, pacemaker
-from mailha.cluster.cib import (Cib, boolean, find, property_values, read, renamed_property_values)
+from mailha.cluster import devices, pacemaker, quorum
+from mailha.cluster.cib import (Cib, boolean, find, knows_new_names, property_values, read,
+                                renamed_property_values)
 from mailha.cluster.devices import has_watchdog, obstacle, switches_off, ways_to_fence
+from mailha.node import typed
 from mailha.node.files import pack, unpack
 from mailha.node.machine import Machine
 
@@ -32,8 +34,10 @@ RECORD = "/run/mailha/fencing-verdict"
 PAUSE = 1.0
 """Seconds until it is looked again whether a lost node has been fenced."""
 
-_ENABLE = ("'crm configure property stonith-enabled=true' or "
-           "'pcs property set stonith-enabled=true'")
+_NEW, _OLD = "fencing-enabled", "stonith-enabled"
+"""The names of the property that enables fencing, since Pacemaker 3.0.2 and before."""
+
+_ENABLE = "'crm configure property {0}=true' or 'pcs property set {0}=true'"
 _CREATE = "'crm configure primitive NAME stonith:AGENT ...' or 'pcs stonith create NAME AGENT ...'"
 
 
@@ -105,7 +109,8 @@ def judge(found: FencingVerdict, *, node: str, manual_node: str) -> None:
             f"'{node}', because {found.reason}",
             remedy=f"for a failover, make sure that '{manual_node}' is off, then set "
                    f"manual_node to '{node}' with 'crm resource param RESOURCE set manual_node "
-                   f"{node}' or 'pcs resource update RESOURCE manual_node={node}'")
+                   f"{shlex.quote(node)}' or 'pcs resource update RESOURCE "
+                   f"manual_node={shlex.quote(node)}'")
 
 
 def examine(machine: Machine, cib: Cib, node: str, resource: str, timeout: float,
@@ -129,7 +134,8 @@ def examine(machine: Machine, cib: Cib, node: str, resource: str, timeout: float
                 return FencingVerdict(
                     names, f"node '{other.name}' is lost and not fenced, and {gap.reason}",
                     f"make certain that '{other.name}' is off and say so with "
-                    f"'stonith_admin --confirm {other.name}'; {gap.remedy}", may_pass=True)
+                    f"'stonith_admin --confirm {shlex.quote(other.name)}'; {gap.remedy}",
+                    may_pass=True)
         warnings.append(gap)
     for other in others:
         usable = devices.usable_devices(machine, cib, other, timeout)
@@ -159,17 +165,24 @@ def examine(machine: Machine, cib: Cib, node: str, resource: str, timeout: float
 
 def fencing_disabled(cib: Cib) -> tuple[str, str]:
     """Return why Pacemaker fences nothing at all, and what to do; both empty if it does fence."""
-    values = renamed_property_values(cib, "fencing-enabled", "stonith-enabled")
+    values = renamed_property_values(cib, _NEW, _OLD)
     for value in sorted(value for value in values if value is not None):
+        name = fencing_option(cib) if value in property_values(cib, _NEW) else _OLD
         # Pacemaker's daemons do not agree on a word that is no boolean, so it is not relied on.
         if boolean(value) is None:
-            return (f"the cluster property stonith-enabled is '{value}', which is neither true nor "
-                    "false", f"set it with {_ENABLE}")
+            return (f"the cluster property {name} is '{value}', which is neither true nor false",
+                    f"set it with {_ENABLE.format(name)}")
         if boolean(value) is False:
             doubt = " or may be, by a rule or a second set," if len(values) > 1 else ""
-            return (f"STONITH is{doubt} off (cluster property stonith-enabled={value})",
-                    f"switch it on with {_ENABLE}")
+            return (f"STONITH is{doubt} off (cluster property {name}={value})",
+                    f"switch it on with {_ENABLE.format(name)}")
     return "", ""
+
+
+def fencing_option(cib: Cib) -> str:
+    """Return the name of the property that must become true where fencing is off."""
+    is_off = any(value is not None and not boolean(value) for value in property_values(cib, _NEW))
+    return _NEW if is_off and knows_new_names(cib) is not False else _OLD
 
 
 def _start_without_fencing(cib: Cib, resource: str) -> errors.Degraded | None:
@@ -208,15 +221,18 @@ def _only_watchdogs(machine: Machine, cib: Cib) -> list[errors.Degraded]:
     """Return the warning that two nodes have no fencing but their watchdogs, if that is so.
 
     SBD on the survivor resets that one, too, as long as Corosync has no quorum device
-    (sbd-cluster.c: "requires both nodes present").
+    (sbd-cluster.c: "requires both nodes present"), unless the survivor is the tie breaker.
     """
     try:
-        corosync = machine.files.read(COROSYNC).decode("utf-8", "replace")
+        votes = quorum.parse_or_assume(typed.decode(machine.files.read(COROSYNC)))
     except (OSError, errors.MailhaError):
         return []
-    if len(cib.members()) != 2 or re.search(r"^\s*device\s*\{", corosync, re.MULTILINE):
+    if len(cib.members()) != 2 or votes.device_votes:
         return []
+    deciding = votes.tie_breakers({node.name: node.identifier for node in cib.members()})
     return [errors.Degraded(
+        f"no node takes over from '{deciding[0]}' (auto_tie_breaker): the other one then resets"
+        if deciding else
         "no node ever takes over: two nodes that are fenced by their watchdogs alone both reset",
         remedy="add a quorum device (corosync-qdevice), or a fencing device for each node")]
 

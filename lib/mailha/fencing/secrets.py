@@ -7,12 +7,13 @@ No error message here contains the program's arguments or output, or the content
 from __future__ import annotations
 
 import os
+import shlex
 import shutil
 import stat
 
 from mailha.fencing.deadline import Deadline
 from mailha.fencing.failures import FencingFailed, WrongInput
-from mailha.node import commands
+from mailha.node import commands, typed
 
 LONGEST = 4096
 """Bytes of a password, far more than any controller takes."""
@@ -70,11 +71,11 @@ def _program(command: str) -> str:
     if state.st_uid not in (0, os.geteuid()):
         raise FencingFailed(f"the program for the password, {path}, belongs to the user with id "
                             f"{state.st_uid}, who could change what is run as root",
-                            remedy=f"chown root {path}")
+                            remedy=f"chown root {shlex.quote(path)}")
     if state.st_mode & stat.S_IWOTH or state.st_mode & stat.S_IWGRP and state.st_gid:
         raise FencingFailed(f"the program for the password, {path}, has the mode "
                             f"{stat.S_IMODE(state.st_mode):04o}, so that others could change what "
-                            "is run as root", remedy=f"chmod go-w {path}")
+                            "is run as root", remedy=f"chmod go-w {shlex.quote(path)}")
     return path
 
 
@@ -95,12 +96,12 @@ def from_file(path: str) -> str:
             raise FencingFailed(f"{where} is no regular file")
         if state.st_uid not in (0, os.geteuid()):
             raise FencingFailed(f"{where} belongs to the user with id {state.st_uid}, who could "
-                                "change it", remedy=f"chown root {path}")
+                                "change it", remedy=f"chown root {shlex.quote(path)}")
         if state.st_mode & 0o077:
             raise FencingFailed(f"{where} has the mode {stat.S_IMODE(state.st_mode):04o}, so that "
                                 "others than its owner can read or write it",
-                                remedy=f"chmod 0600 {path}, and change the password")
-        content = os.read(descriptor, LONGEST + 2)
+                                remedy=f"chmod 0600 {shlex.quote(path)}, and change the password")
+        content = os.read(descriptor, 4 * LONGEST)      # enough for UTF-16 with its line end
     except OSError as error:
         raise FencingFailed(f"{where} cannot be read: {error.strerror}") from None
     finally:
@@ -109,8 +110,11 @@ def from_file(path: str) -> str:
 
 
 def _password(content: bytes, where: str) -> str:
-    """Return the one line that is there; empty ones behind it do not count."""
-    line = content.rstrip(b"\r\n")
+    """Return the one line that is there; empty ones behind it do not count.
+
+    Quotes, blanks and "#" are a part of the password.
+    """
+    line = typed.normalize(content).rstrip(b"\r\n")
     if not line:
         raise FencingFailed(f"{where} no password")
     if len(line) > LONGEST:

@@ -7,6 +7,7 @@ everything that has no resource yet is new. Nothing is discarded, so the test is
 
 from __future__ import annotations
 
+import os
 from dataclasses import replace
 from typing import NamedTuple, Sequence
 
@@ -14,6 +15,7 @@ from mailha import errors
 from mailha.check import neighbours
 from mailha.cluster.cib import Cib, every
 from mailha.mariadb.product import PRODUCT as MARIADB
+from mailha.node import typed
 from mailha.operations import setup
 from mailha.postfix.product import PRODUCT as POSTFIX
 from mailha.products import in_cluster
@@ -81,8 +83,7 @@ def _first_list(pair: Pair, running: Cib) -> Contents:
     """Return the list of a pair that has none yet, with the answers to earlier setups."""
     site = pair.site
     server = in_cluster(running)[site.server[-1].name].agent.name
-    stays = [line.strip() for line in pair.active.ask(f"cat {neighbours.STAYS}").splitlines()
-             if line.strip() and not line.startswith("#")]
+    stays = typed.names(typed.decode(os.fsencode(pair.active.ask(f"cat {neighbours.STAYS}"))))
     return Contents(server, server, site.ip, site.nodes, machine=stays)
 
 

@@ -7,8 +7,9 @@ from __future__ import annotations
 from typing import Callable, Sequence
 
 from mailha import errors
+from mailha.cluster import quorum
 from mailha.node.machine import Machine
-from mailha.prove import proof, quorum, reading, verdict
+from mailha.prove import proof, reading, verdict
 from mailha.site import render, survey
 from mailha.site.inventory import Inventory
 from mailha.site.model import Pair, Site

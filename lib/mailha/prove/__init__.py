@@ -12,7 +12,6 @@ the scheduler believes that every fencing succeeds. It works for any cluster.
 reading        reads the configuration from a cluster or a file
 shell, pcs, crmsh   what scripts and sessions say, without running them
 configuration  what the simulation needs of it
-quorum         how the nodes vote
 knowledge      what resource agents do
 world          the state of the cluster, and what Pacemaker believes of it
 scheduler      asks Pacemaker's scheduler what it would do

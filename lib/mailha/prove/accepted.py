@@ -41,15 +41,14 @@ class FindingSelection:
     something that is not in the configuration.
     """
 
-    def __init__(self, configuration: ProvedConfiguration, accepted: Collection[Accepted],
-                 known: KnownFlaws | None) -> None:
+    def __init__(self, configuration: ProvedConfiguration, accepted: Collection[Accepted]) -> None:
         self._tops = {each.name: each.top for each in configuration.resources.values()}
         names = {*configuration.places, *self._tops, *self._tops.values()}
         for each in accepted:
             if each.about and each.about not in names:
                 raise Invalid(f"--ignore {each}: there is no {each.about} in the configuration")
         self._accepted = accepted
-        self._known = known
+        self.known: KnownFlaws | None = None
         self.used: set[Accepted] = set()
         self.dropped = 0
 
@@ -64,7 +63,7 @@ class FindingSelection:
             if all({each.about for each in by} & known for known in names):
                 self.used |= by
                 return False
-        if self._known is not None and self._known.has(finding):
+        if self.known is not None and self.known.has(finding):
             self.dropped += 1
             return False
         return True

@@ -12,15 +12,15 @@ from xml.etree.ElementTree import Element
 from mailha import errors
 from mailha.cluster import constraints
 from mailha.cluster.cib import (INFINITY, Cib, Resource, boolean, certain, every, is_zero,
-                                property_values, score)
+                                knows_new_names, property_values, score)
 from mailha.cluster.devices import (Device, devices, has_watchdog, hosts_of_map, levels,
                                     uses_watchdog)
-from mailha.cluster.stonith import fencing_disabled
+from mailha.cluster.quorum import Quorum
+from mailha.cluster.stonith import fencing_disabled, fencing_option
 from mailha.prove import bundles, knowledge, remote
-from mailha.prove.quorum import Quorum
 
 MOST_NODES, MOST_RESOURCES = 16, 100
-"""Beyond that a proof would take hours, and is refused at once."""
+"""Beyond that a proof would take hours, and is refused at once. Fence devices are resources."""
 
 _EQUAL = {"eq": True, "ne": False}
 
@@ -30,6 +30,14 @@ _RENAMED = ("enabled", "action", "timeout", "watchdog-timeout")
 
 class CannotBePlayed(errors.Failed):
     """The configuration is too large, or none."""
+
+
+def require_size(nodes: int, resources: int) -> None:
+    """Raise CannotBePlayed for a configuration that is too large."""
+    for count, most, what in (nodes, MOST_NODES, "nodes"), (resources, MOST_RESOURCES, "resources"):
+        if count > most:
+            raise CannotBePlayed(f"{count} {what} are too many: the limit is {most}",
+                                 remedy="prove independent parts of the configuration separately")
 
 
 @dataclass
@@ -96,14 +104,16 @@ class ProvedConfiguration:
     they are lost (SBD without a disk). levels: the fencing topology of each node, as lists.
     ignores_quorum: whether a node without a quorum goes on. forgets: whether time changes
     anything, as where a failure expires. tickets: of a geo cluster; they are taken for granted.
+    fencing_option: the property that switches fencing on. tie_breakers: see Quorum.
 
+    limited: False for a configuration with a remedy in it, which may exceed the limits.
     Raises CannotBePlayed.
     """
 
-    def __init__(self, cib: Element, quorum: Quorum) -> None:
+    def __init__(self, cib: Element, quorum: Quorum, *, limited: bool = True) -> None:
         self.cib = cib
         self.quorum = quorum
-        self.assumed: list[str] = []
+        self.assumed = list(quorum.notes)
         configuration = cib.find("configuration")
         if configuration is None:
             raise CannotBePlayed(f"there is no configuration in <{cib.tag}>",
@@ -114,7 +124,9 @@ class ProvedConfiguration:
         self._configuration = configuration
         self.assumed += [f"{name} is simulated as a clone, without its containers"
                          for name in bundles.unpack(configuration)]
+        self.fencing_option = fencing_option(Cib(configuration))
         self._thaw()
+        self._use_old_names()
         self._make_anonymous()
         self.model = Cib(configuration)
         self._enable()
@@ -123,15 +135,14 @@ class ProvedConfiguration:
         members = self.model.members()
         self.nodes = {node.name: node.identifier for node in members}
         self.remotes = remote.nodes(self.model)
+        if limited:
+            require_size(len(self.places), len(every(self.model)))
+        self.tie_breakers = quorum.tie_breakers(self.nodes)
         self.fencing = not fencing_disabled(self.model)[0]
         self.watched = {name for name in self.machines if has_watchdog(self.model, name)}
         self.levels = {name: levels(self.model, remote.described(self.model, name))
                        for name in self.places}
         self.resources = self._resources()
-        if len(self.places) > MOST_NODES or len(self.resources) > MOST_RESOURCES:
-            raise CannotBePlayed(
-                f"{len(self.places)} nodes and {len(self.resources)} resources are too many; "
-                f"{MOST_NODES} and {MOST_RESOURCES} are the most")
         self.ignores_quorum = property_values(self.model, "no-quorum-policy") == {"ignore"}
         self.start_failure_is_fatal = self._is_on("start-failure-is-fatal")
         self.forgets = any(each.tag == "date_expression" or each.get("name") == "failure-timeout"
@@ -157,10 +168,10 @@ class ProvedConfiguration:
     def needs_both(self) -> bool:
         """Whether one of two nodes switches itself off when it loses the other one.
 
-        So does SBD with neither a disk nor a third vote.
+        So does SBD with neither a disk, a third vote nor a tie breaker.
         """
         return bool(self.watched) and not self.devices and len(self.nodes) == 2 \
-            and not self.quorum.device_votes
+            and not self.quorum.device_votes and not self.tie_breakers
 
     @property
     def can_start(self) -> bool:
@@ -206,7 +217,7 @@ class ProvedConfiguration:
         """Put in the nodes that are meant, where the file names none."""
         if self.model.members():
             return
-        names = self.quorum.nodes or self._named_nodes()
+        names = list(self.quorum.nodes) or self._named_nodes()
         if len(names) < 2:
             names = [*names, *(name for name in ("alice", "bob") if name not in names)][:2]
             self.assumed.append(f"the nodes are {' and '.join(names)}, as the file names none")
@@ -245,8 +256,23 @@ class ProvedConfiguration:
                     self.assumed.append(f"{name}={value}{whose} is taken off again")
                 elif name in ("batch-limit", "dc-deadtime"):
                     attributes.remove(pair)
-                elif name in [f"fencing-{each}" for each in _RENAMED]:
-                    pair.set("name", name.replace("fencing", "stonith"))    # all releases know it
+
+    def _use_old_names(self) -> None:
+        """Give the options of fencing the names that all releases know.
+
+        Which name counts depends on the release of the cluster. If that is unknown, both stay.
+        """
+        pairs = [(attributes, pair) for attributes in self._part("crm_config")
+                 for pair in attributes]
+        given = {pair.get("name") for _, pair in pairs}
+        is_known = knows_new_names(Cib(self._configuration))
+        for new, old in ((f"fencing-{name}", f"stonith-{name}") for name in _RENAMED):
+            ignored = new if is_known is False else old if is_known and new in given else ""
+            for attributes, pair in pairs:
+                if pair.get("name") == ignored:
+                    attributes.remove(pair)
+                elif pair.get("name") == new:
+                    pair.set("name", old)
 
     def _enable(self) -> None:
         """Enable everything, where all is disabled until the whole cluster has been built."""

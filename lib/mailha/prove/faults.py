@@ -6,6 +6,7 @@ from __future__ import annotations
 from typing import Callable, Iterator, NamedTuple
 
 from mailha.cluster.fence_agents import CONTROLLER
+from mailha.cluster.quorum import HIGHEST, LOWEST
 from mailha.prove import fencing, knowledge
 from mailha.prove.configuration import ProvedConfiguration
 from mailha.prove.simulation import FAILED, ping_attribute, ping_value
@@ -187,7 +188,11 @@ def _cut(configuration: ProvedConfiguration, world: World, fault: Fault) -> bool
         return _disconnect(configuration, world, fault.what)
     if world.members() in ([], [fault.what]) or fault.what not in world.members():
         return False
-    world.seen[fault.what] = LOST
+    loser = fault.what
+    if loser == world.tie_breaker and len(world.members()) == world.expected == 2:
+        # It keeps the quorum, so what happens is decided on its side of the cut.
+        [loser] = set(world.members()) - {loser}
+    world.seen[loser] = LOST
     return True
 
 
@@ -209,6 +214,10 @@ def _black_out(configuration: ProvedConfiguration, world: World, fault: Fault) -
         world.power_off(node)
         world.forget(node, UNSEEN)
     world.boot(fault.what)
+    # Corosync takes the lowest or highest id from the last majority, and has not seen one yet.
+    is_listed = configuration.quorum.tie_breaker not in (LOWEST, HIGHEST) \
+        and fault.what in configuration.tie_breakers
+    world.tie_breaker = fault.what if is_listed else ""
     return True
 
 

@@ -7,6 +7,7 @@ import re
 from typing import Iterator
 
 from mailha.cluster.cib import is_zero, property_values
+from mailha.cluster.devices import shared_addresses
 from mailha.cluster.fence_agents import CONTROLLER, MANAGER, STORAGE
 from mailha.errors import listed
 from mailha.prove import fencing
@@ -23,6 +24,7 @@ def check(configuration: ProvedConfiguration) -> Iterator[Hazard]:
     """Return all that is found."""
     yield from _without_device(configuration)
     yield from _for_the_wrong_node(configuration)
+    yield from _with_one_address(configuration)
     if _shoots_the_majority(configuration):
         yield Hazard(SERVICE, MINORITY, "A node that loses sight of all others switches them off "
                      "and takes over, because no-quorum-policy=ignore lets one node act against "
@@ -75,6 +77,17 @@ def _for_the_wrong_node(configuration: ProvedConfiguration) -> Iterator[Hazard]:
                      "with the one node that it switches off", about=frozenset(wrong))
 
 
+def _with_one_address(configuration: ProvedConfiguration) -> Iterator[Hazard]:
+    """Find devices for different nodes that ask the same BMC."""
+    enabled = {device.name for device in configuration.devices}
+    for first, second, address in shared_addresses(configuration.model):
+        if {first, second} <= enabled:
+            yield Hazard(DATA, WRONG_NODE, f"{first} and {second} are for different nodes, and "
+                         f"both switch off the machine with the BMC at {address}: a node then "
+                         "counts as off while it lives on", "give each device the address of its "
+                         "own node's BMC", about=frozenset((first, second)))
+
+
 def _fixed_machine(device: SimulatedResource) -> str:
     """Return why a device switches off one machine only, whichever node Pacemaker asks for.
 
@@ -117,7 +130,8 @@ def _mutual(configuration: ProvedConfiguration) -> Hazard:
 
 def _both_may_die(configuration: ProvedConfiguration) -> bool:
     """Tell whether nothing makes one of two nodes the slower one."""
-    if len(configuration.nodes) != 2 or configuration.quorum.device_votes:
+    if len(configuration.nodes) != 2 or configuration.quorum.device_votes \
+            or configuration.tie_breakers and not configuration.ignores_quorum:
         return False
     delay = property_values(configuration.model, "priority-fencing-delay")
     if any(value and not is_zero(value) for value in delay) \

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from xml.etree import ElementTree
 
+from mailha.errors import printable
 from mailha.prove.proof import Proof
 
 
@@ -32,5 +33,10 @@ def document(report: Proof, name: str, error: str = "") -> str:
             failure = ElementTree.SubElement(
                 case, "failure", message="; ".join(message for message, _ in reasons))
             failure.text = "\n\n".join(text for _, text in reasons)
+    # XML has no way to write a control character, which the name of a file may have.
+    for element in suite.iter():
+        element.attrib = {key: printable(value) for key, value in element.items()}
+        if element.text:
+            element.text = "\n".join(map(printable, element.text.split("\n")))
     ElementTree.indent(suite)
     return ElementTree.tostring(suite, encoding="unicode", xml_declaration=True) + "\n"

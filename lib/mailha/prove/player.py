@@ -184,15 +184,15 @@ class Player:
         if case.struck and case.flaw.lost and case.flaw.severity == verdict.SERVICE \
                 and not world.doubled:
             until = verdict.what_helps(self._simulation, world, case.flaw.lost)
-        for change in remedies.candidates(case.flaw.cause, case.flaw.torn):
+        for change in remedies.candidates(self._configuration, case.flaw.cause, case.flaw.torn):
             altered = copy.deepcopy(self._configuration.cib)
             if not change.apply(altered, case.struck):
                 continue
-            other = Player(ProvedConfiguration(altered, self._configuration.quorum),
+            other = Player(ProvedConfiguration(altered, self._configuration.quorum, limited=False),
                            self._scheduler, self._now)
             if not other.is_hurt(case, self.start.serving(self._configuration)):
                 return Advice(until, change.words)
-        return Advice(until, remedies.OTHERWISE.get(case.flaw.cause, ""))
+        return Advice(until, remedies.otherwise(self._configuration, case.flaw.cause))
 
     def is_hurt(self, case: Case, wanted: set[str]) -> bool:
         """Tell whether the faults of a case still do any harm. wanted: what has to run before."""

@@ -7,12 +7,13 @@ import functools
 import math
 import os
 import time
-from concurrent.futures import ThreadPoolExecutor, as_completed
+from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
 from dataclasses import asdict, dataclass, field
 from typing import Any, Callable, Sequence, TypeVar
 from xml.etree.ElementTree import Element
 
 from mailha import errors
+from mailha.cluster.quorum import Quorum
 from mailha.errors import listed
 from mailha.node.commands import Children
 from mailha.prove import faults, rules, verdict
@@ -20,15 +21,17 @@ from mailha.prove.accepted import Accepted, FindingSelection, KnownFlaws
 from mailha.prove.configuration import ProvedConfiguration
 from mailha.prove.faults import Fault
 from mailha.prove.player import Advice, After, Case, Player
-from mailha.prove.quorum import Quorum
 from mailha.prove.scheduler import OutOfTime, Scheduler, SchedulerFailed
 from mailha.prove.world import World
 
 LIMIT = 300.0
 """Seconds after which no further fault is simulated."""
 
-Progress = Callable[[int, int], None]
-"""Called with the number of tasks that are done, and that of all."""
+Progress = Callable[[str], None]
+"""Called with the work that is under way and how far it is; with "" when that has ended."""
+
+TICK = 0.5
+"""Seconds between two reports of progress."""
 
 Result = TypeVar("Result")
 
@@ -94,11 +97,11 @@ class Proof:
 
 
 def prove(cib: Element, quorum: Quorum | None = None, *, double: bool = False, bmc_power: str = "",
-          limit: float = LIMIT, progress: Progress = lambda done, of: None,
+          limit: float = LIMIT, progress: Progress = lambda text: None,
           accepted: Sequence[Accepted] = (), than: Element | None = None) -> Proof:
     """Simulate every single fault of a configuration, and with `double` every pair of them.
 
-    cib: from mailha.prove.reading; it is changed. quorum: from mailha.prove.quorum. bmc_power:
+    cib: from mailha.prove.reading; it is changed. quorum: from mailha.cluster.quorum. bmc_power:
     whether controllers keep their power when their nodes lose it: "own", "shared", "" if unknown.
     limit: seconds for the faults; to look for remedies may take as long again. accepted: what is
     left out. than: another configuration, whose flaws are left out, too. Raises CannotBePlayed and
@@ -107,14 +110,14 @@ def prove(cib: Element, quorum: Quorum | None = None, *, double: bool = False, b
     began = time.monotonic()
     quorum = quorum or Quorum()
     examine = functools.partial(_examine, limit=limit, double=double, bmc_power=bmc_power)
-    known: KnownFlaws | None = None
+    # All that can be refused is refused before the first simulation.
+    configuration = ProvedConfiguration(cib, quorum)
+    selection = FindingSelection(configuration, accepted)
     if than is not None:
         older = ProvedConfiguration(than, quorum)
         with _Workers(older, int(time.time()), progress) as workers:
             _, cases, hazards = examine(workers, older)
-        known = KnownFlaws(older, [*cases, *hazards])
-    configuration = ProvedConfiguration(cib, quorum)
-    selection = FindingSelection(configuration, accepted, known)
+        selection.known = KnownFlaws(older, [*cases, *hazards])
     with _Workers(configuration, int(time.time()), progress) as workers:
         report, cases, hazards = examine(workers, configuration)
         report.findings = _findings(workers, time.monotonic() + limit,
@@ -131,12 +134,13 @@ def _examine(workers: _Workers, configuration: ProvedConfiguration, *, limit: fl
              bmc_power: str) -> tuple[Proof, list[Case], list[verdict.Hazard]]:
     """Simulate the faults, and return a report without findings, and what was found."""
     deadline = time.monotonic() + limit
-    start = workers.run(deadline, workers.player.begin, [()])[0]
+    start = workers.run("starting the cluster", deadline, workers.player.begin, [()])[0]
     if start is None:
         raise SchedulerFailed(f"{limit:g} s are not even enough to start everything",
                               remedy="give it more time")
     singles = list(faults.singles(configuration, start.world, bmc_power))
-    after = workers.run(deadline, workers.player.single, [(fault,) for fault in singles])
+    after = workers.run("single failures", deadline, workers.player.single,
+                        [(fault,) for fault in singles])
     known: dict[Fault, After] = {fault: each for fault, each in zip(singles, after) if each}
     report = Proof(len(known), starts=bool(start.world.serving(configuration)),
                    played=list(map(str, known)))
@@ -157,7 +161,8 @@ def _examine(workers: _Workers, configuration: ProvedConfiguration, *, limit: fl
     return report, cases, hazards
 
 
-def trace(cib: Element, quorum: Quorum, struck: Sequence[Fault]) -> list[tuple[str, list[str]]]:
+def trace(cib: Element, quorum: Quorum, struck: Sequence[Fault],
+          progress: Progress = lambda text: None) -> list[tuple[str, list[str]]]:
     """Return for each of these faults what it is, and step by step what happens after it.
 
     Raises CannotBePlayed and SchedulerFailed, errors.Failed for what is not in the configuration.
@@ -170,8 +175,8 @@ def trace(cib: Element, quorum: Quorum, struck: Sequence[Fault]) -> list[tuple[s
                 or fault.node and fault.node not in configuration.places:
             raise errors.Failed(f"{fault}: there is no such node or resource",
                                 remedy=f"there are {', '.join(known)}")
-    with _Workers(configuration, int(time.time()), lambda done, of: None) as workers:
-        return workers.run(math.inf, workers.player.trace, [(struck,)])[0] or []
+    with _Workers(configuration, int(time.time()), progress) as workers:
+        return workers.run("tracing", math.inf, workers.player.trace, [(struck,)])[0] or []
 
 
 def _doubles(workers: _Workers, deadline: float, start: After, singles: Sequence[Fault],
@@ -185,7 +190,7 @@ def _doubles(workers: _Workers, deadline: float, start: After, singles: Sequence
     for fault, after in known.items():
         if fault in singles and after.mark != start.mark and not after.world.doubled:
             firsts[after.mark] = fault      # of a group the last member, before which most starts
-    results = workers.run(deadline, workers.player.doubles, [
+    results = workers.run("double failures", deadline, workers.player.doubles, [
         (fault, known[fault].world, singles) for fault in firsts.values()])
     played = {mark: result for mark, result in zip(firsts, results) if result}
     played[start.mark] = len(singles), []
@@ -206,7 +211,7 @@ def _findings(workers: _Workers, deadline: float, cases: Sequence[Case],
     groups: dict[tuple[str, str, str], list[Case]] = {}
     for case in cases:
         groups.setdefault((case.flaw.severity, case.flaw.cause, case.flaw.only), []).append(case)
-    advice = workers.run(deadline, workers.player.advise,
+    advice = workers.run("remedies", deadline, workers.player.advise,
                          [(group[0],) for group in groups.values()])
     found = [ProofFinding(each.severity, each.cause, [], each.story, each.remedy, each.depends_on)
              for each in looked]
@@ -283,11 +288,12 @@ class _Workers:
         self._scheduler.deadline = 0.0      # whoever was interrupted does not want to wait
         self._pool.shutdown(wait=True, cancel_futures=True)
 
-    def run(self, deadline: float, function: Callable[..., Result],
+    def run(self, title: str, deadline: float, function: Callable[..., Result],
             tasks: Sequence[Sequence[Any]]) -> list[Result | None]:
         """Return the result of the function for the arguments of each task.
 
-        It is None for those that had no time until the deadline. Raises SchedulerFailed.
+        It is None for those that had no time until the deadline. title: for the progress.
+        Raises SchedulerFailed.
         """
         self._scheduler.deadline = deadline
 
@@ -298,9 +304,15 @@ class _Workers:
                 return None
 
         futures = [self._pool.submit(call, task) for task in tasks]
-        for done, future in enumerate(as_completed(futures), start=1):
-            future.result()
-            self._progress(done, len(tasks))
+        pending = set(futures)
+        try:
+            while pending:
+                self._progress(f"{title}: {len(tasks) - len(pending)} of {len(tasks)}")
+                done, pending = wait(pending, TICK, FIRST_EXCEPTION)
+                for future in done:
+                    future.result()
+        finally:
+            self._progress("")
         results = [future.result() for future in futures]
         self.late = self.late or None in results
         return results

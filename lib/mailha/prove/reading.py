@@ -10,6 +10,7 @@ import bz2
 import io
 import os
 import re
+import shlex
 import tempfile
 from typing import NamedTuple
 from xml.etree import ElementTree
@@ -17,11 +18,13 @@ from xml.etree.ElementTree import Element
 
 from mailha import errors
 from mailha.cluster.cib import document
+from mailha.node import typed
 from mailha.node.commands import ENVIRONMENT, ChildFailed, ChildMissing, Children
 from mailha.prove import crmsh, pcs, shell
+from mailha.prove.configuration import require_size
 
 LARGEST = 8 << 20
-"""Bytes that are read of a file."""
+"""Bytes in a file, also after it has been unpacked."""
 
 TIMEOUT = 60.0
 """Seconds for a tool of the cluster; crm has taken seven on a busy machine."""
@@ -74,6 +77,10 @@ def read(children: Children, *paths: str) -> Draft:
             if cib is not None:
                 raise errors.Failed(f"{path} is a whole configuration, which would replace the "
                                     "others", remedy="name it first")
+            if len(paths) == 1:     # a later file may delete resources
+                whole = document(data)
+                require_size(len(whole.findall(".//nodes/node")),
+                             len(whole.findall(".//resources//primitive")))
             data, older = _with_known_schema(children, data)
             notes += older
             if document(data).get("validate-with", "none") != "none":
@@ -94,6 +101,8 @@ def read(children: Children, *paths: str) -> Draft:
                                 "crmsh takes, and has no command of pcs or crm")
         if text.strip() or not is_script:
             text, dropped = crmsh.tidied(text)
+            require_size(*(len(re.findall(rf"^[ \t]*{word}\s", text, re.MULTILINE))
+                           for word in ("node", "primitive")))
             notes += dropped
             cib = _through_crmsh(children, path, text.encode(), cib)
     assert cib is not None
@@ -107,6 +116,9 @@ def _can_run(children: Children, path: str, text: str) -> None:
                             accept=range(256))
     except ChildMissing:
         return
+    except ChildFailed as error:
+        raise errors.Failed(f"the shell cannot read {path}: {error.reason}",
+                            remedy="look for commands that are nested too deeply") from None
     if done.code:
         said = done.stderr.decode("utf-8", "replace").strip().splitlines() or ["it is wrong"]
         raise errors.Failed(f"{path} is a script that the shell refuses: "
@@ -143,18 +155,13 @@ def _of_script(path: str, text: str, cib: Element, notes: list[str]) -> str:
 
 def _content(path: str) -> bytes:
     """Return what is in a file. Raises errors.Failed."""
-    try:
-        with open(0 if path == "-" else path, "rb", closefd=path != "-") as file:
-            data = file.read(LARGEST)
-    except OSError as error:
-        raise errors.Failed(f"cannot read {path}: {error.strerror}") from None
+    data = typed.load(path, LARGEST)
     if data.startswith(b"BZh"):     # as Pacemaker keeps what its scheduler was asked
         try:
-            data = bz2.BZ2File(io.BytesIO(data)).read(LARGEST)
+            data = bz2.BZ2File(io.BytesIO(data)).read(LARGEST + 1)
         except (OSError, EOFError) as error:
             raise errors.Failed(f"cannot unpack {path}: {error}") from None
-    if len(data) == LARGEST:
-        raise errors.Failed(f"{path} is no configuration: it has {LARGEST >> 20} MiB or more")
+    data = typed.normalize(typed.require_size(path, data, LARGEST))
     if not data.strip():
         raise errors.Failed(f"{path} is empty")
     return data
@@ -193,7 +200,7 @@ def _fits_schema(children: Children, path: str, data: bytes, *, of_newer: bool) 
                             remedy="run this command on a node of that cluster, or where "
                             "Pacemaker's tools are as new as there; no cluster has to run")
     raise errors.Failed(f"{path}{line} is not as Pacemaker's schema wants it: {found[2].strip()}",
-                        remedy=f"'crm_verify -V -x {path}' says more")
+                        remedy=f"'crm_verify -V -x {shlex.quote(path)}' says more")
 
 
 def parse(children: Children, data: bytes) -> Element:
@@ -248,7 +255,7 @@ def _through_crmsh(children: Children, path: str, data: bytes, over: Element) ->
     cib = parse(children, made)
     if cib.find(".//primitive") is None:
         raise errors.Failed(f"crm finds no resource in {path}",
-                            remedy=f"see what 'crm configure load update {path}' says")
+                            remedy=f"see what 'crm configure load update {shlex.quote(path)}' says")
     return cib
 
 

@@ -10,6 +10,7 @@ from xml.etree.ElementTree import Element
 from mailha.cluster.cib import INFINITY, boolean, score
 from mailha.cluster.fence_agents import STORAGE, method_of
 from mailha.prove import knowledge, verdict
+from mailha.prove.configuration import ProvedConfiguration
 from mailha.prove.faults import Fault
 from mailha.prove.reasons import PROMOTED_ONE
 
@@ -24,10 +25,22 @@ class Remedy(NamedTuple):
     apply: Callable[[Element, Sequence[Fault]], bool]
 
 
-def candidates(cause: str, torn: tuple[str, str] | None) -> Sequence[Remedy]:
+def candidates(configuration: ProvedConfiguration, cause: str, torn: tuple[str, str] | None
+               ) -> Sequence[Remedy]:
     """Return what may help against a cause, the cheapest first. torn: what had to be together."""
     tied = [_together(*torn), _together(*reversed(torn))] if torn else []
-    return [*tied, *_CHANGES.get(cause.partition(":")[0], ())]
+    fencing = _FENCING if configuration.fencing else _FENCING._replace(
+        words=f"fencing that works: {configuration.fencing_option}=true and a device for each node")
+    return [*tied, *(fencing if change is _FENCING else change
+                     for change in _CHANGES.get(cause.partition(":")[0], ()))]
+
+
+def otherwise(configuration: ProvedConfiguration, cause: str) -> str:
+    """Return what is to be said where no change of the configuration helps, "" for nothing."""
+    if cause == verdict.QUORUM and configuration.tie_breakers:
+        return "a quorum device in place of auto_tie_breaker, which lets only the half with " \
+            f"{configuration.tie_breakers[0]} go on"
+    return _OTHERWISE.get(cause, "")
 
 
 def _together(one: str, other: str) -> Remedy:
@@ -85,7 +98,7 @@ def _fence(cib: Element, struck: Sequence[Fault]) -> bool:
     properties = _below(_below(configuration, "crm_config"), "cluster_property_set")
     properties.set("id", properties.get("id", "prove-options"))
     for pair in [each for group in configuration.findall("crm_config/*") for each in group
-                 if each.get("name") in ("stonith-enabled", "fencing-enabled")]:
+                 if each.get("name") == "stonith-enabled"]:
         pair.set("value", "true")
     for pretender in cib.iter("primitive"):
         method = method_of(pretender.get("type", ""))
@@ -240,7 +253,7 @@ def _pair(attributes: Element, name: str, value: str) -> None:
     ElementTree.SubElement(attributes, "nvpair", id=f"prove-{name}", name=name, value=value)
 
 
-_FENCING = Remedy("fencing that works: stonith-enabled=true and a device for each node", _fence)
+_FENCING = Remedy("a fence device for each node that really switches it off", _fence)
 _POWER = Remedy("a fence device that cuts the power, such as a BMC or a power strip: the present "
                 "one takes only the disks away, and the node runs on", _cut_power)
 _PRIMARY = Remedy("a colocation with the promoted instance, and an order that first promotes it: "
@@ -276,7 +289,7 @@ _CHANGES: dict[str, Sequence[Remedy]] = {
     verdict.AWAY: (_FORGIVEN, _PREFERRED, _PRIMARY, _FENCING),
     verdict.FAILBACK: (*_STICKY, _LESS_WANTED, _STUCK)}
 
-OTHERWISE = {
+_OTHERWISE = {
     verdict.QUORUM: "two_node: 1 in corosync.conf for a pair, else a third vote (a quorum device)",
     verdict.WATCHDOG: "a quorum device, or SBD with a shared disk",
     verdict.WITNESS: "watch the quorum device, and repair it before the next fault: "
@@ -287,4 +300,3 @@ OTHERWISE = {
     verdict.NEVER: "'crm_simulate -s -x FILE' shows the scores that keep it from each node",
     verdict.COLD: 'if you are certain that the other one is off, "pcs quorum unblock", or '
                   '"corosync-cmapctl -s quorum.cancel_wait_for_all u8 1"'}
-"""What is to be said where no change of the configuration helps."""

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from typing import Iterator, Sequence
 
 from mailha.errors import listed
@@ -30,15 +31,19 @@ def check(configuration: ProvedConfiguration, start: World, ignored: Sequence[st
     for (name, node), constraint in sorted(configuration.forbidden.items()):
         if constraint.startswith(("cli-ban-", "cli-standby-")):
             yield Hazard(SERVICE, LEFT_OVER, f"{name} never goes to {node}: a command that moved "
-                         f"it has left the constraint {constraint}",
-                         f'"crm_resource --clear --resource {name}"', about=frozenset((name,)))
+                         f"it has left the constraint {constraint}", _clear(name),
+                         about=frozenset((name,)))
     for wish in configuration.model.elements("rsc_location"):
         name, node = wish.get("rsc", ""), wish.get("node", "")
         if str(wish.get("id")).startswith("cli-prefer-") \
                 and (name, node) not in configuration.forbidden:
             yield Hazard(HINT, LEFT_OVER, f"{name} always returns to {node}: a command "
-                         f"that moved it has left the constraint {wish.get('id')}",
-                         f'"crm_resource --clear --resource {name}"', about=frozenset((name,)))
+                         f"that moved it has left the constraint {wish.get('id')}", _clear(name),
+                         about=frozenset((name,)))
+
+
+def _clear(resource: str) -> str:
+    return f'"crm_resource --clear --resource {shlex.quote(resource)}"'
 
 
 def _twice(configuration: ProvedConfiguration, start: World) -> Iterator[Hazard]:

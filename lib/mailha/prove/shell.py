@@ -26,6 +26,7 @@ _PIECE = re.compile(
 _INSIDE = re.compile(
     r"""\\(?P<escaped>[$`"\\\n]) |""" + _VARIABLE + r"""| (?P<plain>\\|\$|[^\\$`]+)""",
     re.VERBOSE | re.DOTALL)
+_LINE_END = re.compile(r"[ \t]*(#.*)?\n")
 _ASSIGNMENT = re.compile(r"([A-Za-z_]\w*)=(.*)", re.DOTALL)
 
 _LOOPS = ("for", "while", "until", "select")
@@ -33,8 +34,8 @@ _STRUCTURE = ("if", "then", "else", "elif", "fi", "do", "done", "{", "}", "!", "
               "time", "function", "export", "local", "readonly", "sudo", "env", "exec", "command")
 """Words before a command that do not change what is read of it."""
 
-_MOST, _DEEPEST = 10000, 50
-"""Commands that a script may lead to, and functions that may call each other."""
+_MOST, _DEEPEST, _LONGEST = 10000, 50, 1 << 16
+"""Commands that a script may lead to, levels of functions and loops, characters in a word."""
 
 UNKNOWN = "\0"
 """Begins and ends the name of what only a running shell could know."""
@@ -119,6 +120,10 @@ def _tokens(script: str) -> Iterator[_Token]:
             place = piece.end()
         if place == start:
             raise errors.Failed(f"line {line}: a quotation mark has no end")
+        if script[start:place] in ("\\ ", "\\\t") and _LINE_END.match(script, place):
+            raise errors.Failed(f"line {line}: a blank follows the backslash, so the command does "
+                                "not continue on the next line", remedy="end the line with the "
+                                "backslash")
         if not redirected:
             yield _Token(script[start:place], line)
         elif document in ("<<", "<<-"):
@@ -135,10 +140,14 @@ class _Reader:
         self._known: dict[str, str] = {}
         self._functions: dict[str, list[_Token]] = {}
         self._arguments: list[str] = []
-        self._depth = self._line = 0
+        self._depth = self._nesting = self._steps = self._line = 0
 
     def follow(self, tokens: list[_Token]) -> None:
         """Note the commands of these tokens."""
+        if self._nesting > _DEEPEST and tokens:
+            raise errors.Failed(f"line {tokens[0].line}: the script never ends, or has more than "
+                                f"{_DEEPEST} levels of functions and loops")
+        self._nesting += 1
         place = 0
         while place < len(tokens):
             end = next((number for number in range(place, len(tokens)) if tokens[number].operator),
@@ -163,6 +172,7 @@ class _Reader:
                 self._do(words)
                 place = end
             place += 1
+        self._nesting -= 1
 
     def _loop(self, words: list[_Token], tokens: list[_Token], place: int) -> int:
         """Follow a loop once for each value, and return where it ends. place: after its head."""
@@ -198,6 +208,10 @@ class _Reader:
     def _do(self, words: list[_Token]) -> None:
         """Note one command, follow a function, or note the variables that are set."""
         assigned = {}
+        self._steps += bool(words)
+        if self._steps > _MOST:
+            raise errors.Failed(f"line {words[0].line}: the script never ends, or leads to more "
+                                f"than {_MOST} commands")
         while words and (assignment := _ASSIGNMENT.fullmatch(words[0].text)):
             assigned[assignment[1]] = " ".join(self._expanded(assignment[2]))
             words = words[1:]
@@ -207,8 +221,6 @@ class _Reader:
                                 else f"{UNKNOWN}${name}{UNKNOWN}"
                                 for name, value in assigned.items()})
             return
-        if len(self.found) >= _MOST or self._depth > _DEEPEST:
-            raise errors.Failed(f"line {words[0].line}: the script never ends")
         if not self._depth:
             self._line = words[0].line
         values = [value for word in words for value in self._expanded(word.text)]
@@ -234,6 +246,8 @@ class _Reader:
             else:
                 made += self._value(piece)
                 split = split or bool(piece["braced"] or piece["name"])
+            if len(made) > _LONGEST:
+                raise errors.Failed(f"the value of {word[:40]} has more than {_LONGEST} characters")
         return made.split() if split else [made]
 
     def _value(self, piece: re.Match[str]) -> str:

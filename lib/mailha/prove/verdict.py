@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import shlex
 from typing import NamedTuple, Sequence
 
 from mailha.errors import listed
@@ -213,7 +214,8 @@ def _unwatched(configuration: ProvedConfiguration, start: World, fault: Fault) -
 def _until(configuration: ProvedConfiguration, world: World, node: str) -> str:
     """Return how long a node keeps what another one has, as the end of a sentence."""
     if world.seen[node] != LOST or configuration.ignores_quorum \
-            or configuration.quorum.reached(1, len(configuration.nodes), device=False):
+            or configuration.quorum.reached(1, len(configuration.nodes), device=False,
+                                            wins_tie=node == world.tie_breaker):
         return ""
     return f", until {node} notices that it has lost the quorum; for good if it hangs"
 
@@ -365,7 +367,7 @@ def what_helps(simulation: Simulation, world: World, lost: frozenset[str]) -> st
             _do(simulation.configuration, tried, step)
             simulation.settle(tried)
         if lost <= tried.serving(simulation.configuration):
-            return HELP["+".join(steps)].format(lost=off[0] if off else "NODE")
+            return HELP["+".join(steps)].format(lost=shlex.quote(off[0]) if off else "NODE")
     return HELP[NOTHING]
 
 

@@ -116,7 +116,8 @@ class World:
     device_votes: whether the quorum device answers. expected: how many nodes are to vote. log: what
     has happened, for people. stopped: what was interrupted since. doubled: what has become active
     twice. known: the same before any fault, which is told once. reason: why it goes no further.
-    remotes: the nodes without a vote, see ProvedConfiguration.
+    remotes: the nodes without a vote, see ProvedConfiguration. tie_breaker: the node whose half
+    keeps the quorum, "" for none.
     """
 
     now: int
@@ -139,6 +140,7 @@ class World:
     known: tuple[Double, ...] = ()
     reason: str = ""
     remotes: Mapping[str, str] = field(default_factory=dict)
+    tie_breaker: str = ""
 
     def copy(self) -> World:
         """Return another world that is the same, in which nothing has happened yet."""
@@ -148,7 +150,7 @@ class World:
             dict(self.history), dict(self.active), dict(self.monitors), set(self.no_start),
             set(self.no_stop), set(self.dead), set(self.dark), set(self.apart),
             self.device_votes, self.expected, doubled=list(self.doubled), known=self.known,
-            reason=self.reason, remotes=self.remotes)
+            reason=self.reason, remotes=self.remotes, tie_breaker=self.tie_breaker)
 
     def members(self) -> list[str]:
         """Return the nodes that run and see each other, without the remote ones."""
@@ -273,7 +275,7 @@ class World:
                 frozenset(self.active.items()), frozenset(self.no_stop),
                 frozenset((groups.get(name, name), node) for name, node in self.no_start),
                 frozenset(self.dead), frozenset(self.dark), frozenset(self.apart),
-                self.device_votes, self.expected)
+                self.device_votes, self.expected, self.tie_breaker)
 
 
 def without_failures(attributes: Mapping[str, str]) -> dict[str, str]:
@@ -287,7 +289,8 @@ def new(configuration: ProvedConfiguration, now: int) -> World:
     nodes, remotes = configuration.nodes, configuration.remotes
     return World(now, {node: node in configuration.machines for node in configuration.places},
                  {**dict.fromkeys(nodes, MEMBER), **dict.fromkeys(remotes, REMOTE)},
-                 {node: {} for node in configuration.places}, expected=len(nodes), remotes=remotes)
+                 {node: {} for node in configuration.places}, expected=len(nodes), remotes=remotes,
+                 tie_breaker=next(iter(configuration.tie_breakers), ""))
 
 
 def has_quorum(configuration: ProvedConfiguration, world: World) -> bool:
@@ -296,15 +299,23 @@ def has_quorum(configuration: ProvedConfiguration, world: World) -> bool:
         return False
     if LOST in world.seen.values() and configuration.needs_both:
         return False
-    members = len(world.members())
-    return configuration.quorum.reached(members, max(members, world.expected),
-                                        device=world.device_votes)
+    members = world.members()
+    return configuration.quorum.reached(len(members), max(len(members), world.expected),
+                                        device=world.device_votes,
+                                        wins_tie=world.tie_breaker in members)
 
 
 def count_anew(configuration: ProvedConfiguration, world: World) -> None:
-    """Let Corosync expect only the votes of those that are left, some time after a loss."""
-    if configuration.quorum.last_man_standing and has_quorum(configuration, world):
-        world.expected = len(world.members())
+    """Let Corosync expect only the votes of those that are left, some time after a loss.
+
+    The tie breaker is one of them from then on.
+    """
+    if not has_quorum(configuration, world):
+        return
+    members = world.members()
+    world.tie_breaker = next((node for node in configuration.tie_breakers if node in members), "")
+    if configuration.quorum.last_man_standing:
+        world.expected = len(members)
 
 
 def cib(configuration: ProvedConfiguration, world: World) -> str:

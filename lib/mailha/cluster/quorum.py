@@ -1,0 +1,131 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""How the nodes vote, as Corosync's configuration says."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field
+from typing import Mapping
+
+from mailha import errors
+from mailha.node import typed
+
+_LINE = re.compile(r"(\w[\w-]*)\s*\{|(\})|([\w.-]+)\s*:(.*)")
+
+LOWEST, HIGHEST = "lowest", "highest"
+"""Values of auto_tie_breaker_node. Any other one is a list of node ids."""
+
+
+@dataclass
+class Quorum:
+    """Who may go on alone.
+
+    two_node: one of two may. wait_for_all: a node that has just booted waits until it has seen all.
+    last_man_standing: whether the votes are counted anew some time after a loss. device_votes: of a
+    quorum device, 0 without one. nodes: the id of each named node, "" if it has none. tie_breaker:
+    auto_tie_breaker_node, "" without auto_tie_breaker. known: whether it was read, and not assumed.
+    notes: where Corosync would read the file differently, in sentences without an end.
+    """
+
+    two_node: bool = True
+    wait_for_all: bool = True
+    last_man_standing: bool = False
+    device_votes: int = 0
+    nodes: dict[str, str] = field(default_factory=dict)
+    tie_breaker: str = ""
+    known: bool = False
+    notes: list[str] = field(default_factory=list)
+
+    def reached(self, members: int, nodes: int, *, device: bool, wins_tie: bool = False) -> bool:
+        """Tell whether so many of the nodes may go on.
+
+        device: whether they have its votes. wins_tie: whether the tie breaker is among them.
+        """
+        if nodes == 2 and self.two_node and not self.device_votes:
+            return members > 0
+        votes = members + (self.device_votes if device else 0)
+        return 2 * votes > nodes + self.device_votes or wins_tie and 2 * votes == nodes
+
+    def tie_breakers(self, nodes: Mapping[str, str]) -> list[str]:
+        """Return the nodes that can break a tie; the first of the last membership does it.
+
+        nodes: the id of each node in the CIB, which counts where corosync.conf has none.
+        """
+        ids = {name: self.nodes.get(name) or number for name, number in nodes.items()}
+        names = {int(number): name for name, number in ids.items() if number.isdecimal()}
+        order = sorted(names, reverse=self.tie_breaker == HIGHEST) \
+            if self.tie_breaker in (LOWEST, HIGHEST) else _ids(self.tie_breaker)
+        return [names[number] for number in order if number in names]
+
+
+def parse(text: str) -> Quorum:
+    """Return what corosync.conf says of votes. Raises errors.Failed if it says nothing."""
+    said, nodes, notes = _settings(text)
+    if "quorum.provider" not in said:
+        raise errors.Failed("the file has no section 'quorum' with a provider",
+                            remedy="give the file corosync.conf of the cluster")
+    two_node = said.get("quorum.two_node") == "1"
+    wait_for_all = said.get("quorum.wait_for_all", str(int(two_node))) == "1"
+    votes = 0
+    if "quorum.device.model" in said:
+        # By its default algorithm a device has one vote; with "lms" as many as let one node go on.
+        least = len(nodes) - 1 if said.get("quorum.device.net.algorithm") == "lms" else 1
+        given = said.get("quorum.device.votes", "")
+        votes = int(given) if given.isdecimal() else max(1, least)
+    tie_breaker = ""
+    if said.get("quorum.auto_tie_breaker") == "1":
+        tie_breaker = said.get("quorum.auto_tie_breaker_node", LOWEST)
+        if tie_breaker not in (LOWEST, HIGHEST) and not _ids(tie_breaker):
+            notes.append("auto_tie_breaker is off, because auto_tie_breaker_node is neither "
+                         f"{LOWEST}, {HIGHEST} nor a list of node ids")
+            tie_breaker = ""
+        elif len(nodes) % 2 and not wait_for_all:
+            notes.append("auto_tie_breaker is off, because an odd number of nodes needs "
+                         "wait_for_all for it")
+            tie_breaker = ""
+        elif two_node:
+            notes.append("two_node is off, because auto_tie_breaker overrides it")
+            two_node = False
+    return Quorum(two_node, wait_for_all, said.get("quorum.last_man_standing") == "1", votes,
+                  {node["name"]: node.get("nodeid", "") for node in nodes if "name" in node},
+                  tie_breaker, known=True, notes=notes)
+
+
+def parse_or_assume(text: str) -> Quorum:
+    """Return the same, or the usual votes of a pair if the text says nothing."""
+    try:
+        return parse(text)
+    except errors.Failed:
+        return Quorum()
+
+
+def _settings(text: str) -> tuple[dict[str, str], list[dict[str, str]], list[str]]:
+    """Return the values by their dotted names, those of each node, and notes on the syntax."""
+    section: list[str] = []
+    said: dict[str, str] = {}
+    nodes: list[dict[str, str]] = []
+    notes: list[str] = []
+    for number, line in enumerate(text.splitlines(), 1):
+        clean = typed.value(line)
+        match = _LINE.fullmatch(clean)
+        if not match:
+            continue
+        if clean != line.strip() and section[:1] in (["quorum"], ["nodelist"]):
+            notes = notes or [f"line {number} of corosync.conf is read without its quotes or "
+                              "comment, although Corosync does not remove them"]
+        if match[1]:
+            section.append(match[1])
+            if section == ["nodelist", "node"]:
+                nodes.append({})
+        elif match[2]:
+            section[-1:] = []
+        elif section == ["nodelist", "node"]:
+            nodes[-1][match[3]] = match[4].strip()
+        else:
+            said[".".join([*section, match[3]])] = match[4].strip()
+    return said, nodes, notes
+
+
+def _ids(text: str) -> list[int]:
+    """Return the node ids at the beginning of a text. Corosync stops at anything else."""
+    return [int(word) for word in re.split(r"[^\d\s]", text)[0].split()]
