@@ -248,7 +248,7 @@ def test_ordinary_clusters_are_left_alone(resources, more):
     ("not-installed", "alice has no cyrus-imapd.service", {
         "alice": facts("alice", units={"imapd": [
             UnitFacts("cyrus-imapd.service", "not-found", "inactive", "", True)]})}),
-    ("not-running", "'imapd' runs on no node: it is broken", {"seen": status(
+    ("not-running", "'imapd' runs on no node: it has failed on bob: it is broken", {"seen": status(
         active="", more='<failures><failure op_key="imapd_start_0" node="bob" exitcode="1" '
                         'exitreason="it is broken"/></failures>')}),
     ("degraded", "'guard' on bob says that it is degraded: no fencing", {"seen": status(
@@ -275,6 +275,8 @@ def test_ordinary_clusters_are_left_alone(resources, more):
     ("not-seen", "'imapd' may run on bob", {"seen": status(online=["alice"], maintenance="bob")}),
     # Corosync
     ("two-node", "does not say 'two_node: 1'", {"corosync": COROSYNC.replace("two_node: 1", "")}),
+    ("two-node", "has 'auto_tie_breaker: 1'", {
+        "corosync": COROSYNC.replace("two_node: 1", "two_node: 1\nauto_tie_breaker: 1")}),
     ("one-link", "has one link", {"corosync": COROSYNC.replace("ring1_addr", "#")}),
     ("link-down", "link 1 does not work: node 2 is disconnected", {
         "links": "LINK ID 0 udp\n\tstatus:\n\t\tnodeid:          2:\tconnected\nLINK ID 1 udp\n"
@@ -409,6 +411,59 @@ def test_a_resource_that_was_started_again_is_no_longer_degraded(start, degraded
         </node_history><failures><failure op_key="imapd_monitor_30000" node="bob" exitcode="190"
         call="54" exitreason="no logins"/></failures>""")))
     assert ("degraded" in answer) == degraded
+
+
+def about_resources(shown, **how):
+    """Return what is said about the mail server, by the name of the rule."""
+    return {each.check: each for each in services.examine(situation(seen=recorded(shown), **how))
+            if each.found.startswith("'imapd'")}
+
+
+def test_a_repaired_warning_does_not_come_back():
+    assert not about_resources("repaired-and-restarted")
+    assert "degraded" not in about_resources("repaired-in-maintenance", **MODE)
+
+
+def test_a_monitor_that_maintenance_has_ended_for_good_is_reported():
+    finding = about_resources("repaired-after-maintenance")["degraded"]
+    assert "has no monitor result since" in finding.found
+    assert finding.remedy == "crm_resource --cleanup -r imapd"
+
+
+def test_a_node_does_not_get_the_old_reason_of_the_other_one():
+    assert about_resources("degraded-on-both")["degraded"].found == \
+        "'imapd' on alice says that it is degraded: reason of alice"
+
+
+STOPPED = meta("target-role", "Stopped")
+
+
+@pytest.mark.parametrize("shown, how, level, words, remedy", [
+    ("all-in-standby", {}, "critical", "no node: alice and bob are in standby",
+     "crm_standby --node alice --delete"),
+    ("all-in-standby", {"options": properties(stop_all_resources="true")}, "critical",
+     "stop-all-resources is on", "crm_attribute --name stop-all-resources --delete"),
+    ("all-in-standby", {"resources": MAIL.replace(GUARD, STOPPED + GUARD)}, "note",
+     "as the administrator wants it", "crm_resource -r mail --meta --delete-parameter target-role"),
+    ("all-in-standby", {"resources": group(primitive("lib", "ocf:x:y", meta=STOPPED), CYRUS)},
+     "critical", "it needs 'lib', which the administrator has stopped",
+     "crm_resource -r lib --meta --delete-parameter target-role"),
+    ("disk-fails-everywhere", {}, "critical", "'lib' has failed on alice: no disk on alice; 'lib' "
+     "has failed on bob: no disk on bob",
+     "when the cause is removed: crm_resource --cleanup -r lib")])
+def test_cleanup_was_advised_for_all_that_does_not_run(shown, how, level, words, remedy):
+    """Each of these has old failures of the mail server, which are not the cause."""
+    [finding] = about_resources(shown, **how).values()
+    assert finding.found.endswith(words) and (finding.level, finding.remedy) == (level, remedy)
+
+
+def test_postfix_that_follows_a_stopped_group_is_stopped_on_purpose():
+    where = situation(MAIL.replace(GUARD, STOPPED + GUARD) + primitive("mta", "ocf:mailha:postfix"),
+                      constraints='<rsc_colocation id="c" rsc="mta" with-rsc="ip" '
+                                  'score="INFINITY"/>', seen=status(active=""))
+    [finding] = [each for each in services.examine(where) if each.found.startswith("'mta'")]
+    assert (finding.check, finding.remedy) == (
+        "stopped", "crm_resource -r mail --meta --delete-parameter target-role")
 
 
 @pytest.mark.parametrize("name, may_be_off", [("imapd", True), ("guard", False)])

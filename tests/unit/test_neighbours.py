@@ -95,7 +95,7 @@ def test_a_cluster_that_setup_has_made_is_settled_by_it():
     made = MAIL + "".join(primitive(name, "ocf:x:y") for name in ("cyrus_ip", "cyrus_config"))
     where = situation(made, alice=facts("alice", neighbours={}),
                       bob=facts("bob", neighbours={"x.service": Neighbour(True, True)}))
-    assert found(where)["neighbour"].remedy == "mailha setup"
+    assert found(where)["neighbour"].remedy.startswith("mailha setup, and let it convert the pair")
 
 
 def test_installed_on_both_and_started_on_one():

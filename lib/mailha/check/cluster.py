@@ -43,7 +43,7 @@ class Situation:
     @property
     def votes(self) -> quorum.Quorum:
         """How the nodes vote."""
-        return quorum.parse_or_assume(self.corosync)
+        return quorum.parse_partial(self.corosync)
 
 
 def is_on(cib: Cib, name: str) -> bool:

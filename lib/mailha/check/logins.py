@@ -6,6 +6,7 @@ from __future__ import annotations
 import hashlib
 import os
 import re
+import shlex
 from dataclasses import dataclass, field
 from typing import Iterable, Iterator, Mapping
 
@@ -89,24 +90,26 @@ def examine(logins: Mapping[str, Logins]) -> Iterator[Finding]:
                 "passwords-unread", WARNING,
                 f"passwords were changed in {each.unread} of {node}, and Cyrus reads {each.sasldb}",
                 "New users cannot log in, and deleted ones still can.",
-                f"ln -sf {each.sasldb} {each.unread}; then make those changes again: saslpasswd2 "
-                + (f"-u {each.realm} " if each.realm else "") + "-c NAME", node)
+                f"ln -sf {shlex.join([each.sasldb, each.unread])}; then make those changes again: "
+                "saslpasswd2 " + (f"-u {shlex.quote(each.realm)} " if each.realm else "")
+                + "-c NAME", node)
         if each.strange:
             yield Finding(
                 "passwords-unread", WARNING,
                 f"{listed(each.strange)} can log in under the name {node} alone, and Cyrus asks "
                 f"for {each.realm}", "Their passwords are refused.",
-                f"saslpasswd2 -u {each.realm} -c {each.strange[0]}", node)
+                shlex.join(["saslpasswd2", "-u", each.realm, "-c", each.strange[0]]), node)
     yield from _numbers(logins)
     asking = {node: each.users for node, each in logins.items() if each.users is not None}
     for node, users in asking.items():
         others = {name for other, known in asking.items() if other != node for name in known}
         missing = sorted(others - set(users))
         if missing:
+            first = shlex.quote(missing[0])
             yield Finding(
                 "user-missing", WARNING, f"{listed(missing)} can log in on the other node, and "
                 f"not on {node}", "After a failover they get no mail.", "make them there, too: "
-                f"useradd -M -s /usr/sbin/nologin {missing[0]}; passwd {missing[0]}", node)
+                f"useradd -M -s /usr/sbin/nologin {first}; passwd {first}", node)
     everybody = sorted({name for each in asking.values() for name in each})
     differing = [name for name in everybody
                  if _differ([each[name] for each in asking.values() if name in each])]
@@ -114,7 +117,7 @@ def examine(logins: Mapping[str, Logins]) -> Iterator[Finding]:
         yield Finding(
             "user-password", NOTE, f"the password of {listed(differing)} was changed on one node "
             "alone", "The new one is refused after a failover.",
-            "change it there, too: passwd " + differing[0])
+            "change it there, too: passwd " + shlex.quote(differing[0]))
 
 
 def _numbers(logins: Mapping[str, Logins]) -> Iterator[Finding]:
@@ -123,11 +126,12 @@ def _numbers(logins: Mapping[str, Logins]) -> Iterator[Finding]:
     differing = [name for name in sorted({name for each in known for name in each})
                  if len({each[name] for each in known if name in each}) > 1]
     if differing:
+        first = shlex.quote(differing[0])
         yield Finding("user-number", WARNING,
                       f"{listed(differing)} {'has' if len(differing) == 1 else 'have'} another "
                       "number on each node", "After a failover they cannot open their mail.",
-                      f"on the node without the mail: usermod --uid N {differing[0]}, with the "
-                      f"number that 'id -u {differing[0]}' shows on the other one")
+                      f"on the node without the mail: usermod --uid N {first}, with the "
+                      f"number that 'id -u {first}' shows on the other one")
 
 
 def _differ(passwords: list[list[str]]) -> bool:

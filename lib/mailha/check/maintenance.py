@@ -7,6 +7,7 @@ shows that mail nowhere. Maintenance can be set for the cluster, for a node, or 
 
 from __future__ import annotations
 
+import shlex
 from typing import Iterator
 
 from mailha.check.cluster import Situation, is_on
@@ -28,7 +29,7 @@ def examine(found: Situation) -> Iterator[Finding]:
         if node not in status.watched and node not in status.standby:
             yield Finding("node-standby", WARNING, f"{node} is in maintenance",
                           "Pacemaker recovers nothing there.",
-                          f"crm_attribute --node {node} --name maintenance --delete")
+                          f"crm_attribute --node {shlex.quote(node)} --name maintenance --delete")
     everything = is_on(found.cib, MODE)
     if everything:
         yield Finding(MODE, WARNING, f"{MODE} is on, so Pacemaker recovers nothing",
@@ -41,7 +42,7 @@ def examine(found: Situation) -> Iterator[Finding]:
             continue
         if settings:
             remedy = _after(unseen(found, name), "; ".join(
-                _removal(found.cib, resource, each) for each in settings))
+                removal(found.cib, resource, each) for each in settings))
         elif name in status.unmanaged and not everything \
                 and status.places[name] <= set(status.watched):
             # Pacemaker has given it up by itself, as after a stop that failed.
@@ -86,7 +87,7 @@ def _settings(resource: Resource) -> list[str]:
             if any(value and boolean(value) is wanted for value in resource.meta(name))]
 
 
-def _removal(cib: Cib, resource: Resource, setting: str) -> str:
+def removal(cib: Cib, resource: Resource, setting: str) -> str:
     """Return the command that deletes a meta-attribute where a resource has it from."""
     for holder in (resource.identifier, *reversed(resource.containers)):
         element = cib.by_id(holder)

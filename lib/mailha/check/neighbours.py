@@ -73,6 +73,10 @@ BY_HAND = ("start it there, too, or let the cluster run it; if it is to be on on
            f"write its name into {STAYS} on both")
 """How a difference is settled in a cluster that `mailha setup` has made, and in others."""
 
+BY_CONVERSION = ("mailha setup, and let it convert the pair ('convert: yes'); if it is to be on "
+                 f"one node alone, write its name into {STAYS} on both")
+"""What setup can do for a pair that does not move its whole site."""
+
 _PLURAL = {"runs": "run", "starts at boot": "start at boot", "has jobs": "have jobs"}
 
 
@@ -148,7 +152,7 @@ def examine(neighbours: Mapping[str, Mapping[str, Neighbour]], known: Collection
                 yield Finding("neighbour", WARNING,
                               f"{', '.join(names)} {does} on {home} and not on {node}",
                               f"After a failover to {node} users miss what that does.",
-                              remedy, home if remedy == BY_SETUP else node)
+                              *((BY_CONVERSION, home) if remedy == BY_SETUP else (remedy, node)))
 
 
 def _own(cib: Cib) -> list[str]:

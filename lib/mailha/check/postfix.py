@@ -89,6 +89,8 @@ def examine(cib: Cib, neighbours: Mapping[str, Mapping[str, Neighbour]], known: 
     It is silent about a Postfix that only sends the node's own letters, and about one that is to
     stay: known has the names of those. neighbours: by node. homes: the nodes with mail.
     """
+    remedy = BY_SETUP if len(cib.members()) == 2 else \
+        "add a resource of ocf:mailha:postfix: 'man ocf_mailha_postfix'"
     for home in homes:
         units = outside(neighbours.get(home, {}))
         if not units or not set(units).isdisjoint(known) or place(cib) is None:
@@ -97,7 +99,7 @@ def examine(cib: Cib, neighbours: Mapping[str, Mapping[str, Neighbour]], known: 
         if all(others):
             yield Finding("postfix", NOTE, f"Postfix on {home} does not move with the mail",
                           "Letters that it has accepted and not delivered yet stay on a dead node "
-                          "until that is repaired.", BY_SETUP, home)
+                          "until that is repaired.", remedy, home)
         else:
             yield Finding("postfix", WARNING, f"Postfix on {home} does not move with the mail",
-                          "After a failover no letter arrives.", BY_SETUP, home)
+                          "After a failover no letter arrives.", remedy, home)

@@ -4,22 +4,20 @@
 from __future__ import annotations
 
 import re
+import shlex
 from typing import Iterator
 from xml.etree.ElementTree import Element
 
-from mailha.check import maintenance
+from mailha.check import maintenance, outages
 from mailha.check.cluster import Situation, broken_links, is_on
 from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
-from mailha.cluster.cib import every, property_values
-from mailha.cluster.pacemaker import DEGRADED
+from mailha.cluster.cib import Resource, every, property_values
+from mailha.cluster.pacemaker import DEGRADED, Failure
 from mailha.products import in_cluster
 
 BOUNCES = "It has no mailboxes there, and returns all mail that reaches it."
 
 NO_TAKEOVER = "When the active node dies, nothing takes over."
-
-HARD = ("2", "3", "4", "5")
-"""Exit codes after one of which Pacemaker starts a resource on that node no more."""
 
 LONG_START = 60.0
 """Seconds after which a start is worth a warning. A shorter one is part of an ordinary move."""
@@ -53,7 +51,7 @@ def _nodes(found: Situation) -> Iterator[Finding]:
                           "systemctl start corosync pacemaker", name)
         elif name in found.status.standby:
             yield Finding("node-standby", WARNING, f"{name} is in standby", NO_TAKEOVER,
-                          f"crm_standby --node {name} --delete")
+                          outages.leave_standby(name))
     services = [each.identifier for each in every(found.cib)
                 if not each.agent.startswith("stonith:")]
     for name, node in found.status.worn_out:
@@ -63,7 +61,7 @@ def _nodes(found: Situation) -> Iterator[Finding]:
                           "there", NO_TAKEOVER,
                           f"when the cause is removed: crm_resource --cleanup -r {name}")
     for each in found.status.failures:
-        if each.code in HARD and each.resource in services \
+        if each.code in outages.HARD and each.resource in services \
                 and (each.resource, each.node) not in found.status.worn_out \
                 and each.node not in found.status.places.get(each.resource, ()):
             yield Finding("failed-too-often", WARNING, f"'{each.resource}' may not start on "
@@ -72,8 +70,7 @@ def _nodes(found: Situation) -> Iterator[Finding]:
     if is_on(found.cib, "stop-all-resources"):
         yield Finding("stop-all-resources", WARNING,
                       "stop-all-resources is on, so Pacemaker runs nothing",
-                      "Whatever dies now stays dead.",
-                      "crm_attribute --name stop-all-resources --delete")
+                      "Whatever dies now stays dead.", outages.RESUME)
 
 
 def _resources(found: Situation) -> Iterator[Finding]:
@@ -81,13 +78,10 @@ def _resources(found: Situation) -> Iterator[Finding]:
     managed = in_cluster(found.cib)
     for resource in every(found.cib):
         name = resource.identifier
-        failures = [each for each in found.status.failures if each.resource == name]
-        reasons = [each.reason for each in failures if each.reason]
-        said = f": {reasons[-1]}" if reasons else ""
         places = sorted(found.status.places.get(name, ()))
         hidden = maintenance.unseen(found, name)
-        cleanup = f"when the cause is removed: crm_resource --cleanup -r {name}"
-        degraded = [each for each in failures if each.code in DEGRADED and each.node in places]
+        degraded = [each for each in found.status.failures
+                    if each.resource == name and each.code in DEGRADED and each.node in places]
         if name in managed and len(places) > 1:
             yield Finding("active-twice", CRITICAL,
                           f"'{name}' is active on {' and '.join(places)}",
@@ -104,24 +98,31 @@ def _resources(found: Situation) -> Iterator[Finding]:
                           "Nobody gets mail. It starts elsewhere when that node is off for sure.",
                           "see 'man mailha', A node and its BMC are both without power")
         elif name in managed and not places and name not in found.status.changing:
-            if resource.is_stopped:
-                yield Finding("stopped", NOTE, f"'{name}' is stopped, as somebody wanted it",
-                              "Nobody gets mail.", f"crm_resource -r {name} --meta "
-                              "--delete-parameter target-role")
-            else:
-                yield Finding("not-running", CRITICAL, f"'{name}' runs on no node{said}",
-                              "Nobody gets mail.", cleanup)
+            yield outages.explain(found, resource)
         elif name in managed and places and found.status.starting.get(name, 0) >= LONG_START:
             yield Finding("starting", WARNING, f"'{name}' has been starting on {places[0]} for "
                           f"{found.status.starting[name]:.0f} s",
                           "Users may get no mail until it has started.",
                           "let it go on; 'journalctl -e' shows what it waits for", places[0])
-        elif degraded:
-            yield Finding("degraded", WARNING,
-                          f"'{name}' on {degraded[-1].node} says that it is degraded{said}",
-                          "The next failover may go wrong." if resource.agent in _FOR_A_FAILOVER
-                          else "Users may get no mail, and Pacemaker does nothing about it.",
-                          cleanup)
+        elif degraded and (degraded[-1].is_monitored or name not in found.status.unmanaged):
+            yield _degraded(resource, degraded[-1])
+
+
+def _degraded(resource: Resource, failure: Failure) -> Finding:
+    """Return the finding for a resource whose monitor has said that it is degraded."""
+    what = f"'{failure.resource}' on {failure.node}"
+    said = failure.reason and f": {failure.reason}"
+    cleanup = f"crm_resource --cleanup -r {failure.resource}"
+    if not failure.is_monitored:
+        return Finding("degraded", WARNING, f"{what} has no monitor result since it was "
+                       f"degraded{said}", "After maintenance Pacemaker does not start such a "
+                       "monitor again, so a failure goes unnoticed.", cleanup)
+    why = "The next failover may go wrong." if resource.agent in _FOR_A_FAILOVER \
+        else "Users may get no mail, and Pacemaker does nothing about it."
+    if failure.since:       # Pacemaker keeps the first reason while the exit code stays
+        why += f" The reason is that of {failure.since}; the journal has the latest."
+    return Finding("degraded", WARNING, f"{what} says that it is degraded{said}", why,
+                   f"when the cause is removed: {cleanup}")
 
 
 def _units(found: Situation) -> Iterator[Finding]:
@@ -136,7 +137,7 @@ def _units(found: Situation) -> Iterator[Finding]:
             if masked:
                 yield Finding("masked", WARNING, f"{', '.join(masked)} is masked on {node}",
                               f"The cluster cannot start it there, so nothing moves to {node}.",
-                              f"systemctl unmask {' '.join(masked)}", node)
+                              f"systemctl unmask {shlex.join(masked)}", node)
             if node in maintenance.places(found, name) or name in found.status.changing:
                 continue
             running = [each.name for each in units if each.active in ("active", "activating")]
@@ -144,7 +145,7 @@ def _units(found: Situation) -> Iterator[Finding]:
             if running:
                 yield Finding("runs-outside", CRITICAL,
                               f"{', '.join(running)} runs on {node}, and '{name}' does not",
-                              BOUNCES, f"systemctl stop {' '.join(running)}", node)
+                              BOUNCES, f"systemctl stop {shlex.join(running)}", node)
             if free:
                 enabled = [each.name for each in units if each.at_boot == "enabled"
                            and each.name in free]
@@ -152,7 +153,7 @@ def _units(found: Situation) -> Iterator[Finding]:
                     "unguarded", WARNING,
                     f"{', '.join(free)} can be started on {node} without the cluster"
                     + (", and is at each boot" if enabled else ""), BOUNCES,
-                    (f"systemctl disable {' '.join(enabled)}; and " if enabled else "")
+                    (f"systemctl disable {shlex.join(enabled)}; and " if enabled else "")
                     + _guard_for(found, name, free[0]), node)
 
 
@@ -163,7 +164,7 @@ def _guard_for(found: Situation, resource: str, unit: str) -> str:
         return f"mailha guards on {resource}"
     directory = in_cluster(found.cib)[resource].directories[0]
     return (f"write AssertPathIsMountPoint={directory} below [Unit] with "
-            f"'systemctl edit {unit}'")
+            f"'systemctl edit {shlex.quote(unit)}'")
 
 
 def _constraints(found: Situation) -> Iterator[Finding]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import time
-from typing import NamedTuple, Sequence
+from typing import Iterator, NamedTuple, Sequence
 from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
 
@@ -73,13 +73,20 @@ _CHANGING = ("Starting", "Stopping", "Migrating", "Promoting", "Demoting")
 
 
 class Failure(NamedTuple):
-    """A failed action that nobody has cleaned up. code: the agent's exit code."""
+    """A failed action that nobody has cleaned up.
+
+    code: the agent's exit code. since: when it began, as crm_mon prints it. is_monitored: False
+    for a degraded state whose monitor may have been cancelled. Pacemaker 2.1.5 cancels it for
+    maintenance, and does not start it again.
+    """
 
     resource: str
     node: str
     action: str
     code: str
     reason: str
+    since: str = ""
+    is_monitored: bool = True
 
 
 class Status:
@@ -113,8 +120,7 @@ class Status:
                 self.watched.append(name)
             if _number(node, "resources_running"):
                 self.occupied.append(name)
-        self.failures = [found for each in answer.iter("failure") for found in [_failure(each)]
-                         if not _is_over(found, each.get("call", ""), answer)]
+        self.failures = list(_failures(answer))
         reasons = {each.resource: each.reason for each in self.failures}
         self.places: dict[str, set[str]] = {}
         self.failed: dict[str, str] = {}
@@ -157,27 +163,33 @@ def _starting(answer: Element) -> dict[str, float]:
             for began in [_moment(each.get("last-rc-change", ""))] if now and began}
 
 
-def _is_over(failure: Failure, call: str, answer: Element) -> bool:
-    """Tell whether a later run of the same monitor has found nothing degraded any more, or the
-    resource has been started again since.
+def _failures(answer: Element) -> Iterator[Failure]:
+    """Yield the failures that crm_mon shows, without the degraded states that have ended.
 
-    Pacemaker shows it until somebody cleans up. answer: all that crm_mon shows.
+    Pacemaker shows those until they are cleaned up. One has ended when the same monitor has
+    succeeded since, or the resource has been stopped or started.
     """
-    if failure.code not in DEGRADED:
-        return False
-    history = [
-        operation for node in answer.findall("node_history/node")
-        if node.get("name") == failure.node for resource in node.findall("resource_history")
-        if resource.get("id") == failure.resource
-        for operation in resource.findall("operation_history")]
-    if call.isdigit() and any(
-            operation.get("task") == "start" and operation.get("call", "").isdigit()
-            and int(operation.get("call", "")) > int(call) for operation in history):
-        return True
-    when, is_well = max(((_moment(operation.get("last-rc-change", "")), operation.get("rc") == "0")
-                         for operation in history if operation.get("call") == call),
-                        default=(0.0, False))
-    return is_well and when > 0
+    for element in answer.iter("failure"):
+        failure = _failure(element)
+        if failure.code not in DEGRADED:
+            yield failure
+            continue
+        history = [
+            operation for node in answer.findall("node_history/node")
+            if node.get("name") == failure.node for resource in node.findall("resource_history")
+            if resource.get("id") == failure.resource for operation in resource]
+        call = _number(element, "call")
+        interval = element.get("op_key", "").rpartition("_")[2] + "ms"
+        monitors = [operation for operation in history if operation.get("interval") == interval]
+        latest = max(monitors, default=None, key=lambda operation: (
+            _number(operation, "call"), _moment(operation.get("last-rc-change", "")),
+            operation.get("rc") != "0"))
+        if latest is not None and latest.get("rc") == "0" and _number(latest, "call") >= call:
+            continue
+        if not any(operation.get("task") in ("start", "stop") and _number(operation, "call") > call
+                   for operation in history):
+            # A monitor that runs has an entry of its own next to that of the failure.
+            yield failure._replace(is_monitored=len(monitors) != 1)
 
 
 def _moment(text: str) -> float:
@@ -198,7 +210,7 @@ def _failure(element: Element) -> Failure:
             ("&amp;", "&"):
         reason = reason.replace(escaped, character)
     return Failure(key[0], element.get("node", ""), (key[1:2] or [""])[0],
-                   element.get("exitcode", ""), reason)
+                   element.get("exitcode", ""), reason, element.get("last-rc-change", ""))
 
 
 def _number(element: Element, name: str) -> float:

@@ -60,10 +60,16 @@ class Quorum:
 
 def parse(text: str) -> Quorum:
     """Return what corosync.conf says of votes. Raises errors.Failed if it says nothing."""
-    said, nodes, notes = _settings(text)
-    if "quorum.provider" not in said:
+    votes = parse_partial(text)
+    if not votes.known:
         raise errors.Failed("the file has no section 'quorum' with a provider",
                             remedy="give the file corosync.conf of the cluster")
+    return votes
+
+
+def parse_partial(text: str) -> Quorum:
+    """Return the same for any text. What is missing has Corosync's default."""
+    said, nodes, notes = _settings(text)
     two_node = said.get("quorum.two_node") == "1"
     wait_for_all = said.get("quorum.wait_for_all", str(int(two_node))) == "1"
     votes = 0
@@ -88,15 +94,7 @@ def parse(text: str) -> Quorum:
             two_node = False
     return Quorum(two_node, wait_for_all, said.get("quorum.last_man_standing") == "1", votes,
                   {node["name"]: node.get("nodeid", "") for node in nodes if "name" in node},
-                  tie_breaker, known=True, notes=notes)
-
-
-def parse_or_assume(text: str) -> Quorum:
-    """Return the same, or the usual votes of a pair if the text says nothing."""
-    try:
-        return parse(text)
-    except errors.Failed:
-        return Quorum()
+                  tie_breaker, known="quorum.provider" in said, notes=notes)
 
 
 def _settings(text: str) -> tuple[dict[str, str], list[dict[str, str]], list[str]]:

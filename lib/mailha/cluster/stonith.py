@@ -224,7 +224,7 @@ def _only_watchdogs(machine: Machine, cib: Cib) -> list[errors.Degraded]:
     (sbd-cluster.c: "requires both nodes present"), unless the survivor is the tie breaker.
     """
     try:
-        votes = quorum.parse_or_assume(typed.decode(machine.files.read(COROSYNC)))
+        votes = quorum.parse_partial(typed.decode(machine.files.read(COROSYNC)))
     except (OSError, errors.MailhaError):
         return []
     if len(cib.members()) != 2 or votes.device_votes:
