@@ -55,8 +55,9 @@ def hypervisor(lab):  # noqa: F811
 
 
 def test_virtual_machines_are_switched_off_by_proxmox(lab, hypervisor):  # noqa: F811
-    given = [["what switches", "proxmox"], ["host on which .* alice", "one"],
-             ["host on which", "two"], ["Proxmox cluster", HERE], ["Login name", "fencing@pve"],
+    given = [["what switches", "proxmox"], ["address of the host", HERE],
+             ["host on which .* alice", "one"], ["^host on which", "two"],
+             ["Login name", "fencing@pve"],
              ["machine alice .VMID", "101"], ["machine bob .VMID", "102"]]
     first = answer(lab, *given)
     assert "when a host dies together with its" in " ".join(first.stdout.split())

@@ -53,9 +53,20 @@ def test_an_update_and_the_old_answers_change_nothing(lab):
     before = sh(lab, "alice", f"{MAIL}; {CONFIGURATION}")
     done = set_up_unattended(lab)
     assert done.returncode == 0 and "Dovecot is set up in this cluster" in words(done)
+    assert "ignored" not in done.stderr
     assert sh(lab, "alice", f"{MAIL}; {CONFIGURATION}") == before
     letter_arrives(lab, "updated", ANNA, ANNA, PASSWORD)
     assert check(lab, "alice").returncode == 0
+
+
+def test_no_new_answer_is_ignored_in_silence(lab):
+    for recipient in ("first@example.com", "second@example.com"):
+        done = set_up_unattended(lab, f"tell: {recipient}", "address: 192.0.2.77")
+        assert done.returncode == 0 and "the answer 'address' is ignored" in done.stderr
+        alerts = sh(lab, "bob", "cibadmin --query --scope alerts")
+        assert alerts.count("<recipient") == 1 and recipient in alerts
+    sh(lab, "alice", "cibadmin --delete --xml-text '<alert id=\"mailha_alert\"/>'; "
+       "postsuper -d ALL")
 
 
 def test_the_conversion_adds_resources_and_ends_with_a_switchover(lab):

@@ -248,12 +248,50 @@ def test_kvm_hosts_are_asked_with_a_key_that_both_machines_have(site):
 
 
 def test_a_cloud_has_no_address_and_its_region_is_asked_for(site):
-    site.install("fence_aws", metadata("region", required=("action", "plug", "region")))
+    site.install("fence_aws", metadata("region", "secret_key", "filter", "skipShutdown", "username",
+                                       required=("action", "plug")))
     for node, plug in (("alice", "i-1"), ("bob", "i-2")):
         site.belongs(node, plug, "")
     found = site.set_up("fencing: fence_aws\nfence-region: eu-west-1\nhost.alice: a\nhost.bob: b\n"
-                        "fence-plug.alice: i-1\nfence-plug.bob: i-2\n")
-    assert found["bob"][0].parameters == {"region": "eu-west-1"}
+                        "fence-plug.alice: i-1\nfence-plug.bob: i-2\nfence-skipShutdown: 1\n"
+                        "fence-secret_key: s3cret\nfence-regoin: x\n")
+    assert found["bob"][0].parameters == {"region": "eu-west-1", "skipShutdown": "1"}
+    assert "fence-secret_key is ignored: a secret" in site.said
+    assert "fence-regoin is ignored: fence_aws has no such" in site.said
+    assert b"s3cret" not in site.machine.files.read(questions.REMEMBERED)
+
+
+def test_an_optional_user_name_is_asked_for(site, monkeypatch):
+    site.install("fence_ilo4", metadata("ip", "username", "password_script", required=("action",)))
+    for node, ip in (("alice", "192.0.2.101"), ("bob", "192.0.2.102")):
+        site.belongs(node, "", ip)
+    monkeypatch.setattr("sys.stdin", io.StringIO("fence_ilo4\nfencer\n192.0.2.101\n192.0.2.102\n"))
+    monkeypatch.setattr(questions, "secret", lambda prompt, otherwise: "s3cret")
+    assert site.questions().choose()["bob"][0].parameters["username"] == "fencer"
+
+
+def test_each_virtual_machine_is_switched_off_through_its_own_host(site):
+    site.install("fence_pve")
+    site.belongs("bob", "102", "192.0.2.10")
+    found = site.questions(PROXMOX + "fence-ip.bob: 192.0.2.10\n").choose()
+    assert [device.place for [device] in found.values()] == ["192.0.2.9 101", "192.0.2.10 102"]
+    assert "during a backup" in site.said and "through one host" not in site.said
+    site.questions(PROXMOX + "fence-ip.bob: 192.0.2.9\n").choose()
+    assert "through one host" in site.said
+
+
+def test_fence_pve_never_takes_the_node_for_the_host():
+    by_name = setup_offer("fence_pve")
+    assert devices.parse(HYPERVISOR, by_name).given["pve_node_auto"] == "1"
+    with pytest.raises(errors.Failed, match="install fence-agents 4.11 or later"):
+        devices.parse(metadata("nodename"), by_name)
+
+
+def test_quotes_around_a_password_are_named_when_the_device_fails(site):
+    site.install("fence_pve")
+    with pytest.raises(errors.Failed):
+        site.questions(PROXMOX.replace("101", "999")).choose()
+    assert "quotes and '#' in fence-password count as a part of the password" in site.said
 
 
 def test_who_has_nothing_that_fences_learns_what_to_get_and_nothing_is_changed(site, monkeypatch):
@@ -329,6 +367,8 @@ def test_a_bmc_is_compared_with_the_machine_in_every_order_of_bytes():
 @pytest.mark.parametrize("text, trouble", [
     (metadata("snmp_version"), "shows its password to every user"),
     (metadata(required=("ip", "api_key")), "wants the secret 'api_key'"),
+    (metadata(required=("apikey",)), "wants the secret 'apikey'"),
+    (metadata(required=("clientSecret",)), "wants the secret 'clientSecret'"),
     ("no XML", "does not say what it needs")])
 def test_an_agent_that_would_show_a_secret_is_refused(text, trouble):
     with pytest.raises(errors.Failed, match=trouble):

@@ -39,7 +39,7 @@ def saved(request, tmp_path):
 
 
 def test_answers_with_a_byte_order_mark_are_read(saved):
-    assert questions.load(saved("other: bob\n# the SAN\ndisk: /dev/san\n")) == {
+    assert questions.load(saved("---\nother: bob\n# the SAN\ndisk: /dev/san\n")) == {
         "other": "bob", "disk": "/dev/san"}
 
 

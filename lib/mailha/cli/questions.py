@@ -94,6 +94,10 @@ class Questions:
         """Return the answer of an earlier call, "" if there is none."""
         return self._known.get(name, "")
 
+    def proposed(self, name: str) -> str:
+        """Return the answer in the file of --answers, or else that of an earlier call, or ""."""
+        return (self._given or {}).get(name.lower()) or self.known(name)
+
     def given(self, prefix: str) -> dict[str, str]:
         """Return the answers in the file of --answers whose names begin so, by the rest of it."""
         return {name[len(prefix):]: answer for name, answer in (self._given or {}).items()
@@ -248,7 +252,7 @@ def parse(text: str) -> dict[str, str]:
 def _lines(text: str) -> Iterator[tuple[int, str, str]]:
     """Yield number, name and answer of each line that is no comment. Raises errors.Failed."""
     for number, line in enumerate(text.splitlines(), 1):
-        if line.strip() and not line.lstrip().startswith("#"):
+        if line.strip() not in ("", "---") and not line.lstrip().startswith("#"):   # as in YAML
             match = re.fullmatch(r"\s*([a-z0-9_.@/\\-]+):\s*(.*?)\s*", line, re.IGNORECASE)
             if match is None:
                 raise errors.Failed(f"line {number} of the answers is not 'name: answer'",

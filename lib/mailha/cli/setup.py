@@ -62,8 +62,8 @@ The file of --answers has lines "name: answer":
   bmc-system.NODE  where one BMC has several machines: which it is, as in
                    /redfish/v1/Systems/1
   fence-NAME       with anything but BMCs: what the agent needs to know, such as
-                   fence-ip, fence-username and fence-password; with libvirt
-                   fence-ip.NODE, the host of a virtual machine
+                   fence-ip, fence-username, fence-password or fence-region; with
+                   proxmox and libvirt fence-ip.NODE, the host of a virtual machine
   fence-plug.NODE  the outlet or the virtual machine of a machine
   host.NODE        the host on which a virtual machine runs
   disk             disk for the mail, which both machines see; or drbd
@@ -198,6 +198,9 @@ class Setup:
     def run(self) -> None:
         """Go from what is there to a cluster with the whole site. Raises errors.MailhaError."""
         is_running = self._has_mail()
+        if is_running:
+            setup_running.compare_answers(self._terminal, self._ask, self._here,
+                                          dry_run=self._dry_run)
         if is_running and not self._machine.files.exists(KEY) and not self._has_work():
             return
         both = [self._here, self._other()]
@@ -260,15 +263,15 @@ class Setup:
                   "'mailha drill' proves it.")
         try:
             site = model.read(self._here)
-        except errors.Failed:
-            return False        # no pair that setup could change
+        except errors.Failed as error:
+            self._say(f"Setup changes nothing here: {error}.")
+            return False
         if not extend.is_whole(running, site) and setup_running.offer_conversion(
                 self._terminal, self._ask, site):
             return True
         # Where the other node lets nobody in yet, it has not been compared.
         return any(finding.remedy == BY_SETUP or finding.check == nodes.NOT_COMPARED
-                   for finding in examine.examine(self._machine, [], login=True).findings
-                   if extend.is_whole(running, site) or finding.check != "neighbour") \
+                   for finding in examine.examine(self._machine, [], login=True).findings) \
             or setup_running.is_answered(self._ask, site)
 
     # A new pair
@@ -437,7 +440,8 @@ def _pair(both: Sequence[SiteNode]) -> Pair:
     site = model.read(both[0])
     for active, standby in (both, both[::-1]):
         if active.name.lower() == site.active.partition(".")[0].lower():
-            return Pair(site, active, standby)
+            # Where the lists of the nodes differ, that of the active node is right.
+            return Pair(site if active is both[0] else model.read(active), active, standby)
     raise errors.Failed("it cannot be said on which node the mail runs",
                         remedy="'mailha check' may know why")
 

@@ -13,12 +13,12 @@ from mailha.cluster.fence_agents import (BMC, KEY, MANAGER, POWER, SETUP_OFFERS,
                                          method_of, setup_offer)
 from mailha.node.machine import Machine
 from mailha.site import devices
-from mailha.site.devices import BMC_PASSWORD, PASSWORD, FencingDevice
+from mailha.site.devices import BMC_PASSWORD, PASSWORD, AgentNeeds, FencingDevice
 from mailha.site.node import SiteNode, Unreachable
 from mailha.steps import bmc, fencing
 
 NONE = "none"
-"""The answer of who has nothing that switches a machine off."""
+"""The answer where nothing switches a machine off, and for a parameter that is left out."""
 
 NOTHING = """\
 without a device that switches a machine off there is no cluster: two machines that lose sight of \
@@ -28,6 +28,10 @@ GET_ONE = """\
 servers: enable the BMC (iDRAC, iLO, XClarity...), which most have, and connect its network port; \
 or buy a switched power strip (APC, Raritan). Virtual machines: ask for a user at Proxmox or \
 vCenter who may switch these two. Then call 'mailha setup' again"""
+
+LOCKED = """\
+Proxmox refuses to stop a virtual machine that is locked, as it is during a backup or a snapshot. \
+If the active node fails then, the mail waits until the lock is gone."""
 
 _USUAL = {"vmware": "vmware", "kvm": "proxmox", "qemu": "proxmox"}
 """By what `systemd-detect-virt` says of a virtual machine, what mostly runs it."""
@@ -164,14 +168,15 @@ class FencingQuestions:
         method = method_of(offer.agent)
         if method.kind == MANAGER and not tried:
             self._unprotected()
+        if offer.agent == "fence_pve" and not tried:
+            self._terminal.say(LOCKED)
         most = 2 if method.kind == POWER else 1
         shared = ""
         if "ip" in needs.asked and not offer.apart:
             two = ", or two for servers with two power supplies" if most > 1 else ""
             shared = self._ask.ask("fence-ip", f"{needs.asked['ip'].text}{two}", settled=tried,
                                    check=lambda text: _trouble_with(self._hosts[0], text, most))
-        common = {name: self._ask.ask(f"fence-{name}", asked.text, asked.default, settled=tried)
-                  for name, asked in needs.asked.items() if name != "ip"}
+        common = self._parameters(offer.agent, needs, tried)
         if "password_script" in needs.given:
             self._password("fence-password", PASSWORD)
         if needs.given.get("identity_file") == KEY and not tried:
@@ -180,8 +185,10 @@ class FencingQuestions:
             self._terminal.line(devices.share_key(self._hosts))
         found: Fences = {}
         for host, by in (self._hosts, self._hosts[::-1]):
+            what = f"the host on which {host.name} runs" if method.kind == MANAGER else \
+                f"what switches {host.name} off"
             own = self._ask.ask(
-                f"fence-ip.{host.name}", f"address of what switches {host.name} off",
+                f"fence-ip.{host.name}", f"address of {what}", self._ask.proposed("fence-ip"),
                 settled=tried, check=lambda text: _trouble_with(by, text, 1)) if offer.apart else ""
             # A cloud has no address of its own.
             addresses = (own or shared).split() or [""]
@@ -202,7 +209,39 @@ class FencingQuestions:
         if method.kind == POWER and " " not in shared:
             self._terminal.warn("both machines hang on one power strip: when it fails, both are "
                                 "without power")
+        places = {several[0].parameters.get("ip") for several in found.values()}
+        runs_on = {self._ask.known(f"host.{name}") for name in found}
+        if offer.apart and method.kind == MANAGER and len(places) < len(runs_on):
+            self._terminal.warn("both machines are switched off through one host, so neither can "
+                                "be while that host is down; answer fence-ip.NODE with the host "
+                                "of each")
         return found
+
+    def _parameters(self, agent: str, needs: AgentNeeds, tried: bool) -> dict[str, str]:
+        """Return the parameters that are the same for both machines, but for the address."""
+        parameters = {}
+        for name, asked in needs.asked.items():
+            if name == "ip":
+                continue
+            if asked.is_required:
+                parameters[name] = self._ask.ask(f"fence-{name}", asked.text, asked.default,
+                                                 settled=tried)
+                continue
+            answer = self._ask.ask(f"fence-{name}", f"{asked.text}; or '{NONE}'",
+                                   asked.default or NONE, settled=tried)
+            if answer not in (NONE, asked.default):
+                parameters[name] = answer
+        further = {name.lower(): name for name in needs.further}
+        used = {"ip", "plug", "password", *map(str.lower, needs.asked)}
+        for name, answer in self._ask.given("fence-").items():
+            if name in further:
+                parameters.update({further[name]: answer} if answer else {})
+            elif name.partition(".")[0] not in used and needs.given.get(name) != answer:
+                why = "a secret must not be in the cluster's configuration" \
+                    if name in map(str.lower, needs.secrets) else "setup sets it itself" \
+                    if name in needs.given else f"{agent} has no such parameter"
+                self._terminal.warn(f"the answer fence-{name} is ignored: {why}")
+        return parameters
 
     def _unprotected(self) -> None:
         """Say what two virtual machines are not protected from, by the hosts that they run on."""

@@ -3,20 +3,25 @@
 
 from __future__ import annotations
 
+from typing import Iterator
+
 from mailha import errors
 from mailha.check import node as facts
 from mailha.check import postfix as postfix_check
 from mailha.check.neighbours import STAYS
 from mailha.cli import setup_screen
-from mailha.cli.questions import Questions
+from mailha.cli.questions import YES, Questions
 from mailha.cli.terminal import Terminal
 from mailha.cluster.cib import Cib
+from mailha.node import typed
 from mailha.operations import extend, preflight
 from mailha.products import mail_servers, of_resource
 from mailha.site import model
+from mailha.site.devices import BMC_PASSWORD, PASSWORD
 from mailha.site.inventory import Inventory
 from mailha.site.model import Pair, Site
-from mailha.steps import configuration, packages, runner, users
+from mailha.site.node import SiteNode
+from mailha.steps import alerts, configuration, packages, runner, users
 from mailha.steps.postfix import AddPostfix
 
 CONVERT, POSTFIX = "convert", "postfix"
@@ -27,6 +32,67 @@ def title(running: Cib) -> str:
     """Return the name of the mail server of a cluster, for the beginning of a sentence."""
     product = of_resource(mail_servers(running)[0])
     return product.name if product else "The mail server"
+
+
+def compare_answers(terminal: Terminal, questions: Questions, node: SiteNode, *, dry_run: bool
+                    ) -> None:
+    """Apply the address for alerts in a file of answers, and report the answers without effect.
+
+    Raises errors.Failed.
+    """
+    if not questions.is_unattended:
+        return
+    try:
+        site = model.read(node)
+    except errors.Failed:
+        return      # not a pair; the caller says so
+    answers = questions.given("")
+    for name, why in _ignored(answers, site, node):
+        terminal.warn(f"the answer '{name}' is ignored: {why}")
+    recipient = answers.get(alerts.ANSWER) or alerts.NOBODY
+    step = alerts.SetRecipient(node, site, recipient)
+    if recipient == alerts.NOBODY or step.done():
+        return
+    questions.require_right(alerts.ANSWER, lambda _, text: alerts.trouble(node, text))
+    if dry_run or not questions.agree("load", step.title):
+        runner.show([step], terminal.line)
+    else:
+        runner.run([step], terminal.line)
+
+
+def _ignored(answers: dict[str, str], site: Site, node: SiteNode) -> Iterator[tuple[str, str]]:
+    """Yield name and reason of each answer that the pair does not fulfil, and setup cannot."""
+    fixed = "setup does not change that in a running pair"
+    present = {"address": {site.ip}}
+    for target, devices in site.fencing.items():
+        name = target.partition(".")[0].lower()
+        addresses = {device.parameters.get("ip", "") for device in devices}
+        present.update({f"bmc.{name}": addresses, f"fence-ip.{name}": addresses,
+                        f"fence-plug.{name}": {device.plug for device in devices}})
+        for device in devices:
+            present.setdefault("bmc-user", set()).add(device.parameters.get("username", ""))
+            for parameter, value in device.parameters.items():
+                present.setdefault(f"fence-{parameter.lower()}", set()).add(value)
+    for name, values in present.items():
+        answer = answers.get(name, "")
+        if answer not in values and not set(answer.split()) <= values:
+            yield name, f"the cluster has {' and '.join(sorted(values - {''})) or 'none'}; {fixed}"
+    if answers.get("disk") and (answers["disk"] == "drbd") != bool(site.mirror):
+        yield "disk", f"the mail is on {site.volumes[0].device}; {fixed}"
+    for name, program in ("bmc-password", BMC_PASSWORD), ("fence-password", PASSWORD):
+        if answers.get(name) and node.ask(program) not in ("", answers[name]):
+            yield name, f"{program} has another password; edit it on both nodes"
+    if answers.get(alerts.ANSWER) == alerts.NOBODY and site.recipient:
+        yield alerts.ANSWER, f"alerts go to {site.recipient}; to end that, delete the alert " \
+            f"{model.ALERT} with crm or pcs"
+    if site.contents.group or answers.get(CONVERT, "").lower() in YES:
+        return
+    staying = typed.names(node.ask(f"cat {STAYS}").lower())
+    for name, answer in answers.items():
+        if name in (setup_screen.MACHINE, setup_screen.MOVE) \
+                and answer not in ("", setup_screen.NOTHING) or answer == setup_screen.STAYS \
+                and name.removeprefix(setup_screen.EARLIER) not in (name, *staying):
+            yield name, f"it needs '{CONVERT}: yes'; {STAYS} lists what stays in this pair"
 
 
 def offer_conversion(terminal: Terminal, questions: Questions, site: Site) -> bool:

@@ -144,7 +144,7 @@ SETUP_OFFERS = {
         (("pve_node_auto", "1"), ("vmtype", "qemu")),
         "a user such as fencing@pve with VM.Audit and VM.PowerMgmt; and /etc/pve/pve-root-ca.pem "
         "of a host as /usr/local/share/ca-certificates/pve.crt on both machines, then "
-        "update-ca-certificates"),
+        "update-ca-certificates", apart=True),
     "vmware": SetupOffer(
         "VMware vCenter, for virtual machines", "fence_vmware_rest",
         "name of the virtual machine {} in vCenter", (),

@@ -3,9 +3,24 @@
 
 from __future__ import annotations
 
+import os
+import shlex
+
+from mailha.cyrus.product import PRODUCT as CYRUS
+from mailha.node.machine import Machine
 from mailha.services.contents import SERVICES_AGENT
 from mailha.site import programs, survey
 from mailha.site.model import Pair
+from mailha.site.node import remote
+
+TIMEOUT = 10.0
+"""Seconds to read imapd.conf."""
+
+
+@remote
+def realm(machine: Machine) -> str:
+    """Return the realm of Cyrus's passwords. Without a servername it is the host name."""
+    return CYRUS.accounts(machine, TIMEOUT).realm or os.uname().nodename
 
 
 def advice(pair: Pair) -> list[tuple[str, str]]:
@@ -14,9 +29,9 @@ def advice(pair: Pair) -> list[tuple[str, str]]:
     sender = " Mail leaves from there, too: its reverse name and your SPF record must fit." \
         if site.mta and site.mta.agent != SERVICES_AGENT or programs.EXIM in programs.of_site(
             site.contents) else ""
-    realm = pair.active.ask("sed -n 's/^servername: *//p' /etc/imapd.conf")
-    users = server.new_user.format(address=site.ip, realm=realm) if server else \
-        "as before, on the active node."
+    users = server.new_user if server else "as before, on the active node."
+    users = users.format(address=site.ip,
+                         realm=shlex.quote(pair.active.call(realm)) if "{realm}" in users else "")
     manual = f"mailha-{server.agent.name}" if server else "mailha"
     return [
         ("Test it:", f"'mailha drill' on {pair.standby.name}. 'mailha check' says at any time "

@@ -22,7 +22,16 @@ no configuration."""
 LONGEST = 90.0
 """Seconds for one answer of an agent."""
 
-_SECRET = re.compile(r"passw|secret|token|community|(^|_)key$")
+_SECRET = re.compile(r"(?!.*_(file|path)$)(?!tlskey$).*(passw|secret|token|community|key$|_kg$)",
+                     re.IGNORECASE)
+"""Matches the parameters that hold a secret, and not the name of a file with one."""
+
+_USUAL = ("username", "auth_url", "cloud", "project", "project_name", "region", "zone",
+          "resourceGroup", "subscriptionId", "tenantId", "namespace", "kubeconfig",
+          "serviceaccount", "credentials_file", "lanplus")
+"""Parameters that agents declare as optional, and that most sites need."""
+
+_BY_PACEMAKER = ("action", "nodename", *PLUG)
 
 _ENCRYPTED = (("ssl_secure", "1"), ("ssh", "1"))
 """Parameters without which some agents send the password for everybody to read."""
@@ -113,17 +122,24 @@ def share_key(hosts: Sequence[SiteNode]) -> str:
 # What an agent says about itself
 
 class AgentParameter(NamedTuple):
-    """A parameter that an agent cannot do without. text: what it is. default: "" for none."""
+    """A parameter that is asked for. text: what it is. default: "" for none."""
 
     text: str
     default: str
+    is_required: bool
 
 
 class AgentNeeds(NamedTuple):
-    """What is asked for, by name; and what is set without a question."""
+    """The parameters of an agent.
+
+    asked: what is asked for. given: what is set without a question. further: what a file of answers
+    may set, too. secrets: what must not be in the cluster's configuration.
+    """
 
     asked: dict[str, AgentParameter]
     given: dict[str, str]
+    further: list[str]
+    secrets: list[str]
 
 
 def needs(hosts: Sequence[SiteNode], offer: SetupOffer) -> AgentNeeds:
@@ -155,17 +171,30 @@ def parse(metadata: str, offer: SetupOffer) -> AgentNeeds:
                             "the command line of snmpget",
                             remedy="name an agent for SSH or HTTPS, if the device has one")
     given = {name: value for name, value in (*_ENCRYPTED, *offer.given) if name in declared}
-    asked = {}
-    for name, parameter in declared.items():
-        if parameter.get("required") != "1" or name in ("action", *PLUG, *given):
-            continue
-        if _SECRET.search(name):
-            raise errors.Failed(f"{offer.agent} wants the secret '{name}' in the cluster's "
-                                "configuration", remedy="name another fence agent")
-        content = parameter.find("content")
-        asked[name] = AgentParameter(
-            (parameter.findtext("shortdesc") or name).strip().rstrip("."),
-            "" if content is None else content.get("default", ""))
+    if offer.agent == "fence_pve":
+        # Pacemaker names the node in "nodename", which the agent otherwise takes for the host.
+        if "pve_node_auto" not in declared:
+            raise errors.Failed("this fence_pve looks for a Proxmox host with the name of the "
+                                "cluster node, and so finds no virtual machine",
+                                remedy="install fence-agents 4.11 or later on both machines")
+        given["pve_node_auto"] = "1"
     if "password_script" in declared and "identity_file" not in given:
         given["password_script"] = PASSWORD
-    return AgentNeeds(asked, given)
+    result = AgentNeeds({}, given, [], [])
+    for name, parameter in declared.items():
+        if name in (*_BY_PACEMAKER, *given):
+            continue
+        is_required = parameter.get("required") == "1" or name == "ip"
+        content = parameter.find("content")
+        if _SECRET.match(name):
+            if is_required:
+                raise errors.Failed(f"{offer.agent} wants the secret '{name}' in the cluster's "
+                                    "configuration", remedy="name another fence agent")
+            result.secrets.append(name)
+        elif is_required or name in _USUAL:
+            result.asked[name] = AgentParameter(
+                (parameter.findtext("shortdesc") or name).strip().rstrip("."),
+                "" if content is None else content.get("default", ""), is_required)
+        else:
+            result.further.append(name)
+    return result

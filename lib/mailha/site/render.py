@@ -199,9 +199,7 @@ def new_pair(site: Site, *, old: bool) -> Patch:
     if site.gateway:
         _ping(patch, group, site.gateway)
     if site.recipient:
-        alert = patch.add("alerts", "alert", ALERT, path=ALERT_PROGRAM)
-        patch.pairs(alert, "instance_attributes", {"service": site.server[-1].name})
-        patch.add(alert, "recipient", f"{ALERT}-recipient-1", value=site.recipient)
+        add_alert(patch, site, site.recipient)
     patch.pairs("rsc_defaults", "meta_attributes", DEFAULTS, "rsc-options")
     return patch
 
@@ -237,6 +235,13 @@ def dependence(site: Site, *, old: bool) -> Patch:
     for resource in filter(None, [site.database, site.server[-1], site.mta]):
         patch.order(site.contents.resource("mounts"), resource.name)
     return patch
+
+
+def add_alert(patch: Patch, site: Site, recipient: str) -> None:
+    """Add the alerts by email."""
+    alert = patch.add("alerts", "alert", ALERT, path=ALERT_PROGRAM)
+    patch.pairs(alert, "instance_attributes", {"service": site.server[-1].name})
+    patch.add(alert, "recipient", f"{ALERT}-recipient-1", value=recipient)
 
 
 def add_mta(patch: Patch, site: Site) -> None:

@@ -1,0 +1,73 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What `mailha setup` makes of a file of answers in a running pair, and its last advice."""
+
+from __future__ import annotations
+
+import io
+from xml.etree import ElementTree
+
+import pytest
+from fake_machine import FakeMachine
+from scripted_node import ScriptedNode
+
+import sample_sites
+from mailha.cli import questions, setup_running
+from mailha.cli.terminal import Terminal
+from mailha.operations import afterwards
+from mailha.site import render
+from mailha.site.model import Pair
+
+AS_SET_UP = """address: 203.0.113.100
+disk: /dev/mapper/san0
+bmc.bob: 192.0.2.125
+bmc-user: fencing
+bmc-password: s3cret
+fence-ip: 192.0.2.31 192.0.2.32
+fence-plug.alice: 3 3
+tell: admin@example.com
+"""
+
+
+def compare(answers, recipient="admin@example.com", dry_run=False):
+    """Return what setup says of some answers, and the recipients that it gives to the cluster."""
+    root = render.new_pair(sample_sites.site(recipient=recipient), old=False).root
+    nodes = '<nodes><node id="1" uname="alice"/><node id="2" uname="bob"/></nodes>'
+    running = ElementTree.tostring(root, encoding="unicode").replace("<resources>",
+                                                                     f"{nodes}<resources>")
+    node = ScriptedNode("bob", {"cibadmin --query": running, "bmc-password": "s3cret",
+                                "one-node": "Backup.service"})
+    said = io.StringIO()
+    setup_running.compare_answers(Terminal(said, said), questions.Questions(
+        FakeMachine(), questions.parse(answers)), node, dry_run=dry_run)
+    return said.getvalue(), [
+        element.get("value") for command in node.ran if "--modify" in command
+        for element in ElementTree.fromstring(command.partition("\n")[2]).iter("recipient")]
+
+
+def test_the_answers_that_made_a_pair_change_nothing():
+    assert compare(AS_SET_UP + "neighbour.backup.service: stays\n") == ("", [])
+
+
+@pytest.mark.parametrize("line", [
+    "address: 203.0.113.7", "bmc.bob: 192.0.2.7", "bmc-user: root", "bmc-password: other",
+    "disk: drbd", "fence-plug.alice: 4", "tell: nobody", "machine: zabbix-agent",
+    "neighbour.web.service: stays"])
+def test_an_answer_without_effect_is_reported(line):
+    said, recipients = compare(f"{AS_SET_UP}{line}\n")
+    assert f"the answer '{line.partition(':')[0]}' is ignored" in said and not recipients
+    assert said.count("\n") == 1 and "s3cret" not in said
+
+
+@pytest.mark.parametrize("before", ["", "old@example.com"])
+def test_tell_was_ignored_in_a_running_pair(before):
+    said, recipients = compare(AS_SET_UP, before)
+    assert recipients == ["admin@example.com"] and "A test alert is on its way" in said
+    assert not compare(AS_SET_UP, before, dry_run=True)[1]
+    assert not compare(AS_SET_UP + "load: no\n", before)[1]
+
+
+def test_the_command_for_a_new_user_never_has_an_empty_realm():
+    realm = afterwards.realm(FakeMachine())
+    pair = Pair(sample_sites.site("cyrus"), ScriptedNode("bob", {"realm": realm}),
+                ScriptedNode("alice"))
+    assert realm and f"'saslpasswd2 -u {realm} -c USER'" in dict(afterwards.advice(pair))["Users:"]
