@@ -33,11 +33,13 @@ def test_a_script_is_followed_without_running_it(script, expected):
 @pytest.mark.parametrize("script, said", [
     ("for x in a; do\npcs $x\n", "line 1: there is no 'done'"), ("pcs 'a\n", "line 1: a quotation"),
     ("f() { f; }\nf", "line 1: the script never ends"),
+    ("pcs\xa0a\n", "line 1: there is the invisible character U.00A0"),
     ("pcs a \\ \n  b\n", "line 1: a blank follows the backslash"),
     ("for x in 0 1 2 3 4 5 6 7 8 9; do " * 9 + "y=1; " + "done; " * 9, "more than 10000 commands"),
     ("for x in 0; do " * 60 + "pcs; " + "done; " * 60, "more than 50 levels"),
     ("x=a\n" + "x=$x$x\n" * 60, "more than 65536 characters")],
-    ids=["loop", "quote", "recursion", "backslash", "long loops", "deep loops", "long value"])
+    ids=["loop", "quote", "recursion", "invisible", "backslash", "long loops", "deep loops",
+         "long value"])
 def test_a_script_that_makes_no_sense_is_refused_with_its_line(script, said):
     with pytest.raises(errors.Failed, match=said):
         shell.commands(script)
@@ -182,3 +184,14 @@ def test_a_shell_script_of_crm_commands_is_one_configuration():
               "crm configure <<EOF\nprimitive b Dummy\ncommit\nEOF\ncrm configure property p=1")
     assert crmsh.of_script(shell.commands(script)).split("\n") == [
         "primitive a Dummy params 'x=1 2'", "primitive b Dummy", "commit", "property p=1"]
+
+
+def test_a_comment_after_a_line_for_crmsh_is_left_out():
+    text, _ = crmsh.tidied("# it's a pair\nprimitive a Dummy \\  # don't\n"
+                           '  description="no # comment"  # it\'s one\n'
+                           "location l a rule -inf: #uname eq bob #\n")
+    assert [" ".join(line.split()) for line in text.splitlines()] == [
+        "# it's a pair", 'primitive a Dummy description="no # comment"',
+        "location l a rule -inf: #uname eq bob"]
+    with pytest.raises(errors.Failed, match="a quotation mark has no end"):
+        crmsh.tidied('property cluster-name="mail\n')

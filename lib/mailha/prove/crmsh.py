@@ -28,6 +28,10 @@ _ELEMENTS = re.compile(
     r"configure)\b", re.MULTILINE)
 """Begins what "crm configure show" prints."""
 
+_COMMENT = re.compile(r"""^[ \t]*#.*|"(?:\\.|[^"\\])*"|'[^']*'|(?P<comment>(?<=[ \t])#(?!\S).*)""",
+                      re.MULTILINE)
+"""A comment after a command, and what may hold a "#" that begins none. "#uname" is an attribute."""
+
 
 def is_configuration(text: str) -> bool:
     """Tell whether a text may be a configuration for crmsh."""
@@ -35,13 +39,20 @@ def is_configuration(text: str) -> bool:
 
 
 def tidied(text: str) -> tuple[str, list[str]]:
-    """Return a file for crmsh as "load" takes it, and what is left out of it."""
+    """Return a file for crmsh as "load" takes it, and what is left out of it.
+
+    Raises errors.Failed.
+    """
+    text = _COMMENT.sub(lambda match: "" if match["comment"] else match[0], text)
     lines: list[str] = []
     sets: dict[str, dict[str, str]] = {}
     dropped = set()
     for line in re.sub(r"\\[ \t]*\n", " ", text).splitlines():
         first, _, rest = line.strip().partition(" ")
-        words = shlex.split(rest, comments=True) if first in _SETS else []
+        try:
+            words = shlex.split(rest, comments=True) if first in _SETS else []
+        except ValueError:
+            raise errors.Failed(f"a quotation mark has no end in a line with '{first}'") from None
         if words and "rule" not in words:
             found = sets.setdefault(first, {})
             for word in words:

@@ -290,6 +290,8 @@ def _with_file(children: Children, command: list[str], cib: bytes) -> bytes:
             said = _COLOURS.sub("", (error.stderr or error.stdout).decode("utf-8", "replace")
                                 ).splitlines()
             wrong = [line for line in said if line.startswith("ERROR")] or said[-1:] or [str(error)]
+            if any("did not pass schema validation" in line for line in wrong):
+                wrong = wrong[:1]       # the later ones follow from it, or are no obstacle
             if os.geteuid() and "Permission denied" in wrong[-1]:       # crm writes a log
                 raise errors.Failed(f"{command[0]} cannot be used by this user: {wrong[-1][:300]}",
                                     remedy="use sudo, or name a CIB in XML") from None

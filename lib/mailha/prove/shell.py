@@ -8,6 +8,7 @@ branch is taken once, and what only a running shell could know is refused where 
 from __future__ import annotations
 
 import fnmatch
+import itertools
 import re
 from typing import Iterator, NamedTuple
 
@@ -22,7 +23,7 @@ _VARIABLE = r"""
     | (?P<other>\$\{[^}]*\})"""
 _PIECE = re.compile(
     r"""\\(?P<escaped>.) | '(?P<single>[^']*)' | "(?P<double>(?:[^"\\]|\\.)*)" |"""
-    + _VARIABLE + r"""| (?P<plain>\$|[^\s;&|()<>'"\\$`]+)""", re.VERBOSE | re.DOTALL)
+    + _VARIABLE + r"""| (?P<plain>\$|[^\s\0-\x1f;&|()<>'"\\$`]+)""", re.VERBOSE | re.DOTALL)
 _INSIDE = re.compile(
     r"""\\(?P<escaped>[$`"\\\n]) |""" + _VARIABLE + r"""| (?P<plain>\\|\$|[^\\$`]+)""",
     re.VERBOSE | re.DOTALL)
@@ -36,6 +37,8 @@ _STRUCTURE = ("if", "then", "else", "elif", "fi", "do", "done", "{", "}", "!", "
 
 _MOST, _DEEPEST, _LONGEST = 10000, 50, 1 << 16
 """Commands that a script may lead to, levels of functions and loops, characters in a word."""
+
+_MOST_WORDS = 20 * _MOST
 
 UNKNOWN = "\0"
 """Begins and ends the name of what only a running shell could know."""
@@ -79,8 +82,11 @@ class _Token(NamedTuple):
 
 def commands(script: str) -> list[Command]:
     """Return every command that a script leads to, in this order. Raises errors.Failed."""
+    tokens = list(itertools.islice(_tokens(script), _MOST_WORDS + 1))
+    if len(tokens) > _MOST_WORDS:
+        raise errors.Failed(f"line {tokens[-1].line}: the script has more than {_MOST_WORDS} words")
     reader = _Reader()
-    reader.follow(list(_tokens(script)))
+    reader.follow(tokens)
     return reader.found
 
 
@@ -118,6 +124,9 @@ def _tokens(script: str) -> Iterator[_Token]:
         start = place
         while piece := _PIECE.match(script, place):
             place = piece.end()
+        if place == start and not script[place].isprintable():
+            raise errors.Failed(f"line {line}: there is the invisible character "
+                                f"U+{ord(script[place]):04X}", remedy="type the line again")
         if place == start:
             raise errors.Failed(f"line {line}: a quotation mark has no end")
         if script[start:place] in ("\\ ", "\\\t") and _LINE_END.match(script, place):
