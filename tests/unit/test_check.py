@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import shlex
 from pathlib import Path
 from xml.etree import ElementTree
 
@@ -548,3 +549,15 @@ def test_a_busy_node_is_not_said_to_lack_its_mail_server(monkeypatch):
     assert "`master -V` did not end within 5 s" in bob.unknown
     assert not [each.found for each in nodes.differences(
         {"alice": facts("alice"), "bob": facts("bob", versions=bob.versions)})]
+
+
+def test_a_name_stays_one_word_in_a_command_for_pasting():
+    unit = r"cyrus@a\x2db.service"
+    where = situation(alice=facts("alice", units={"imapd": [
+        UnitFacts(unit, "masked", "inactive", "masked", True)]}))
+    where.status.nodes.append("a;touch x")
+    where.status.online.append("a;touch x")
+    where.status.standby.append("a;touch x")
+    answer = found(where)
+    assert shlex.split(answer["masked"].remedy) == ["systemctl", "unmask", unit]
+    assert shlex.split(answer["node-standby"].remedy)[2:] == ["a;touch x", "--delete"]

@@ -5,6 +5,8 @@ missing services are left alone.
 
 from __future__ import annotations
 
+import shlex
+
 from mailha import errors
 from mailha.agent.declaration import Call
 from mailha.bluemind import group as bluemind_group
@@ -171,7 +173,7 @@ class BlueMind(MailServer):
                 return ("systemd has skipped its start, because "
                         f"{bluemind_group.marker(self.call, service.unit)} is there")
             return f"systemd has skipped its start over a condition: see 'systemctl status " \
-                   f"{service.unit}'"
+                   f"{shlex.quote(service.unit)}'"
         message = managers.last_line(self.machine, service.unit, self.begin)
         if unit is not None and unit.result != "success":
             return f"{message} (systemd: {unit.result})" if message else f"systemd: {unit.result}"

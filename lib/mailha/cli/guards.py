@@ -12,6 +12,7 @@ and never touched.
 from __future__ import annotations
 
 import argparse
+import shlex
 
 from mailha import errors
 from mailha.agent.values import Invalid, Name, Words
@@ -165,7 +166,7 @@ def _explain(machine: Machine, terminal: Terminal, found: list[Guard],
     if enabled:
         terminal.say()
         terminal.say("Enabled at boot, where the guard holds it back. To spare systemd the try:")
-        terminal.line(f"    systemctl disable {' '.join(enabled)}")
+        terminal.line(f"    systemctl disable {shlex.join(enabled)}")
     _name_orphans(machine, terminal, found)
 
 
@@ -203,7 +204,7 @@ def _state(machine: Machine, guard: Guard) -> tuple[str, str]:
         return boot, (f"there is no such unit (systemd: {unit.load}); it is guarded as soon as it "
                       "is there")
     flaw = guards.flaw(machine, unit, guard.owner)
-    return boot, f"{flaw}: see 'systemctl cat {guard.unit}'" if flaw else ""
+    return boot, f"{flaw}: see 'systemctl cat {shlex.quote(guard.unit)}'" if flaw else ""
 
 
 # on
@@ -317,7 +318,7 @@ def _warn_of_running(machine: Machine, terminal: Terminal, resource: ManagedReso
     running = [unit.name for unit in seen.values() if unit.active not in ("inactive", "failed")]
     if running:
         terminal.warn(f"{', '.join(running)} runs outside the cluster, and a guard stops nothing: "
-                      f"'systemctl stop {' '.join(running)}'")
+                      f"'systemctl stop {shlex.join(running)}'")
 
 
 # off
@@ -422,7 +423,7 @@ def _freed(machine: Machine, guard: Guard) -> str:
         return f"guard removed; {error.reason}"
     if guards.is_conditional(machine, unit, guard.owner):
         return ("guard removed, but its condition stands in another file, too: see 'systemctl cat "
-                f"{guard.unit}'")
+                f"{shlex.quote(guard.unit)}'")
     if unit.enabled == "enabled":
         return "guard removed; it is enabled at boot"
     return "guard removed"

@@ -11,6 +11,7 @@ from __future__ import annotations
 import argparse
 import json
 import os
+import shlex
 from typing import Any
 
 from mailha import errors
@@ -234,7 +235,7 @@ def _refuse_used_elsewhere(machine: Machine, verdicts: list[Verdict]) -> None:
                 each.reason = (f"{each.source}, mounted here at '{each.mount_point}', is in use on "
                                f"{node} ({resource.identifier}): two nodes on one file system "
                                "destroy it")
-                each.remedy = f"unmount it here at once: umount {each.mount_point}"
+                each.remedy = f"unmount it here at once: umount {shlex.quote(each.mount_point)}"
     except errors.MailhaError:
         return
 

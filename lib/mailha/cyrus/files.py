@@ -15,6 +15,7 @@ from __future__ import annotations
 import os
 import pickle
 import pwd
+import shlex
 import stat
 from typing import Iterable, Iterator, Sequence
 
@@ -101,7 +102,7 @@ def unreadable_files(machine: Machine, imapd: Imapd, places: Sequence[Place], us
                                "bring it to this node, or correct the line"), option in grave
         elif complaint:
             yield option.wrong(f"the user '{user}' may not read '{option.value}'",
-                               f"see 'namei -l {option.value}'"), option in grave
+                               f"see 'namei -l {shlex.quote(option.value)}'"), option in grave
 
 
 def _is(option: Option, names: Iterable[str]) -> bool:
@@ -173,7 +174,7 @@ def require_owner(machine: Machine, imapd: Imapd, user: str, timeout: float) -> 
     if number != owner:
         remedy = f"give '{user}' the same number on every node ('usermod -u')"
         if owner == "0":
-            remedy = f"'chown -R {user} {directory}', if it was made by root"
+            remedy = f"'chown -R {shlex.join([user, directory])}', if it was made by root"
         raise errors.NotAllowedHere(
             f"{directory} belongs to the user number {owner}, but '{user}' has the number "
             f"{number} on this node", remedy=remedy)

@@ -6,6 +6,7 @@ from __future__ import annotations
 import json
 import os
 import pwd
+import shlex
 from typing import NamedTuple, Sequence
 
 from mailha import errors
@@ -88,7 +89,7 @@ class MailboxList:
         found = self.directories(mailboxes)
         if mailboxes and not found:
             raise errors.Failed(f"Cyrus does not say where its {len(mailboxes)} mailboxes lie",
-                                remedy=f"see what 'mbpath -m {mailboxes[0]}' prints")
+                                remedy=f"see what 'mbpath -m {shlex.quote(mailboxes[0])}' prints")
         return found
 
     def mailbox(self, directory: str, among: Sequence[str]) -> Mailbox | None:

@@ -187,7 +187,7 @@ def _findings_of_key(path: str) -> Iterator[str | FencingFailed]:
     elif found.st_uid == os.geteuid() and found.st_mode & 0o077:
         yield FencingFailed(f"identity_file={path} may be read by others (mode "
                             f"{stat.S_IMODE(found.st_mode):04o}), so that ssh does not use it",
-                            remedy=f"chmod 600 {path}")
+                            remedy=f"chmod 600 {shlex.quote(path)}")
     elif _begins_like_a_public_key(path):
         yield FencingFailed(f"identity_file={path} is a public key, which stays at the controller",
                             remedy="name the file of the private key, mostly the same without .pub")
@@ -238,7 +238,7 @@ def _reasons(text: str, settings: FenceSettings) -> Iterator[FencingFailed]:
                                  "service")
 
     known = settings["known_hosts_file"]
-    keyscan = f"ssh-keyscan -p {settings['ipport']} {settings['ip']}"
+    keyscan = shlex.join(["ssh-keyscan", "-p", str(settings["ipport"]), str(settings["ip"])])
     if "REMOTE HOST IDENTIFICATION HAS CHANGED" in text:
         yield WrongKey(f"{where} has another host key than the one in {known}: it is not the "
                        "controller that it was, or has got a new key",
@@ -282,7 +282,7 @@ def _reasons(text: str, settings: FenceSettings) -> Iterator[FencingFailed]:
         yield no_session(text, settings)
     if "UNPROTECTED PRIVATE KEY FILE" in text:
         yield LoginRefused(f"ssh does not use the key {key}: others may read it",
-                           remedy=f"chmod 600 {key}")
+                           remedy=f"chmod 600 {shlex.quote(key)}")
     found = re.search(r'Load key "?[^\n]*?"?: ([^\n]*)', text)
     if found:
         yield LoginRefused(f"the key {key} cannot be used: {found[1].strip()}",

@@ -9,6 +9,8 @@ socket that is missing, or on which no process listens, may belong to another co
 
 from __future__ import annotations
 
+import shlex
+
 from mailha import errors
 from mailha.agent.declaration import Action, Agent, Call, Parameter, take_over_parameters
 from mailha.agent.values import Name, Path
@@ -102,7 +104,7 @@ def _last_words(machine: Machine, unit: str, since: float) -> str:
     """Return the log message that says why the server has ended, "" if there is none."""
     if not machine.systemd.units([unit])[unit].assertion:
         raise errors.Failed(f"an assertion of {unit} does not hold, such as that its disk is "
-                            "mounted", remedy=f"see 'systemctl status {unit}'")
+                            "mounted", remedy=f"see 'systemctl status {shlex.quote(unit)}'")
     # The first one is the cause; what follows it is "Unknown/unsupported storage engine: InnoDB".
     return next((line.partition("[ERROR] ")[2] for line in managers.lines(machine, unit, since)
                  if "[ERROR] " in line), "")

@@ -14,6 +14,7 @@ from __future__ import annotations
 import errno
 import os
 import pickle
+import shlex
 from typing import Callable, Sequence
 
 from mailha import errors
@@ -152,7 +153,7 @@ def follow(table: Table, path: str, accept: Callable[[Mount], bool],
         links += 1
         if links > MOST_LINKS:
             raise Endless(f"'{path}' has more than {MOST_LINKS} symbolic links in it",
-                          remedy=f"look at the links with 'namei -l {path}'")
+                          remedy=f"look at the links with 'namei -l {shlex.quote(path)}'")
         waiting = target.split("/") + waiting
         if target.startswith("/"):
             done = ""
@@ -169,7 +170,7 @@ def _target(path: str, readlink: Callable[[str], str]) -> str:
         if error.errno == errno.ENAMETOOLONG:
             raise _too_long(path) from None
         remedy = "ask as root" if error.errno == errno.EACCES else \
-            f"look at it with 'namei -l {path}'"
+            f"look at it with 'namei -l {shlex.quote(path)}'"
         raise errors.Failed(f"cannot read '{path}': {error.strerror}", remedy=remedy) from None
 
 

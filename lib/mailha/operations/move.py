@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import shlex
 import time
 from dataclasses import dataclass
 from typing import Sequence
@@ -263,7 +264,7 @@ def put_back(machine: Machine, say: Say) -> None:
         configuration.restore(active)
         units.unguard(active, site.contents.guarded)
         for name in units.start(active, active.run(f"cat {STOPPED}").split()):
-            say(f"  warning: {name} does not start; see 'journalctl -u {name}'")
+            say(f"  warning: {name} does not start; see 'journalctl -u {shlex.quote(name)}'")
     active.run(f"rm -f {contents.FILE} {STOPPED}; sync")
     data.unmount(site, active)
 

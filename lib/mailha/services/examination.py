@@ -7,6 +7,7 @@ start takes the first finding as its end, validate-all wants them all.
 from __future__ import annotations
 
 import os
+import shlex
 from typing import Iterable, Iterator, Sequence
 
 from mailha import errors
@@ -205,7 +206,7 @@ class Examination:
         """Return what is wrong with the unit of a service, None if nothing is."""
         if seen.load == "masked":
             return errors.NotAllowedHere(f"the unit {unit} of service {name} is masked",
-                                         remedy=f"systemctl unmask {unit}")
+                                         remedy=f"systemctl unmask {shlex.quote(unit)}")
         if seen.load == "not-found":
             direct = self.without_units()
             return errors.NotInstalled(
@@ -215,7 +216,7 @@ class Examination:
                     else f"or take {name} out of services"))
         if seen.load != "loaded":
             return errors.NotAllowedHere(f"systemd cannot load {unit} ({seen.load})",
-                                         remedy=f"see 'systemctl status {unit}'")
+                                         remedy=f"see 'systemctl status {shlex.quote(unit)}'")
         self.units[name] = seen
         path = self.command(name)[0]
         # A name without a directory, as Debian 13's Postfix has it, systemd looks for by itself.

@@ -10,6 +10,7 @@ guard is in force and that its condition holds. Else the guard itself could prev
 
 from __future__ import annotations
 
+import shlex
 from typing import Iterable, Sequence
 
 from mailha import errors
@@ -74,7 +75,8 @@ def prepare(machine: Machine, services: Sequence[Service], resource: str, *, tim
     if flaws:
         unit, what = sorted(flaws.items())[0]
         raise GuardNotInForce(f"the guard {path_of(unit)} is not in force: {what}",
-                              remedy=f"see which drop-in overrides it with 'systemctl cat {unit}'")
+                              remedy="see which drop-in overrides it with "
+                                     f"'systemctl cat {shlex.quote(unit)}'")
 
 
 def _flaws(machine: Machine, services: Sequence[Service], resource: str, deadline: float

@@ -7,6 +7,7 @@ processes print can be read afterwards: in the journal, or in a file of the dire
 
 from __future__ import annotations
 
+import shlex
 from typing import Callable, Mapping, Union
 
 from mailha import errors
@@ -70,7 +71,7 @@ class SystemdManager:
         except (NoSuchUnit, UnitMasked) as error:
             raise errors.NotAllowedHere(
                 f"{service.name} cannot be started: {error.reason}",
-                remedy=f"install it, or 'systemctl unmask {service.unit}'") from None
+                remedy=f"install it, or 'systemctl unmask {shlex.quote(service.unit)}'") from None
 
     def pending(self, service: Service, timeout: float) -> str:
         """Return "waiting" or "running" while systemd has our order for the unit, else ""."""

@@ -7,6 +7,8 @@ it, then write to the disks, and talk to every service that serves by all other 
 
 from __future__ import annotations
 
+import shlex
+
 from mailha import errors
 from mailha.agent.declaration import Call
 from mailha.node import mounts
@@ -120,7 +122,7 @@ def judge_services(machine: Machine, group: Group, seen: list[Health]) -> None:
 
 def _remedy_for_missing(state: Health) -> str:
     """Return what to do about a unit that is masked or not there."""
-    return f"systemctl unmask {state.service.unit}, or install it again"
+    return f"systemctl unmask {shlex.quote(state.service.unit)}, or install it again"
 
 
 def _remedy_for_optional(group: Group, bad: list[Health]) -> str:

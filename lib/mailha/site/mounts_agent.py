@@ -8,6 +8,7 @@ disk that may hang.
 from __future__ import annotations
 
 import os
+import shlex
 import signal
 from typing import Iterator, Mapping, Sequence
 
@@ -91,7 +92,8 @@ def stop(call: Call, machine: Machine) -> None:
             busy = _to_unmount(mounts.mounts(machine), wanted)
             if busy and call.left() < 2 * PAUSE:
                 raise errors.Failed(f"cannot unmount {busy[0]}: {error.reason}",
-                                    remedy=f"see what uses it: fuser -vm {busy[0]}") from None
+                                    remedy=f"see what uses it: fuser -vm {shlex.quote(busy[0])}"
+                                    ) from None
             is_late = machine.clock.monotonic() >= kill_at
             _signal_users(call, machine, busy, signal.SIGKILL if is_late else signal.SIGTERM)
             machine.clock.sleep(PAUSE if busy else 0)

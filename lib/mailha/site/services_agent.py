@@ -10,6 +10,7 @@ while a member still has files open on the mail disk.
 
 from __future__ import annotations
 
+import shlex
 from typing import Iterator, Mapping, Sequence
 
 from mailha import errors
@@ -114,7 +115,7 @@ def stop(call: Call, machine: Machine) -> None:
     while running := _running(call, machine, patterns):
         if call.left() < 1:
             raise errors.Failed(f"{errors.listed(running)} does not stop, even after SIGKILL",
-                                remedy=f"see 'systemctl status {running[0]}'")
+                                remedy=f"see 'systemctl status {shlex.quote(running[0])}'")
         if machine.clock.monotonic() >= kill_at:
             call.log.warning(f"{errors.listed(running)} does not stop, and is killed")
             _order(call, machine, "kill", running, "--signal=SIGKILL")
@@ -276,7 +277,8 @@ def _describe(down: Mapping[str, str]) -> str:
 
 
 def _journal(down: Mapping[str, str]) -> str:
-    return f"see 'journalctl -u {next(iter(down))}'; if it was removed, call 'mailha setup'"
+    unit = shlex.quote(next(iter(down)))
+    return f"see 'journalctl -u {unit}'; if it was removed, call 'mailha setup'"
 
 
 AGENT = Agent(

@@ -303,7 +303,7 @@ def require_listeners(node: SiteNode, listed: Contents) -> None:
         name, socket = next(iter(missing.items()))
         raise errors.Failed(f"{name} does not listen on {socket} on {node.name}, as it "
                             f"did before{_last_error(node, name)}",
-                            remedy=f"see 'journalctl -u {name}' there")
+                            remedy=f"see 'journalctl -u {shlex.quote(name)}' there")
 
 
 def end(node: SiteNode, site: Site) -> None:

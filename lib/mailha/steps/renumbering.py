@@ -12,6 +12,7 @@ import contextlib
 import json
 import os
 import re
+import shlex
 import stat
 from dataclasses import asdict, dataclass, field
 from typing import Iterator, NamedTuple
@@ -201,7 +202,7 @@ def _restart_services(machine: Machine, units: list[str]) -> list[str]:
         try:
             _systemctl(machine, verb, unit)
         except errors.Failed:
-            remarks.append(f"{unit} did not restart: see 'journalctl -u {unit}'")
+            remarks.append(f"{unit} did not restart: see 'journalctl -u {shlex.quote(unit)}'")
     return remarks
 
 
