@@ -4,8 +4,7 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass, field
-from typing import Mapping
+from typing import Mapping, NamedTuple, Sequence
 
 from mailha import errors
 from mailha.node import typed
@@ -16,8 +15,7 @@ LOWEST, HIGHEST = "lowest", "highest"
 """Values of auto_tie_breaker_node. Any other one is a list of node ids."""
 
 
-@dataclass
-class Quorum:
+class Quorum(NamedTuple):
     """Who may go on alone.
 
     two_node: one of two may. wait_for_all: a node that has just booted waits until it has seen all.
@@ -31,10 +29,10 @@ class Quorum:
     wait_for_all: bool = True
     last_man_standing: bool = False
     device_votes: int = 0
-    nodes: dict[str, str] = field(default_factory=dict)
+    nodes: Mapping[str, str] = {}
     tie_breaker: str = ""
     known: bool = False
-    notes: list[str] = field(default_factory=list)
+    notes: Sequence[str] = ()
 
     def reached(self, members: int, nodes: int, *, device: bool, wins_tie: bool = False) -> bool:
         """Tell whether so many of the nodes may go on.
