@@ -198,3 +198,20 @@ def test_an_older_generation_is_accepted_on_the_node_that_refuses(nodes: Nodes) 
     assert "is the one that sends" in call(nodes.alice, "accept-generation", "3").err
     assert call(nodes.bob, "accept-generation", "4").code == 0
     assert SyncState(nodes.bob.machine, nodes.bob.places).generation == 4
+
+
+def test_file_that_the_standby_withholds_is_reported_without_a_promise(nodes: Nodes) -> None:
+    nodes.bob.write("/etc/hostname", "bob.example.com\n")
+    nodes.bob.write("/etc/main.cf", "myhostname = bob.example.com\n")
+    nodes.alice.write("/etc/main.cf", "stock\n")
+    nodes.start()
+    nodes.flush()
+    assert nodes.verdict() == (190, (
+        "bob keeps /etc/main.cf: the file there has that node's own 'bob.example.com' and is not "
+        "replaced; copy the correct version by hand, or 'exclude' it"))
+    for verb, code in (("status", 0), ("diff", 1), ("push", 1)):
+        said = call(nodes.alice, verb)
+        assert said.code == code and "copy the correct version by hand" in said.out
+    assert "1 withheld" in call(nodes.alice, "diff", "--profile", "none", "--include", "/etc/").out
+    assert "+stock" in call(nodes.alice, "diff", "/etc/main.cf").out
+    assert "bob.example.com" in nodes.bob.read("/etc/main.cf")

@@ -17,14 +17,14 @@ from typing import Any, Iterator, Mapping
 from mailha import errors
 from mailha.agent.values import Paths, Words
 from mailha.cli import sync_kept, sync_resource
-from mailha.cli.sync_status import describe
+from mailha.cli.sync_status import WITHHELD_HEADING, describe
 from mailha.cli.terminal import Terminal
 from mailha.cluster import cib
 from mailha.errors import printable
 from mailha.node.machine import Machine
 from mailha.sync import cluster, never, peers, settings
 from mailha.sync.cluster import NONE
-from mailha.sync.comparing import FOREIGN, ONLY_HERE, ONLY_THERE
+from mailha.sync.comparing import FOREIGN, ONLY_HERE, ONLY_THERE, WITHHELD
 from mailha.sync.link import Order, PeerLink
 from mailha.sync.profiles import PROFILES, SITE
 from mailha.sync.scanning import DIRECTORY, EVERYTHING, FILE, Scan, Scanner, SyncEntry
@@ -44,7 +44,9 @@ QUESTION = 2.0
 
 WOULD = {"made": "would be made", "replaced": "would be replaced; what is there is kept",
          "deleted": "would be deleted, and kept",
-         "left alone": "is only there, was never replicated, and stays"}
+         "left alone": "is only there, was never replicated, and stays",
+         "withheld": "has that node's own name or address, and stays; copy the correct version by "
+                     "hand"}
 
 
 def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
@@ -97,8 +99,8 @@ def _act(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> N
     if differing:
         raise errors.Failed(f"{', '.join(differing)} is not as this node", remedy=(
             "the first start sends what is named above; 'exclude' what it must not" if preview else
-            "'mailha sync push' sends what can be sent; what is only there is for somebody to "
-            "look at"))
+            "'mailha sync push' sends what can be sent; repair by hand what is withheld or only "
+            "there"))
 
 
 def _planned(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> SyncSettings:
@@ -134,7 +136,7 @@ def _all(terminal: Terminal, scan: Scan, found: Mapping[str, list[dict[str, str]
         for each in differences:
             why = WOULD[_deed(each)] if preview else describe(each)
             terminal.say(f"{printable(each['path'])}: {why}", indent=4)
-    for heading, paths in (("withheld, because it says who this node is", scan.withheld),
+    for heading, paths in ((WITHHELD_HEADING, scan.withheld),
                            ("not sent", scan.left_out), ("could not be read", scan.unstable)):
         if paths:
             terminal.say(f"{heading}:")
@@ -144,6 +146,8 @@ def _all(terminal: Terminal, scan: Scan, found: Mapping[str, list[dict[str, str]
 
 def _deed(difference: Mapping[str, str]) -> str:
     """Return what a start would do with a path on a peer, a key of WOULD."""
+    if difference["known"] == WITHHELD:
+        return "withheld"
     if difference["why"] != ONLY_THERE:
         return "made" if difference["why"] == ONLY_HERE else "replaced"
     return "left alone" if difference["known"] == FOREIGN else "deleted"

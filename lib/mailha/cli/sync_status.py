@@ -17,7 +17,7 @@ from mailha.cli.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.node.mounts import overlap
 from mailha.sync import control, peers, settings
-from mailha.sync.comparing import FOREIGN
+from mailha.sync.comparing import FOREIGN, WITHHELD
 from mailha.sync.control import NoSender
 from mailha.sync.generation import SyncState
 from mailha.sync.kept import OPEN, WORDS, Kept
@@ -45,6 +45,8 @@ RIVALS = (
     (r"[^#]*\b(rsync|csync2|unison)\b", ("/etc/crontab", "/etc/cron.*/*", "/var/spool/cron/*",
                                          "/var/spool/cron/crontabs/*")))
 """Lines that name what another tool replicates, and the files in which they stand."""
+
+WITHHELD_HEADING = "withheld, because it identifies this node; maintain it by hand on each node"
 
 _PATH = re.compile(r"(?<![\w:.*/-])/[\w.+-][\w./+-]*")
 
@@ -190,13 +192,14 @@ def _show_sender(terminal: Terminal, name: str, sender: dict[str, Any], most: in
         if peer["conflicts"] or peer["set_aside"]:
             terminal.say(f"{peer['node']} keeps copies that wait for somebody to look at them: "
                          "'mailha sync kept' there.", indent=2)
-    _list(terminal, "withheld, because it says who this node is",
-          sorted(sender["withheld"].items()), most)
+    _list(terminal, WITHHELD_HEADING, sorted(sender["withheld"].items()), most)
 
 
 def describe(difference: Mapping[str, str]) -> str:
     """Return how a path differs on a peer, see mailha.sync.comparing."""
     known = difference.get("known", "")
+    if known == WITHHELD:
+        return difference["reason"]
     if known == FOREIGN:
         return f"{difference['why']}, and never replicated: remove it there, or 'exclude' it"
     return difference["why"] + (f", {WORDS[known]}" if known in OPEN else "")

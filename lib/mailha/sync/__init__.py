@@ -11,6 +11,7 @@ what has changed                        watching reports it, scanning reads it; 
 what a peer still needs, and when       replica, one for each peer; link is the way there
 who may send                            generation; peers lets a node in
 how the two nodes differ                comparing, by what they had agreed on (manifest)
+what a receiver never gives up          withheld
 how a file gets to its place            receiving, installing; kept has what was there before
 what is run after a change              hooks
 profile=site                            exporting sends the accounts; ownership protects OS files

@@ -5,6 +5,9 @@ A deletion is the one change that a mistake of the sender multiplies: an /etc th
 looks like one from which everything was deleted. So only what was replicated is ever deleted, not
 too much at a time, and never all that a directory held, unless an administrator says so.
 
+A file that this node would not send is neither deleted nor replaced, unless it is the version that
+both nodes agreed on.
+
 profile=site copies all of /etc between nodes whose operating systems differ. Outside the site's own
 directories, these differences are normal and not reported: a path that only this node has, a file
 that this node's package manager has changed, and a file whose owner does not exist here.
@@ -28,8 +31,9 @@ from mailha.sync.link import Order, within
 from mailha.sync.manifest import RECENT, Manifest
 from mailha.sync.never import TEMPORARY
 from mailha.sync.scanning import SYMLINK, Scanner, SyncEntry, account_names
-from mailha.sync.selection import CONFIGURATION, Selection, select
+from mailha.sync.selection import CONFIGURATION, Selection, ancestors, select, with_own_rules
 from mailha.sync.settings import RUN_DIRECTORY, Places
+from mailha.sync.withheld import identifying_files
 
 DIFFERS, ONLY_HERE, ONLY_THERE = "differs", "only here", "only there"
 """How a path differs, as the sender sees it."""
@@ -40,6 +44,9 @@ of mailha.sync.kept.OPEN."""
 
 EMPTIED, TOO_MANY = "emptied", "too-many-deletions"
 """Codes of deletions that wait for somebody."""
+
+WITHHELD = "withheld"
+"""The code of a file that stays because it identifies this node."""
 
 ALWAYS_DELETED = 10
 """So many paths may be deleted within RECENT seconds in any case."""
@@ -57,7 +64,8 @@ class Comparison:
     standing: of each of them, see above. foreign: paths that are only here and stay. equal:
     fingerprints of what is as it should be, None for what is absent on both nodes. leftovers: what
     a receiver that was killed had begun. problems: (code, reason) by path. skipped: paths of
-    the sender's operating system that this node does not take.
+    the sender's operating system that this node does not take. withheld: the problems whose code
+    is WITHHELD, each with how it differs.
     """
 
     def __init__(self, machine: Machine, order: Order, state: SyncState, manifest: Manifest
@@ -73,7 +81,9 @@ class Comparison:
         self.standing: dict[str, str] = {}
         self.equal: dict[str, str | None] = {}
         self.problems: dict[str, tuple[str, str]] = {}
-        scanner = Scanner(machine, order.selection)
+        self.withheld: dict[str, str] = {}
+        selection = with_own_rules(machine, order.selection)
+        scanner = Scanner(machine, selection)
         scan = scanner.scan(order.whole)
         single = scanner.scan([path for path in order.entries if path not in scan.entries],
                               deep=False)
@@ -88,7 +98,7 @@ class Comparison:
         for path, entry in order.entries.items():
             if path in self.skipped:
                 continue
-            reason = order.selection.why_not(path, link=entry.kind == SYMLINK)
+            reason = selection.why_not(path, link=entry.kind == SYMLINK)
             for name, theirs in here.items():
                 if not reason and not theirs.why_not(path):
                     reason = (f"this node sends it itself, as '{name}', and two that carry the "
@@ -99,8 +109,9 @@ class Comparison:
                 self._judge(path, entry)
         for path in sorted({*self.present, *manifest.paths()}, reverse=True):
             if path not in order.entries and path not in stays and order.covers(path) \
-                    and not order.selection.why_not(path):
+                    and not selection.why_not(path):
                 self._judge_gone(path)
+        self._spare_withheld(selection)
         if not order.force:
             self._limit_deletions()
 
@@ -113,6 +124,9 @@ class Comparison:
         for path in (*self.gone, *self.foreign):
             found.append({"path": path, "why": ONLY_THERE,
                           "known": self.standing.get(path, FOREIGN)})
+        if not self._order.generation:      # a sender gets these among the problems
+            found += [{"path": path, "why": why, "known": WITHHELD,
+                       "reason": self.problems[path][1]} for path, why in self.withheld.items()]
         return sorted(found, key=lambda each: each["path"])
 
     def _may_be_system(self, path: str) -> bool:
@@ -131,9 +145,7 @@ class Comparison:
 
     def _keep_directories_of(self, paths: Iterable[str]) -> None:
         """Note that some paths stay, so the directories above them cannot be deleted."""
-        for path in paths:
-            while path := path.rpartition("/")[0]:
-                self._occupied.add(path)
+        self._occupied.update(ancestors(paths))
 
     @cached_property
     def _system_paths(self) -> set[str]:
@@ -167,6 +179,26 @@ class Comparison:
         else:
             self.standing[path] = standing
             self.gone.append(path)
+
+    def _spare_withheld(self, selection: Selection) -> None:
+        """Turn each change to a file that this node would withhold into a problem."""
+        unshared = [path for path in (*self.changed, *self.gone, *self.foreign)
+                    if path in self.present
+                    and self.present[path].fingerprint not in self._manifest.fingerprints(path)]
+        words = identifying_files(self._machine, Places(self._order.resource), selection, unshared)
+        for path, word in words.items():
+            if self.changed.pop(path, None):
+                self.withheld[path] = DIFFERS
+                reason = (f"the file there has that node's own '{word}' and is not replaced; copy "
+                          "the correct version by hand, or 'exclude' it")
+            else:
+                self.withheld[path] = ONLY_THERE
+                reason = (f"only that node has it, with its own '{word}', and it is not deleted; "
+                          f"copy it to {self._order.node} by hand, or 'exclude' it")
+            self.problems[path] = WITHHELD, reason
+        spared = {*self.withheld, *ancestors(self.withheld)}
+        self.gone = [path for path in self.gone if path not in spared]
+        self.foreign = [path for path in self.foreign if path not in spared]
 
     def _standing(self, path: str, present: SyncEntry) -> str:
         known = self._manifest.fingerprints(path)

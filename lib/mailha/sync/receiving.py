@@ -176,7 +176,7 @@ def apply(machine: Machine, order: Order, staging: str = "") -> dict[str, Any]:
         if found.skipped:
             answer["skipped"] = sorted(found.skipped)
         if EVERYTHING in order.whole:
-            if not installation.wanted and not installation.problems:
+            if not installation.wanted and installation.problems.keys() <= found.withheld.keys():
                 state.reconciled()
             copies = kept.listing()
             waiting = [copy for copy in copies if copy.why in OPEN]

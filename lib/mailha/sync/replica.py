@@ -15,7 +15,7 @@ from typing import Any, Collection, Mapping
 
 from mailha import errors
 from mailha.agent import defect
-from mailha.sync.comparing import FOREIGN
+from mailha.sync.comparing import FOREIGN, WITHHELD
 from mailha.sync.generation import Refused
 from mailha.sync.link import Order, PeerFailed, PeerLink, require_rsync
 from mailha.sync.peers import Peer
@@ -217,7 +217,8 @@ class Replica(threading.Thread):
         """Take in what the peer has answered to an order."""
         self._session, self._due = answer["session"], answer["due"]
         problems = {each["path"]: (each["code"], each["reason"]) for each in answer["problems"]}
-        skipped = answer.get("skipped", ())
+        skipped = {*answer.get("skipped", ()),
+                   *(path for path, (code, _) in problems.items() if code == WITHHELD)}
         self._source.agree(self.node, order, {*problems, *answer["wanted"], *skipped}, skipped)
         self.problems = {**{path: problem for path, problem in self.problems.items()
                             if not order.covers(path)}, **problems}

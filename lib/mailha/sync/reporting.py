@@ -13,6 +13,7 @@ from typing import Any, Iterable, Mapping
 
 from mailha import errors
 from mailha.sync.cluster import show
+from mailha.sync.comparing import WITHHELD
 from mailha.sync.control import Handler
 from mailha.sync.replica import IN_STEP, UNREACHABLE, Replica
 from mailha.sync.source import SyncSource
@@ -108,8 +109,9 @@ class SyncReport:
             said.append(f"{node} has no {path}{f', which {by} names' if by else ''}, and it is not "
                         f"sent: {self._source.not_sent.get(path)}; copy it, or name it in "
                         "'include'" + (f"; {len(others)} more are missing there" if others else ""))
-        for _, reason in list(replica.problems.values())[:1]:
-            said.append(f"{node} cannot take {_some(replica.problems, 1)}: {reason}")
+        for code, reason in list(replica.problems.values())[:1]:
+            verb = "keeps" if code == WITHHELD else "cannot take"
+            said.append(f"{node} {verb} {_some(replica.problems, 1)}: {reason}")
         if replica.differing:
             said.append(f"only on {node}: {_some([each['path'] for each in replica.differing])}; "
                         "remove or 'exclude' it")

@@ -94,20 +94,27 @@ class SyncEntry(NamedTuple):
 class Scan:
     """What was found. entries, withheld, left_out, unstable: by path; all but the first with the
     reason why it is not known what is there, or not sent. homeless: files that were named and whose
-    directory is gone: it may just not be mounted.
+    directory is gone: it may just not be mounted. identifying: the withheld paths, each with the
+    name or address that it has.
     """
 
     def __init__(self) -> None:
         self.homeless: set[str] = set()
         self.entries: dict[str, SyncEntry] = {}
-        self.withheld: dict[str, str] = {}
+        self.identifying: dict[str, str] = {}
         self.left_out: dict[str, str] = {}
         self.unstable: dict[str, str] = {}
 
     @property
+    def withheld(self) -> dict[str, str]:
+        """The paths that identify this node, each with the reason."""
+        return {path: f"it holds '{word}', which is this node's own"
+                for path, word in self.identifying.items()}
+
+    @property
     def unknown(self) -> frozenset[str]:
         """The paths of which nothing is said, nor of what lies below them."""
-        return frozenset({*self.withheld, *self.left_out, *self.unstable, *self.homeless})
+        return frozenset({*self.identifying, *self.left_out, *self.unstable, *self.homeless})
 
 
 class Scanner:
@@ -213,7 +220,7 @@ class Scanner:
             if self._identity is not None and not self._selection.named(path):
                 own = self._identity.found_in(content)
             if own:
-                found.withheld[path] = f"it holds '{own}', which is this node's own"
+                found.identifying[path] = own
             else:
                 found.entries[path] = entry
 

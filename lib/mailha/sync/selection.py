@@ -87,7 +87,7 @@ class Selection:
         self.never = tuple(never)
         self._files = frozenset(self.files)
         self._below = tuple(directory + "/" for directory in self.directories)
-        self._ancestors = frozenset(_ancestors(self.files + self.directories))
+        self._ancestors = frozenset(ancestors(self.files + self.directories))
         rules = [*(NEVER_IN_SITE if site else NEVER), *self.never,
                  *(NeverRule(pattern, f"'exclude' holds {pattern}") for pattern in self.exclude)]
         self._absolute = _Rules(rule for rule in rules if rule.absolute)
@@ -196,13 +196,7 @@ def select(machine: Machine, settings: SyncSettings) -> Selection:
 
 def of_site(machine: Machine, contents: Contents) -> Selection:
     """Return what profile=site copies. Raises errors.Failed for a path that cannot be copied."""
-    product = PROFILES.get(contents.server)
-    never = [
-        *(NeverRule(glob.escape(path), "it moves with the mail disk") for path in contents.mounts),
-        *(NeverRule(pattern, f"{site_contents.FILE} excludes {pattern}")
-          for pattern in contents.excluded),
-        *(NeverRule(*pair) for pair in (product.never if product else ())),
-        *_aliases(machine, NEVER_IN_SITE)]
+    never = _site_rules(machine, contents)
     # Unlike the parameter "include", the list does not override a rule.
     rules = _Rules([*NEVER_IN_SITE, *never])
     directories: list[str] = []
@@ -218,6 +212,38 @@ def of_site(machine: Machine, contents: Contents) -> Selection:
             (directories if text.endswith("/") else files).append(path)
     return Selection(directories, files, never=never, site=True, owned=contents.owned,
                      packages=sorted({name.partition(":")[0] for name in contents.packages}))
+
+
+def with_own_rules(machine: Machine, selection: Selection) -> Selection:
+    """Return the sender's selection without the paths that this node would not send.
+
+    Symbolic links and the site's list may differ between the nodes.
+    """
+    if selection.site:
+        try:
+            contents = site_contents.read(machine)
+        except errors.NotInstalled:
+            contents = Contents()
+        own = _site_rules(machine, contents)
+    else:
+        own = list(_aliases(machine, NEVER))
+    known = {rule.pattern for rule in selection.never}
+    added = [rule for rule in own if rule.pattern not in known]
+    if not added:
+        return selection
+    return Selection(selection.directories, selection.files, selection.exclude,
+                     [*selection.never, *added], site=selection.site, owned=selection.owned)
+
+
+def _site_rules(machine: Machine, contents: Contents) -> list[NeverRule]:
+    """Return what profile=site does not copy from this node, besides the built-in list."""
+    product = PROFILES.get(contents.server)
+    return [
+        *(NeverRule(glob.escape(path), "it moves with the mail disk") for path in contents.mounts),
+        *(NeverRule(pattern, f"{site_contents.FILE} excludes {pattern}")
+          for pattern in contents.excluded),
+        *(NeverRule(*pair) for pair in (product.never if product else ())),
+        *_aliases(machine, NEVER_IN_SITE)]
 
 
 def check_path(path: Any) -> bool:
@@ -264,7 +290,8 @@ class _Rules:
         return ""
 
 
-def _ancestors(paths: Iterable[str]) -> Iterable[str]:
+def ancestors(paths: Iterable[str]) -> Iterator[str]:
+    """Yield the directories above some paths."""
     for path in paths:
         while path:
             path = path.rpartition("/")[0]

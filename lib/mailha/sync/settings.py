@@ -32,8 +32,9 @@ class Places:
     """The paths of one resource. Raises errors.Failed for what is no resource's name.
 
     state: which generation was seen last. manifest: what both nodes have agreed on. kept: previous
-    copies. lock: held to change one of them. settings: see SyncSettings. sender_lock: held
-    by a sender as long as it lives. ended: why the last one could not begin. unit: the sender's.
+    copies. lock: held to change one of them. addresses: this node's own when it last sent.
+    settings: see SyncSettings. sender_lock: held by a sender as long as it lives. ended: why the
+    last one could not begin. unit: the sender's.
     """
 
     def __init__(self, resource: str) -> None:
@@ -43,6 +44,7 @@ class Places:
         self.state = self.state_directory + "/state"
         self.manifest = self.state_directory + "/manifest"
         self.kept = self.state_directory + "/kept"
+        self.addresses = self.state_directory + "/addresses"
         self.lock = self.state_directory + "/lock"
         self.settings = self.run_directory + "/settings"
         self.sender_lock = self.run_directory + "/sender.lock"

@@ -9,7 +9,7 @@ from typing import Callable, Collection, Iterable
 
 from mailha import errors
 from mailha.node.machine import Machine
-from mailha.sync import never, pause, selection, settings
+from mailha.sync import never, pause, selection, settings, withheld
 from mailha.sync.exporting import AccountExporter
 from mailha.sync.generation import SyncState, locked
 from mailha.sync.link import Order
@@ -82,6 +82,8 @@ class SyncSource:
         identity = None if chosen.site else never.gather(self.machine, wanted.floating)
         scanner = Scanner(self.machine, chosen, identity, sending=True)
         with self._changing:
+            if identity is not None:
+                withheld.remember(self.machine, self.places, identity)
             self.settings, self.selection, self._scanner = wanted, chosen, scanner
             self._watching.watch(chosen.roots, self._enters)
 
@@ -120,7 +122,7 @@ class SyncSource:
         order.take(scan)
         if EVERYTHING in whole:
             self.withheld, self.files = scan.withheld, len(scan.entries)
-            reasons = ((path, scan.withheld.get(path) or chosen.why_not(path))
+            reasons = ((path, self.withheld.get(path) or chosen.why_not(path))
                        for path in chosen.references)
             self.not_sent = {path: reason for path, reason in reasons if reason}
             order.needed = sorted(self.not_sent)
@@ -132,13 +134,16 @@ class SyncSource:
 
         left: paths of the order that the peer has not as they should be. skipped: those of them
         that the peer does not need. What cannot be recorded is no reason not to send.
+
+        A withheld file is no longer agreed on: the peer may be a new machine that never had it.
         """
         with self._recording:
             try:
                 with locked(self.machine, self.places):
                     manifest = Manifest(self.machine, self.places)
                     done: dict[str, str | None] = {
-                        path: None for path in manifest.paths() if order.covers(path)}
+                        path: None for path in manifest.paths()
+                        if order.covers(path) or path in self.withheld}
                     done.update((path, entry.fingerprint) for path, entry in order.entries.items())
                     manifest.agree(self._everywhere(node, {
                         path: each for path, each in done.items() if path not in left}))

@@ -1,0 +1,64 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Find the files that the receiver would withhold if it were the sender.
+
+The other node never got such a file. That it lacks the file, or has another version, is therefore
+no change to follow. The receiver decides this alone, so it holds for a sender of any release.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from typing import Collection
+
+from mailha import errors
+from mailha.cluster import cib
+from mailha.node.machine import Machine
+from mailha.node.sockets import canonical
+from mailha.sync import cluster, never
+from mailha.sync.scanning import Scanner
+from mailha.sync.selection import Selection
+from mailha.sync.settings import Places
+
+CIB_TIMEOUT = 2.0
+"""Seconds. Without an answer from Pacemaker, every address of this node counts as its own."""
+
+
+def remember(machine: Machine, places: Places, identity: never.Identity) -> None:
+    """Record the sender's fixed addresses: as the standby it may lack some, as after a boot."""
+    if identity.addresses != _remembered(machine, places):
+        with suppress(errors.Failed):       # a full disk is no reason not to send
+            machine.files.write_atomic(places.addresses, "".join(
+                f"{address}\n" for address in sorted(identity.addresses)).encode(), 0o600)
+
+
+def _remembered(machine: Machine, places: Places) -> set[str]:
+    try:
+        return set(os.fsdecode(machine.files.read(places.addresses)).split())
+    except OSError:
+        return set()
+
+
+def identifying_files(machine: Machine, places: Places, selection: Selection,
+                      paths: Collection[str]) -> dict[str, str]:
+    """Return those of the paths that have this node's name or fixed address, each with that word.
+
+    Raises errors.Failed.
+    """
+    def search(floating: Collection[str]) -> dict[str, str]:
+        now = never.gather(machine, floating)
+        earlier = _remembered(machine, places).difference(map(canonical, floating))
+        identity = never.Identity(now.name, now.addresses | earlier)
+        return Scanner(machine, selection, identity).scan(paths, deep=False).identifying
+
+    if selection.site or not paths:
+        return {}
+    words = search(())
+    if not any(map(canonical, words.values())):
+        return words
+    # The standby may hold a floating address of another group, such as the database's.
+    try:
+        floating = cluster.addresses(cib.read(machine, CIB_TIMEOUT))
+    except errors.MailhaError:
+        return words
+    return search(floating)
