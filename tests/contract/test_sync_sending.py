@@ -3,17 +3,20 @@
 
 from __future__ import annotations
 
+import base64
+import json
 import os
 import shutil
 import threading
+import zlib
 from pathlib import Path
 from typing import Iterator
 
 import pytest
 from sync_pair_of_nodes import Nodes, SyncNode
 
-from mailha import errors
-from mailha.sync import link, peers, replica, reporting
+from mailha import __version__, errors
+from mailha.sync import link, peers, protocol, replica, reporting
 from mailha.sync.generation import SyncState
 from mailha.sync.peers import Peer
 
@@ -163,7 +166,7 @@ def test_a_monitor_hears_of_a_peer_without_room_until_it_has_some(
 
     def fail(self, *given):
         verdicts.append(nodes.verdict())
-        raise link.PeerFailed("there is no space left")
+        raise protocol.PeerFailed("there is no space left")
 
     nodes.start()
     nodes.flush()
@@ -181,13 +184,47 @@ def test_a_monitor_hears_of_a_peer_without_room_until_it_has_some(
 def test_a_node_of_release_0_1_0_is_sent_nothing(nodes: Nodes, monkeypatch: pytest.MonkeyPatch,
                                                  tmp_path: Path) -> None:
     greeting = tmp_path / "greeting"
-    greeting.write_bytes(link.PREAMBLE + b"\x01\x00\x00\x00\x02{}")
+    greeting.write_bytes(protocol.PREAMBLE + b'\x01\x00\x00\x00\x13{"release":"0.1.0"}')
     monkeypatch.setattr(link, "command", lambda peer, shared="": [
         "/bin/sh", "-c", f"cat {greeting}", "ssh"])
     nodes.start()
     nodes.until(lambda: nodes.peer()["state"] == "refused")
     code, reason = nodes.verdict()
     assert code == errors.DEGRADED and "upgrade mailha on the node that is behind" in reason
+    assert reason.startswith(f"bob has mailha 0.1.0 and {os.uname().nodename} has {__version__}")
+
+
+def answer_always(monkeypatch: pytest.MonkeyPatch, answer: object) -> None:
+    """Let the peer give one answer to every call."""
+    line = protocol.ANSWER + base64.b64encode(zlib.compress(json.dumps(answer).encode())).decode()
+    monkeypatch.setattr(link, "command", lambda peer, shared="": [
+        "/bin/sh", "-c", f"echo '{line}' >&2", "ssh"])
+
+
+FIRST_ANSWER = {"session": 1, "differing": [], "wanted": [], "due": [], "problems": [],
+                "conflicts": 0, "unsent": 0, "crowded": "", "missing": []}
+"""What the first receiver of protocol 2 answers to a comparison of everything."""
+
+
+@pytest.mark.parametrize("changes, verdict", [
+    ({}, (0, "")),
+    ({"release": "9.0.0", "new": {"member": 1}}, (0, "")),
+    ({"conflicts": 1}, (190, "bob keeps copies of files that were changed there; see 'mailha sync "
+                             "kept' there"))])
+def test_sender_does_not_crash_on_the_answer_of_another_release(
+        nodes: Nodes, monkeypatch: pytest.MonkeyPatch, changes: dict, verdict: tuple) -> None:
+    answer_always(monkeypatch, {**FIRST_ANSWER, **changes})
+    nodes.start()
+    assert nodes.verdict() == verdict and nodes.peer()["state"] == "in step"
+
+
+def test_incomplete_answer_is_no_defect_and_names_both_releases(
+        nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:
+    answer_always(monkeypatch, {**FIRST_ANSWER, "release": "9.0.0", "due": None})
+    nodes.start()
+    assert nodes.verdict() == (190, (
+        f"bob has mailha 9.0.0 and {os.uname().nodename} has {__version__}, and the answer of bob "
+        "has no valid 'due'; upgrade mailha on the node that is behind"))
 
 
 def test_a_sender_that_a_killed_stop_has_left_behind_ends_when_the_other_node_sends(

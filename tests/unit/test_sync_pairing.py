@@ -14,7 +14,7 @@ from fake_machine import FakeMachine
 
 from mailha import errors
 from mailha.cli import sync_pair
-from mailha.sync import link, peers, ssh
+from mailha.sync import link, peers, protocol, ssh
 from mailha.sync.peers import AUTHORIZED_KEYS, KEY, KNOWN_HOSTS, Offer, Peer
 
 pytestmark = pytest.mark.usefixtures("as_root")
@@ -37,7 +37,7 @@ def node(name: str) -> FakeMachine:
     made.files.put("/etc/ssh/ssh_host_ed25519_key.pub",
                    f"{public_key('host ' + name)} root@{name}\n".encode())
     made.children.answer(["crm_node", "--name"], stdout=f"{name}\n".encode())
-    made.children.answer([ssh.PROGRAM], stdout=link.PREAMBLE)
+    made.children.answer([ssh.PROGRAM], stdout=protocol.PREAMBLE)
     made.children.answer(["getent"], stdout=b"192.0.2.1 STREAM alice\n")
     return made
 

@@ -221,7 +221,7 @@ def _scan(pair: Pair, path: str) -> dict[str, Any]:
     {"entries": [{"path": "/etc/../root/x"}]}, {"entries": [7]}, {"whole": ["relative"]},
     {"generation": -1}, {"generation": "1"}, {"resource": ""}, {"node": None},
     {"selection": {"directories": ["/"], "files": [], "exclude": [], "never": []}},
-    {"selection": None}, {"nonsense": 1}, {"packages": {"a": 1}}])
+    {"selection": None}, {"packages": {"a": 1}}])
 def test_an_odd_order_is_refused_whole(changes: dict[str, Any]) -> None:
     message = Order(RESOURCE, "alice", Selection(["/etc"]), 1).to_message()
     Order.of(message)

@@ -88,9 +88,8 @@ def _act(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> N
                       "'mailha sync pair NODE'")
     order = Order(orders.resource, orders.node, selection, whole=frozenset([path]))
     order.take(scan)
-    found = {name: PeerLink(machine, peers.find(machine, name)).ask(
-        "compare", order.resource, order.to_message(), sync_kept.ANSWER)["differing"]
-        for name in chosen}
+    found = {name: PeerLink(machine, peers.find(machine, name)).compare(
+        order, sync_kept.ANSWER)["differing"] for name in chosen}
     if options.path:
         _one(machine, terminal, path, order, scan, found)
     else:

@@ -17,7 +17,7 @@ from mailha.cli.terminal import Terminal
 from mailha.errors import printable
 from mailha.node.files import failure
 from mailha.node.machine import Machine
-from mailha.sync import control, kept, peers
+from mailha.sync import control, kept, peers, protocol
 from mailha.sync.beneath import clone, parent, temporary_name, write_out
 from mailha.sync.generation import SyncState, locked
 from mailha.sync.kept import OPEN, REPLACED, UNDELETED, Copy, Kept
@@ -74,7 +74,8 @@ def _kept(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> 
         terminal.say(f"No copy is kept{' of ' + printable(path) if path else ''}.")
         return
     terminal.table([("moment (UTC)", "bytes", "why", "path"), *(
-        (moment(copy.when), str(copy.size), kept.WORDS[copy.why], printable(copy.path))
+        (moment(copy.when), str(copy.size), kept.WORDS.get(copy.why, copy.why),
+         printable(copy.path))
         for copy in found)], ["", *(printable(copy.place) if path else "" for copy in found)])
     if not path:
         terminal.say(f"{len(found)} copies of {sum(copy.size for copy in found)} bytes. "
@@ -158,8 +159,8 @@ def listing(machine: Machine, places: Places, path: str, node: str | None) -> li
     if node is None:
         return Kept(machine, places).listing(path)
     answer = PeerLink(machine, peers.find(machine, node)).ask(
-        "kept", places.resource, {"path": path}, ANSWER)
-    return [Copy(**each) for each in answer["copies"]]
+        "kept", places.resource, {"path": path}, protocol.COPIES, ANSWER)
+    return [Copy(**protocol.known_members(Copy._fields, copy)) for copy in answer["copies"]]
 
 
 @contextmanager

@@ -11,6 +11,7 @@ import time
 from argparse import _SubParsersAction
 from typing import Any, Mapping
 
+import mailha
 from mailha import errors
 from mailha.cli import sync_resource
 from mailha.cli.terminal import Terminal
@@ -20,7 +21,7 @@ from mailha.sync import control, peers, settings
 from mailha.sync.comparing import FOREIGN, WITHHELD
 from mailha.sync.control import NoSender
 from mailha.sync.generation import SyncState
-from mailha.sync.kept import OPEN, WORDS, Kept
+from mailha.sync.kept import CONFLICT, OPEN, WORDS, Kept
 from mailha.sync.pause import Pause
 from mailha.sync.selection import select
 from mailha.sync.settings import Places
@@ -162,6 +163,10 @@ def _show_sender(terminal: Terminal, name: str, sender: dict[str, Any], most: in
     since = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(sender["since"]))
     terminal.say(f"{name}: {sender['node']} sends {sender['files']} paths, generation "
                  f"{sender['generation']}, since {since}.")
+    if sender.get("release") != mailha.__version__:
+        terminal.say(f"The sender was started before the update to mailha {mailha.__version__}. "
+                     f"When both nodes have this release: 'crm_resource --restart -r {name}'.",
+                     indent=2)
     if sender["trouble"]:
         terminal.warn(sender["trouble"])
     if sender.get("due"):
@@ -198,8 +203,10 @@ def _show_sender(terminal: Terminal, name: str, sender: dict[str, Any], most: in
 def describe(difference: Mapping[str, str]) -> str:
     """Return how a path differs on a peer, see mailha.sync.comparing."""
     known = difference.get("known", "")
+    if known == "changed":          # the word of earlier releases
+        known = CONFLICT
     if known == WITHHELD:
-        return difference["reason"]
+        return difference.get("reason", difference["why"])
     if known == FOREIGN:
         return f"{difference['why']}, and never replicated: remove it there, or 'exclude' it"
     return difference["why"] + (f", {WORDS[known]}" if known in OPEN else "")

@@ -9,6 +9,7 @@ carried. Where is it decided...
 what is replicated                      selection, with the products' profiles; never: what is not
 what has changed                        watching reports it, scanning reads it; source has both
 what a peer still needs, and when       replica, one for each peer; link is the way there
+what releases understand of each other  protocol
 who may send                            generation; peers lets a node in
 how the two nodes differ                comparing, by what they had agreed on (manifest)
 what a receiver never gives up          withheld

@@ -22,30 +22,19 @@ import json
 import os
 import re
 import shutil
-import zlib
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
 from typing import Any, Container, Iterable, Mapping
 
 from mailha import errors
 from mailha.node.commands import Finished
 from mailha.node.machine import Machine
-from mailha.sync.generation import Refused
+from mailha.sync import protocol
 from mailha.sync.peers import KEY, KNOWN_HOSTS, SSH_PORT, Peer
+from mailha.sync.protocol import ANSWER, CALL, OLD_REQUEST, PREAMBLE, Members
 from mailha.sync.scanning import EVERYTHING, SyncEntry, Scan
 from mailha.sync.selection import Selection, check_path
 from mailha.sync.settings import RUN_DIRECTORY, Places
 from mailha.sync.ssh import CONNECT_TIMEOUT, USER, command
-
-PROTOCOL = 2
-"""Of the calls and of all that is said. A node of another one is sent nothing."""
-
-CALL = ["mailha", "sync", str(PROTOCOL)]
-ANSWER = f"mailha-sync-{PROTOCOL} "
-"""What the line begins with in which the peer answers; see packed()."""
-
-OLD_REQUEST = "mailha sync receive"
-PREAMBLE = b"\0mailha-sync\0"
-"""What release 0.1.0 asks for, and what it says first and wants to hear first."""
 
 OPTIONS = ["--links", "--perms", "--times", "--owner", "--group", "--acls", "--xattrs",
            "--whole-file", "--timeout=20", "--no-protect-args"]
@@ -101,7 +90,8 @@ class Order:
         try:
             entries = [SyncEntry.of(each) for each in message.get("entries", ())]
             values: dict[str, Any] = {
-                **message, "selection": Selection.of(message.get("selection")),
+                **protocol.known_members((member.name for member in fields(cls)), message),
+                "selection": Selection.of(message.get("selection")),
                 "entries": {entry.path: entry for entry in entries},
                 "whole": frozenset(message.get("whole", ())),
                 "unknown": frozenset(message.get("unknown", ()))}
@@ -119,6 +109,13 @@ class Order:
             raise errors.Failed("the other node does not say what there has to be",
                                 remedy="install the same release of mailha on both nodes")
         return order
+
+    @property
+    def answer_members(self) -> Members:
+        """What the answer to this order must have."""
+        if not self.generation:
+            return protocol.COMPARED
+        return protocol.APPLIED_ALL if EVERYTHING in self.whole else protocol.APPLIED
 
     def take(self, scan: Scan) -> None:
         """Say what a scan has found."""
@@ -140,10 +137,6 @@ def within(paths: Container[str], path: str) -> bool:
     return False
 
 
-class PeerFailed(errors.Failed):
-    """The peer answers, and cannot do what it was asked for."""
-
-
 def require_rsync() -> None:
     """Raise errors.Failed if this node has no rsync, be there something to carry or not."""
     if shutil.which("rsync", path=ENVIRONMENT["PATH"]) is None:
@@ -161,16 +154,21 @@ class PeerLink:
         name = hashlib.sha256(f"{shared} {peer.node}".encode()).hexdigest()[:16]
         self._socket = f"{machine.root}{RUN_DIRECTORY}/.ssh-{name}" if shared else ""
 
-    def ask(self, verb: str, resource: str, message: Mapping[str, Any], timeout: float
-            ) -> dict[str, Any]:
-        """Ask the peer one thing and return its answer.
+    def compare(self, order: Order, timeout: float) -> dict[str, Any]:
+        """Let the peer compare itself with an order, and return its answer. Raises as ask()."""
+        return self.ask("compare", order.resource, order.to_message(), order.answer_members,
+                        timeout)
+
+    def ask(self, verb: str, resource: str, message: Mapping[str, Any], members: Members,
+            timeout: float) -> dict[str, Any]:
+        """Ask the peer one thing and return its answer, which has the members.
 
         Raises Refused when it takes nothing from this node, PeerFailed and errors.Failed.
         """
         return self._answer(self._machine.children.run(
             [*command(self.peer, self._socket), self.peer.node, " ".join([*CALL, verb, resource])],
             stdin=json.dumps(message).encode(), timeout=timeout, environment=ENVIRONMENT,
-            accept=range(256)))
+            accept=range(256)), members)
 
     def carry(self, places: Places, order: Order, wanted: Iterable[str], timeout: float
               ) -> dict[str, Any]:
@@ -184,7 +182,8 @@ class PeerLink:
         names = b"".join(b"." + os.fsencode(path) + b"\0" for path in (file, *wanted))
         return self._answer(self._rsync(
             ["carry", places.resource, self.peer.node],
-            [*LISTED, self._machine.root + "/", f"{self.peer.node}:incoming"], names, timeout))
+            [*LISTED, self._machine.root + "/", f"{self.peer.node}:incoming"], names, timeout),
+            order.answer_members)
 
     def fetch(self, places: Places, path: str, target: str, timeout: float) -> None:
         """Make target a copy of one file of the peer, with all of its attributes. Raises as ask()
@@ -193,7 +192,7 @@ class PeerLink:
         name = base64.urlsafe_b64encode(os.fsencode(path)).decode()
         said = self._rsync(["fetch", places.resource, name],
                            [f"{self.peer.node}:file", target], b"", timeout)
-        if self._answer(said)["code"] != 0 or not os.path.lexists(target):
+        if self._answer(said, protocol.FETCHED)["code"] != 0 or not os.path.lexists(target):
             raise errors.Failed(f"{self.peer.node} has no {path}")
 
     def greets(self) -> errors.Failed | None:
@@ -213,29 +212,13 @@ class PeerLink:
              "--rsync-path=" + " ".join([*CALL, *call]), *OPTIONS, *arguments],
             stdin=names, timeout=timeout, environment=ENVIRONMENT, accept=range(256))
 
-    def _answer(self, said: Finished) -> dict[str, Any]:
+    def _answer(self, said: Finished, members: Members) -> dict[str, Any]:
         """Return what the peer answered, or raise what it, ssh or rsync has complained about."""
         node, complaint = self.peer.node, said.stderr.decode("utf-8", "replace")
         for line in complaint.splitlines():
             if line.startswith(ANSWER):
-                answer: dict[str, Any] = json.loads(zlib.decompress(base64.b64decode(
-                    line[len(ANSWER):])))
-                if "refused" in answer:
-                    raise Refused(str(answer["reason"]), code=str(answer["refused"]),
-                                  remedy=str(answer["remedy"]))
-                if "error" in answer:
-                    raise PeerFailed(f"{node}: {answer['error']}", remedy=str(answer["remedy"]))
-                return answer
-        if PREAMBLE in said.stdout:
-            raise Refused(f"{node} has another release of mailha, which does not know this one's "
-                          "protocol", code="version",
-                          remedy="upgrade mailha on the node that is behind")
-        raise explain(self.peer, complaint)
-
-
-def packed(answer: Mapping[str, Any]) -> str:
-    """Return the line that is an answer; packed, as it may name thousands of paths."""
-    return ANSWER + base64.b64encode(zlib.compress(json.dumps(answer).encode())).decode()
+                return protocol.unpack(node, line, members)
+        raise protocol.unknown_request(node, said.stdout) or explain(self.peer, complaint)
 
 
 def order_file(places: Places, node: str) -> str:

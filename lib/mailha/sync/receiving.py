@@ -17,27 +17,26 @@ import os
 import re
 import shlex
 import shutil
-import struct
 import subprocess
 import sys
 from contextlib import contextmanager
 from typing import Any, Iterator, Sequence
 
-import mailha
 from mailha import errors
 from mailha.agent import defect
 from mailha.node import files
 from mailha.node.files import failure
 from mailha.node.machine import Machine
-from mailha.sync import pause
+from mailha.sync import pause, protocol
 from mailha.sync.beneath import clone, parent
 from mailha.sync.comparing import Comparison
 from mailha.sync.generation import Refused, SyncState, locked
 from mailha.sync.hooks import Hooks, run_due
 from mailha.sync.installing import Installation
 from mailha.sync.kept import CONFLICT, OPEN, Kept
-from mailha.sync.link import CALL, PREAMBLE, PROTOCOL, Order, order_file, packed, require_rsync
+from mailha.sync.link import Order, order_file, require_rsync
 from mailha.sync.manifest import Manifest
+from mailha.sync.protocol import CALL
 from mailha.sync.scanning import EVERYTHING
 from mailha.sync.selection import Selection, check_path
 from mailha.sync.settings import Places
@@ -59,10 +58,10 @@ def serve(machine: Machine, asked: str) -> None:
     """Do what the other node asks for, and answer. asked: SSH_ORIGINAL_COMMAND. Raises nothing."""
     words = shlex.split(asked)
     if words[:len(CALL)] != CALL:
-        _greet()
+        os.write(1, protocol.greeting())
         return
     try:
-        answer = _answer(machine, *words[len(CALL):])
+        answer = _answer(machine, words[len(CALL):])
     except Refused as refused:
         answer = {"refused": refused.refusal, "reason": refused.reason, "remedy": refused.remedy}
     except errors.MailhaError as error:
@@ -73,27 +72,33 @@ def serve(machine: Machine, asked: str) -> None:
                            f"{defect.place_of(error)}: {error}",
                   "remedy": "report it to the authors of mailha"}
     try:
-        print(packed(answer), file=sys.stderr, flush=True)
+        print(protocol.pack(answer), file=sys.stderr, flush=True)
     except OSError:
         pass                    # nobody is there any more
 
 
-def _answer(machine: Machine, verb: str, resource: str, *words: str) -> dict[str, Any]:
+def _answer(machine: Machine, words: Sequence[str]) -> dict[str, Any]:
     """Do one thing; see mailha.sync.link for what there is."""
-    if verb == "carry":
-        return _carry(machine, Places(resource), *words)
-    if verb == "fetch":
-        return _fetch(machine, Places(resource), *words)
-    asked = json.loads(sys.stdin.buffer.read(LARGEST_ORDER))
+    not_understood = errors.Failed(f"the request '{' '.join(words)[:60]}' is unknown or incomplete",
+                                   remedy=protocol.UPGRADE)
+    if len(words) < 2:
+        raise not_understood
+    verb, resource, *more = words
+    if verb in ("carry", "fetch") and len(more) > 1:
+        return (_carry if verb == "carry" else _fetch)(machine, Places(resource), *more)
+    if verb not in ("kept", "hooks", "compare"):
+        raise not_understood
+    try:
+        asked = dict(json.loads(sys.stdin.buffer.read(LARGEST_ORDER)))
+    except (ValueError, TypeError):
+        raise not_understood from None
     if verb == "kept":
-        copies = Kept(machine, Places(resource)).listing(str(asked["path"]))
+        copies = Kept(machine, Places(resource)).listing(str(asked.get("path", "")))
         return {"copies": [copy._asdict() for copy in copies[:MOST_COPIES]]}
     order = Order.of(asked)
     if verb == "hooks":
         return {"hooks": run_due(machine, resource, order.selection, order.services,
                                  sysctl=order.sysctl)}
-    if verb != "compare":
-        raise errors.Failed(f"this release of mailha cannot '{verb[:40]}'")
     return apply(machine, order)
 
 
@@ -217,10 +222,3 @@ def remove_abandoned(machine: Machine, places: Places) -> None:
     for name in machine.files.names(places.state_directory):
         if name.startswith("incoming-") and not os.path.exists(f"/proc/{name[9:]}"):
             shutil.rmtree(f"{machine.root}{places.state_directory}/{name}", ignore_errors=True)
-
-
-def _greet() -> None:
-    """Tell a sender of release 0.1.0, which speaks another protocol, what is spoken here."""
-    body = json.dumps({"type": "hello", "oldest": PROTOCOL, "newest": PROTOCOL, "boot": "",
-                       "release": mailha.__version__, "node": os.uname().nodename}).encode()
-    os.write(1, PREAMBLE + struct.pack(">BI", 1, len(body)) + body)

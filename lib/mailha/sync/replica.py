@@ -17,8 +17,9 @@ from mailha import errors
 from mailha.agent import defect
 from mailha.sync.comparing import FOREIGN, WITHHELD
 from mailha.sync.generation import Refused
-from mailha.sync.link import Order, PeerFailed, PeerLink, require_rsync
+from mailha.sync.link import Order, PeerLink, require_rsync
 from mailha.sync.peers import Peer
+from mailha.sync.protocol import HOOKS, PeerFailed
 from mailha.sync.scanning import EVERYTHING
 from mailha.sync.source import SyncSource
 
@@ -205,19 +206,19 @@ class Replica(threading.Thread):
         if compare:
             require_rsync()
             order.force, self._force = self._force, False
-            answer = self._link.ask("compare", order.resource, order.to_message(), ANSWER_TIMEOUT)
+            answer = self._link.compare(order, ANSWER_TIMEOUT)
             order, wanted = replace(order, session=answer["session"]), answer["wanted"]
         if wanted:
             answer = self._link.carry(places, order, wanted, ANSWER_TIMEOUT)
         elif not compare:
-            answer = self._link.ask("compare", order.resource, order.to_message(), ANSWER_TIMEOUT)
+            answer = self._link.compare(order, ANSWER_TIMEOUT)
         self._take(order, answer)
 
     def _take(self, order: Order, answer: Mapping[str, Any]) -> None:
         """Take in what the peer has answered to an order."""
         self._session, self._due = answer["session"], answer["due"]
         problems = {each["path"]: (each["code"], each["reason"]) for each in answer["problems"]}
-        skipped = {*answer.get("skipped", ()),
+        skipped = {*answer["skipped"],
                    *(path for path, (code, _) in problems.items() if code == WITHHELD)}
         self._source.agree(self.node, order, {*problems, *answer["wanted"], *skipped}, skipped)
         self.problems = {**{path: problem for path, problem in self.problems.items()
@@ -239,7 +240,7 @@ class Replica(threading.Thread):
         """Let the peer do what is due after the last changes; what fails is due again."""
         self._due = []
         order = self._source.order([], self._session)
-        self.failed_hooks = self._link.ask("hooks", order.resource, order.to_message(),
+        self.failed_hooks = self._link.ask("hooks", order.resource, order.to_message(), HOOKS,
                                            ANSWER_TIMEOUT)["hooks"]
 
     def _fail(self, error: errors.MailhaError) -> None:

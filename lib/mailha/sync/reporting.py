@@ -11,6 +11,7 @@ import os
 import time
 from typing import Any, Iterable, Mapping
 
+import mailha
 from mailha import errors
 from mailha.sync.cluster import show
 from mailha.sync.comparing import WITHHELD
@@ -52,6 +53,7 @@ class SyncReport:
         source = self._source
         return {
             "resource": source.settings.resource, "node": source.settings.node,
+            "release": mailha.__version__,
             "pid": os.getpid(), "since": source.since, "generation": source.settings.generation,
             "paused": source.pause.reason(), "trouble": source.trouble,
             "files": source.files, "due": source.due, "withheld": dict(source.withheld),
@@ -118,9 +120,11 @@ class SyncReport:
         said += [f"{node}: {name}: {reason}" for name, reason in replica.failed_hooks.items()]
         if replica.crowded:
             said.append(f"{node}: {replica.crowded}")
-        if replica.waiting:
-            said.append(f"{node} keeps copies of files that were changed there: "
-                        f"{_some(replica.waiting)}; see 'mailha sync kept' there")
+        if replica.conflicts or replica.set_aside:
+            # An earlier release only counts them.
+            which = f": {_some(replica.waiting)}" if replica.waiting else ""
+            said.append(f"{node} keeps copies of files that were changed there{which}; see "
+                        "'mailha sync kept' there")
         return said
 
     def _monitor(self, request: Mapping[str, Any]) -> str:

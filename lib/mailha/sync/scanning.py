@@ -28,6 +28,7 @@ from mailha.node.machine import Machine
 from mailha.sync.beneath import LABEL, OPEN_DIRECTORY, is_carried, parent
 from mailha.sync.digests import DigestCache
 from mailha.sync.never import Identity
+from mailha.sync.protocol import known_members
 from mailha.sync.selection import Selection, check_path
 
 FILE, DIRECTORY, SYMLINK = "file", "directory", "symlink"
@@ -79,7 +80,7 @@ class SyncEntry(NamedTuple):
     def of(cls, message: Any) -> SyncEntry:
         """Return the entry that was made a message by _asdict(). Raises errors.Failed."""
         try:
-            entry = cls(**message)
+            entry = cls(**known_members(cls._fields, message))
             if check_path(entry.path) and entry.kind in (FILE, DIRECTORY, SYMLINK) \
                     and all(isinstance(text, str) for text in (
                         entry.owner, entry.group, entry.digest, entry.target,

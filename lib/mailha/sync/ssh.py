@@ -15,7 +15,7 @@ from typing import Iterator
 from mailha import errors
 from mailha.node.commands import ENVIRONMENT, ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
-from mailha.sync import peers
+from mailha.sync import peers, protocol
 from mailha.sync.peers import KEY, KNOWN_HOSTS, Peer
 
 FACTS = "mailha check --facts"
@@ -78,7 +78,8 @@ def ask(machine: Machine, node: str, question: str, timeout: float, stdin: bytes
 
     That is the key of config-sync, and a key of root's. After the last one it raises
     ChildTimedOut if that node was too slow, and ChildFailed if the key of config-sync did not lead
-    to an answer. Root need not have a key, so the failure of that way is no error.
+    to an answer, as with a release that does not know the question. Root need not have a key, so
+    the failure of that way is no error.
     """
     failure = None
     environment = {**ENVIRONMENT, **{name: os.environ[name] for name in ("HOME", "SSH_AUTH_SOCK")
@@ -89,11 +90,18 @@ def ask(machine: Machine, node: str, question: str, timeout: float, stdin: bytes
     except errors.MailhaError:
         pass                # not paired, or not to be read by who is not root
     for way in ways:
+        problem = None
         try:
-            yield machine.children.run(way, timeout=timeout, stdin=stdin,
-                                       environment=environment).stdout
+            output = machine.children.run(way, timeout=timeout, stdin=stdin,
+                                          environment=environment).stdout
         except ChildFailed as error:
-            if way[0] == PROGRAM or isinstance(error, ChildTimedOut):
-                failure = failure or error
+            output, problem = error.stdout, error
+        unknown = protocol.unknown_request(node, output)
+        if unknown:
+            problem = ChildFailed(unknown.reason, command=way, remedy=unknown.remedy)
+        if problem is None:
+            yield output
+        elif way[0] == PROGRAM or isinstance(problem, ChildTimedOut):
+            failure = failure or problem
     if failure:
         raise failure

@@ -1,0 +1,130 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The answers of a receiver, and how nodes of different releases understand each other.
+
+During an update the nodes have different releases. So within one PROTOCOL:
+
+* No member of an answer is removed or changes its meaning. A new one is listed in ADDED.
+* Unknown members are ignored, in orders and in answers.
+* An order gets no new member, since release 0.2.0 refuses it. Its selection may get one.
+
+Any other change needs a new PROTOCOL.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import os
+import re
+import struct
+import zlib
+from typing import Any, Iterable, Mapping
+
+import mailha
+from mailha import errors
+from mailha.sync.generation import Refused
+
+PROTOCOL = 2
+"""A node with another one is sent nothing."""
+
+CALL = ["mailha", "sync", str(PROTOCOL)]
+ANSWER = f"mailha-sync-{PROTOCOL} "
+"""How the line begins in which the peer answers."""
+
+OLD_REQUEST = "mailha sync receive"
+PREAMBLE = b"\0mailha-sync\0"
+"""The request of release 0.1.0, and how every release begins its reply to an unknown request."""
+
+UNNAMED_RELEASE = "0.2.0"
+"""The only release of this protocol that does not name itself in its answers."""
+
+UPGRADE = "upgrade mailha on the node that is behind"
+
+Members = Mapping[str, Any]
+"""The members of an answer, each with its type. [T] is a list of T."""
+
+COMPARED: Members = {"differing": [{"path": str, "why": str, "known": str}]}
+APPLIED: Members = {**COMPARED, "session": int, "wanted": [str], "due": [str], "skipped": [str],
+                    "problems": [{"path": str, "code": str, "reason": str}]}
+APPLIED_ALL: Members = {**APPLIED, "conflicts": int, "unsent": int, "waiting": [str],
+                        "crowded": str, "missing": [str]}
+HOOKS: Members = {"hooks": dict}
+COPIES: Members = {"copies": [{"path": str, "when": str, "why": str, "place": str, "size": int}]}
+FETCHED: Members = {"code": int}
+_REFUSED: Members = {"refused": str, "reason": str, "remedy": str}
+_ERROR: Members = {"error": str, "remedy": str}
+
+ADDED = ("skipped", "waiting")
+"""Lists that an earlier release does not send. They count as empty."""
+
+
+class PeerFailed(errors.Failed):
+    """The peer answers, and cannot do what it was asked for."""
+
+
+def pack(answer: Mapping[str, Any]) -> str:
+    """Return the line that is an answer; compressed, as it may name thousands of paths."""
+    document = json.dumps({**answer, "release": mailha.__version__})
+    return ANSWER + base64.b64encode(zlib.compress(document.encode())).decode()
+
+
+def unpack(node: str, line: str, members: Members) -> dict[str, Any]:
+    """Return the answer in a line, which has all of the members. Raises Refused and PeerFailed."""
+    try:
+        answer = dict(json.loads(zlib.decompress(base64.b64decode(line[len(ANSWER):]))))
+    except (ValueError, TypeError, zlib.error):
+        raise _not_understood(node, "", "cannot be read") from None
+    release = errors.printable(str(answer.get("release", UNNAMED_RELEASE))[:40])
+    expected = _REFUSED if "refused" in answer else _ERROR if "error" in answer else members
+    for name, kind in expected.items():
+        if name in ADDED:
+            answer.setdefault(name, [])
+        if not _has_type(answer.get(name), kind):
+            raise _not_understood(node, release, f"has no valid '{name}'")
+    if expected is _REFUSED:
+        raise Refused(answer["reason"], code=answer["refused"], remedy=answer["remedy"])
+    if expected is _ERROR:
+        mixed = "" if release == mailha.__version__ else f" ({_releases(node, release)})"
+        raise PeerFailed(f"{node}: {answer['error']}{mixed}", remedy=answer["remedy"])
+    return answer
+
+
+def known_members(names: Iterable[str], message: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the members of a message that this release knows; a later one may send more."""
+    return {name: message[name] for name in names if name in message}
+
+
+def greeting() -> bytes:
+    """Return the reply to an unknown request, in the form that release 0.1.0 reads."""
+    body = json.dumps({"type": "hello", "oldest": PROTOCOL, "newest": PROTOCOL, "boot": "",
+                       "release": mailha.__version__, "node": os.uname().nodename}).encode()
+    return PREAMBLE + struct.pack(">BI", 1, len(body)) + body
+
+
+def unknown_request(node: str, output: bytes) -> Refused | None:
+    """Return the error for a node that has replied with its greeting, None for other output."""
+    if PREAMBLE not in output:
+        return None
+    named = re.search(rb'"release": ?"([\w.+~-]{1,40})"', output)
+    return Refused(f"{_releases(node, named[1].decode() if named else '')}, and {node} does not "
+                   "know the request", code="version", remedy=UPGRADE)
+
+
+def _not_understood(node: str, release: str, flaw: str) -> Refused:
+    return Refused(f"{_releases(node, release)}, and the answer of {node} {flaw}", code="version",
+                   remedy=f"install mailha again on {node}" if release == mailha.__version__
+                   else UPGRADE)
+
+
+def _releases(node: str, release: str) -> str:
+    return (f"{node} has mailha {release or 'of an unknown release'} and {os.uname().nodename} has "
+            f"{mailha.__version__}")
+
+
+def _has_type(value: Any, kind: Any) -> bool:
+    if isinstance(kind, list):
+        return isinstance(value, list) and all(_has_type(item, kind[0]) for item in value)
+    if isinstance(kind, dict):
+        return isinstance(value, dict) and all(
+            _has_type(value.get(name), inner) for name, inner in kind.items())
+    return isinstance(value, kind)

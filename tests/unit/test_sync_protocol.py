@@ -1,0 +1,97 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What nodes of different releases understand of each other."""
+
+from __future__ import annotations
+
+import io
+import json
+import os
+import sys
+
+import pytest
+from sync_node import RESOURCE, SyncNode, bring
+
+import mailha
+from mailha import errors
+from mailha.node.commands import ChildFailed
+from mailha.sync import peers, protocol, receiving, ssh
+from mailha.sync.generation import Refused
+from mailha.sync.link import Order
+from mailha.sync.scanning import SyncEntry
+from mailha.sync.selection import Selection
+
+HERE = f"{os.uname().nodename} has {mailha.__version__}"
+ORDER = Order(RESOURCE, "alice", Selection(["/etc"]),
+              entries={"/etc/a": SyncEntry("/etc/a", "file", 0o644, "root", "root")})
+
+
+def test_order_has_only_the_members_that_release_0_2_0_accepts():
+    message = ORDER.to_message()
+    assert set(message) == set("resource node selection generation session patterns packages "
+                               "services sysctl needed force whole entries unknown".split())
+    assert set(message["entries"][0]) == set(
+        "path kind mode owner group digest target size attributes".split())
+
+
+def test_answer_has_the_members_that_release_0_2_0_reads(tmp_path):
+    answer = bring(SyncNode(tmp_path / "alice"), SyncNode(tmp_path / "bob"))
+    assert set(answer) >= set("session differing wanted due problems conflicts unsent waiting "
+                              "crowded missing".split())
+
+
+def test_order_of_a_later_release_may_have_more_members():
+    message = {**ORDER.to_message(), "new": 1}
+    message["entries"][0]["new"] = 1
+    assert Order.of(message).entries == ORDER.entries
+
+
+@pytest.mark.parametrize("answer, members, flawed", [
+    ({}, protocol.COMPARED, "differing"),
+    ({"differing": [{"path": "/etc/a"}]}, protocol.COMPARED, "differing"),
+    ({"copies": [7]}, protocol.COPIES, "copies"),
+    ({"hooks": []}, protocol.HOOKS, "hooks"),
+    ({"code": "0"}, protocol.FETCHED, "code"),
+    ({"refused": "busy"}, protocol.FETCHED, "reason"),
+    ({"error": "full"}, protocol.FETCHED, "remedy")])
+def test_incomplete_answer_names_both_releases(monkeypatch, answer, members, flawed):
+    with monkeypatch.context() as later:
+        later.setattr(mailha, "__version__", "9.0.0")
+        line = protocol.pack(answer)
+    with pytest.raises(Refused) as raised:
+        protocol.unpack("bob", line, members)
+    assert raised.value.reason == (f"bob has mailha 9.0.0 and {HERE}, and the answer of bob has no "
+                                   f"valid '{flawed}'")
+
+
+def test_truncated_answer_is_a_clear_error():
+    with pytest.raises(Refused, match="the answer of bob cannot be read"):
+        protocol.unpack("bob", protocol.pack({"code": 0})[:-9], protocol.FETCHED)
+
+
+@pytest.mark.parametrize("words, given", [
+    ("", {}), ("compare", {}), ("new config", {}), ("carry config", {}), ("fetch config a", {}),
+    ("compare config", 7), ("hooks config", {})])
+def test_unknown_request_is_no_defect_and_names_both_releases(tmp_path, monkeypatch, words, given):
+    node, output = SyncNode(tmp_path), io.StringIO()
+    with monkeypatch.context() as later:
+        later.setattr(mailha, "__version__", "9.0.0")
+        later.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(json.dumps(given).encode())))
+        later.setattr(sys, "stderr", output)
+        receiving.serve(node.machine, " ".join([*protocol.CALL, words]))
+    with pytest.raises(errors.Failed) as raised:
+        protocol.unpack("bob", output.getvalue().strip(), protocol.COMPARED)
+    assert raised.value.reason.endswith(f"(bob has mailha 9.0.0 and {HERE})")
+    assert "defect" not in str(raised.value)
+
+
+@pytest.mark.parametrize("code", [0, 1])
+def test_question_that_the_other_release_does_not_know(tmp_path, monkeypatch, code):
+    node = SyncNode(tmp_path)
+    peers.write(node.machine, peers.Peer("bob", "192.0.2.2"))
+    node.write("/greeting", protocol.PREAMBLE.decode() + '{"release":"0.1.0"}')
+    monkeypatch.setattr(ssh, "PROGRAM", "/bin/sh")
+    monkeypatch.setattr(ssh, "ASK", ["false"])
+    monkeypatch.setattr(ssh, "command", lambda peer: [
+        "/bin/sh", "-c", f"cat {tmp_path}/greeting; exit {code}"])
+    with pytest.raises(ChildFailed, match=f"bob has mailha 0.1.0 and {HERE}"):
+        list(ssh.ask(node.machine, "bob", ssh.FACTS, 60))
