@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-# rpmbuild -ba rpm/mailha.spec, with the archive of "git archive --prefix=mailha-0.2.0/" as source.
+# rpmbuild -ba rpm/mailha.spec, with the archive of "git archive --prefix=mailha-VERSION/" as source.
 
 %{!?_unitdir: %global _unitdir /usr/lib/systemd/system}
 %{!?__python3: %global __python3 /usr/bin/python3}
@@ -8,7 +8,7 @@
 %undefine __brp_mangle_shebangs
 
 Name:           mailha
-Version:        0.2.0
+Version:        0.3.0
 Release:        1%{?dist}
 Summary:        Pacemaker agents for highly available mail servers
 License:        GPL-2.0-or-later

@@ -25,4 +25,4 @@ Of the many timeouts, users rely on a dozen. The word "Promise" stands beside ea
 grep -rn Promise: lib
 """
 
-__version__ = "0.2.0"
+__version__ = "0.3.0"

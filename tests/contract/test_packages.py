@@ -20,6 +20,8 @@ from packaging_tools import SUITE, machine_with_tools
 from twonode import package
 from twonode.bare import BareSandbox
 
+import mailha
+
 CHECKOUT = Path(__file__).resolve().parents[2]
 
 LIBRARY = "/usr/lib/ocf/lib/mailha"
@@ -28,7 +30,8 @@ PLACE = "/usr/lib/ocf/resource.d/mailha"
 LIMIT = 600.0
 """Seconds that building may take on a busy machine; here it takes twenty."""
 
-VERSION = "0.2.0"
+VERSION = mailha.__version__
+"""debian/changelog and rpm/mailha.spec have to repeat it."""
 
 
 @pytest.fixture(scope="module")

@@ -366,7 +366,8 @@ It replicates what the profile of the product names, what the parameter include 
 /etc that the product's configuration names: included ones, certificates, keys, passwords. It never
 replicates what makes a node itself: host name, network, disks, cluster, boot, accounts, keys of the
 SSH server, which services start at boot. A file that holds this node's full name or one of its
-fixed addresses is withheld, unless include names it. 'mailha sync diff' shows what differs and why
+fixed addresses is withheld, unless include names it. The standby never deletes or replaces a file
+that it would withhold; maintain such files by hand. 'mailha sync diff' shows what differs and why
 it is not sent.
 
 The profile site replicates all of /etc and /usr/local except what belongs to a node, and withholds

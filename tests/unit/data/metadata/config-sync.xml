@@ -20,7 +20,7 @@
 <!ATTLIST action name NMTOKEN #REQUIRED timeout CDATA #REQUIRED interval CDATA #IMPLIED
           depth CDATA #IMPLIED>
 ]>
-<resource-agent name="config-sync" version="0.2.0">
+<resource-agent name="config-sync" version="0.3.0">
 <version>1.1</version>
 <longdesc lang="en">After a failover the mail server needs its configuration on the other node: what was changed on the
 active node must be there before the node dies. This resource replicates it by rsync over SSH, at
@@ -32,7 +32,8 @@ It replicates what the profile of the product names, what the parameter include 
 /etc that the product's configuration names: included ones, certificates, keys, passwords. It never
 replicates what makes a node itself: host name, network, disks, cluster, boot, accounts, keys of the
 SSH server, which services start at boot. A file that holds this node's full name or one of its
-fixed addresses is withheld, unless include names it. 'mailha sync diff' shows what differs and why
+fixed addresses is withheld, unless include names it. The standby never deletes or replaces a file
+that it would withhold; maintain such files by hand. 'mailha sync diff' shows what differs and why
 it is not sent.
 
 The profile site replicates all of /etc and /usr/local except what belongs to a node, and withholds

@@ -20,7 +20,7 @@
 <!ATTLIST action name NMTOKEN #REQUIRED timeout CDATA #REQUIRED interval CDATA #IMPLIED
           depth CDATA #IMPLIED>
 ]>
-<resource-agent name="cyrus-storage" version="0.2.0">
+<resource-agent name="cyrus-storage" version="0.3.0">
 <version>1.1</version>
 <longdesc lang="en">Cyrus loses mail on a network file system. In a directory on which nothing is mounted it is an empty
 mail server. It starts in both cases. This resource prevents that: put it into the group after the

@@ -20,7 +20,7 @@
 <!ATTLIST action name NMTOKEN #REQUIRED timeout CDATA #REQUIRED interval CDATA #IMPLIED
           depth CDATA #IMPLIED>
 ]>
-<resource-agent name="cyrus" version="0.2.0">
+<resource-agent name="cyrus" version="0.3.0">
 <version>1.1</version>
 <longdesc lang="en">Without parameters it runs the Cyrus IMAP of the distribution. It also notices that Cyrus hangs or
 lacks a service, which systemd does not. Put it into a group after ocf:mailha:fencing-guard, the

@@ -20,7 +20,7 @@
 <!ATTLIST action name NMTOKEN #REQUIRED timeout CDATA #REQUIRED interval CDATA #IMPLIED
           depth CDATA #IMPLIED>
 ]>
-<resource-agent name="dovecot" version="0.2.0">
+<resource-agent name="dovecot" version="0.3.0">
 <version>1.1</version>
 <longdesc lang="en">Runs the distribution's Dovecot 2.3 or 2.4. No parameter has to be set: where the mail is, on which
 addresses Dovecot listens and who its users are, it finds out from doveconf and from the user

@@ -20,7 +20,7 @@
 <!ATTLIST action name NMTOKEN #REQUIRED timeout CDATA #REQUIRED interval CDATA #IMPLIED
           depth CDATA #IMPLIED>
 ]>
-<resource-agent name="fencing-guard" version="0.2.0">
+<resource-agent name="fencing-guard" version="0.3.0">
 <version>1.1</version>
 <longdesc lang="en">Two nodes that run the same mail server on the same disk destroy the data (split brain). Fencing
 (STONITH) prevents that: before a node takes over, it switches the other one off. This resource lets

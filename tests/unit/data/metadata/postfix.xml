@@ -20,7 +20,7 @@
 <!ATTLIST action name NMTOKEN #REQUIRED timeout CDATA #REQUIRED interval CDATA #IMPLIED
           depth CDATA #IMPLIED>
 ]>
-<resource-agent name="postfix" version="0.2.0">
+<resource-agent name="postfix" version="0.3.0">
 <version>1.1</version>
 <longdesc lang="en">Runs the Postfix of the distribution in front of Cyrus, Kopano or another mail server. Its queue
 lies on the disk that moves with the mail, so that letters which were accepted and not delivered yet
