@@ -86,20 +86,22 @@ def digest(checkout: Path = CHECKOUT) -> str:
     return found.hexdigest()[:12]
 
 
-def ensure(suite: str, progress: Callable[[str], None] = lambda line: None) -> Path:
+def ensure(suite: str, progress: Callable[[str], None] = lambda line: None, *, commit: str = ""
+           ) -> Path:
     """Return the path of the package, built from the checkout with the tools of a release.
 
     suite: one of image.SUITES.
     progress: called with a line of text for each step.
+    commit: the hash of an earlier commit, to build that in place of the files of the checkout.
     Raises PackageFailed, layer.LayerFailed and image.ImageFailed.
     """
     tools = layer.ensure(suite, TOOLS, progress)
-    kept = image.CACHE / f"package-{digest()}-{tools.name}"
+    kept = image.CACHE / f"package-{commit or digest()}-{tools.name}"
     with _only_one():
         if not kept.is_dir():
             _remove_unwanted()
             progress("building the package")
-            _build(image.ensure(suite), tools, kept)
+            _build(_sources_of(commit) if commit else sources(), image.ensure(suite), tools, kept)
         os.utime(kept)
         [found] = kept.glob("mailha_*.deb")
         return found
@@ -135,6 +137,18 @@ def _files(checkout: Path) -> Iterator[Path]:
             yield from (Path(directory) / each for each in sorted(names))
 
 
+def _sources_of(commit: str) -> bytes:
+    """Return the files of a commit as an archive like that of sources()."""
+    # Root reads the checkout of another user.
+    done = subprocess.run(
+        ["git", "-c", "safe.directory=*", "-c", "tar.umask=022", "-C", str(CHECKOUT), "archive",
+         "--prefix=mailha/", commit], timeout=LIMIT, stdin=subprocess.DEVNULL, capture_output=True)
+    if done.returncode != 0:
+        raise PackageFailed(f"cannot read commit {commit}: {os.fsdecode(done.stderr).strip()}; "
+                            "use a clone with the whole history")
+    return done.stdout
+
+
 def _as_released(member: tarfile.TarInfo) -> tarfile.TarInfo:
     """Make the archived file root's, and readable for everyone, whatever it is in the checkout."""
     member.uid = member.gid = 0
@@ -161,16 +175,16 @@ def _remove_unwanted() -> None:
         shutil.rmtree(left)
 
 
-def _build(base: Path, tools: Path, kept: Path) -> None:
+def _build(source: bytes, base: Path, tools: Path, kept: Path) -> None:
     """Build the package and keep it with what dpkg-buildpackage writes beside it."""
-    # dpkg-deb sets every file's time back to this one. Python takes a compiled module for that of a
-    # source by the source's time and size, so the time has to move with what is edited.
-    latest = max(int(path.stat().st_mtime) for path in _files(CHECKOUT))
     with _scratch() as directory:
         disk = directory / "disk"
         (disk / "usr/src").mkdir(parents=True)
-        with tarfile.open(fileobj=io.BytesIO(sources())) as archive:
+        with tarfile.open(fileobj=io.BytesIO(source)) as archive:
             archive.extractall(disk / "usr/src")
+            # dpkg-deb sets every file's time back to this one. Python matches a compiled module to
+            # its source by time and size, so the time has to move with what is edited.
+            latest = max(int(member.mtime) for member in archive)
         with BareSandbox(base, layers=[tools], disk=disk) as sandbox:
             said = sandbox.run(["/bin/sh", "-euc", BUILD], timeout=LIMIT,
                                environment={"SOURCE_DATE_EPOCH": str(latest)})

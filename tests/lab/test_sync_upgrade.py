@@ -1,85 +1,259 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A living pair is upgraded from release 0.1.0, one node after the other, while a sender runs."""
+"""A pair is updated from the package of an earlier release, node by node.
+
+The first test has config-sync alone. The second has a cluster that serves mail, for each release.
+"""
 
 from __future__ import annotations
 
-import io
+import os
+import re
+import shutil
 import subprocess
-import tarfile
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import Callable, Iterator, NamedTuple
 
 import pytest
-from sync_nodes import APP, STATE, Node, SyncNodes
+from conftest import SUITE, keep
+from sync_nodes import APP, Node, SyncNodes
+
+import mailha
+from failover import configuration, mailboxes
+from failover.behind_postfix import ADDRESS, IMAP_PORT
+from failover.cluster import Cluster
+from failover.mail import Postman
+from failover.products import cyrus
+from twonode import package
+from twonode.lab import Lab
 from twonode.pair import Pair
-from waiting import wait_for
-
-RELEASED = "f096341"
-"""The commit of 0.1.0."""
-
-LIBRARY = "/usr/lib/ocf/lib"
+from twonode.plan import BMC_USER
 
 
-def install_old(node: Node) -> None:
-    """Put the library of the old release in the place of this one, which stays beside it."""
-    top = Path(__file__).resolve().parents[2]
-    done = subprocess.run(["git", "-c", "safe.directory=*", "-C", str(top), "archive", RELEASED,
-                           "lib/mailha"],
-                          stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
-    if done.returncode != 0:
-        pytest.skip(f"this checkout has no history back to {RELEASED}")
-    node.sh(f"mv {LIBRARY}/mailha {LIBRARY}/new")
-    with tarfile.open(fileobj=io.BytesIO(done.stdout)) as archive:
-        archive.extractall(node.path(f"{LIBRARY}/old"))
-    node.sh(f"mv {LIBRARY}/old/lib/mailha {LIBRARY}/mailha")
+class Release(NamedTuple):
+    """agent: what runs Cyrus in its example. modern: it has protocol 2 and `mailha check`."""
+
+    commit: str
+    version: str
+    agent: str = "ocf:mailha:cyrus"
+    modern: bool = True
 
 
-def upgrade(node: Node) -> None:
-    """Do what the update of the package does."""
-    node.sh(f"mv {LIBRARY}/mailha {LIBRARY}/gone; mv {LIBRARY}/new {LIBRARY}/mailha")
+FIRST_OF_PROTOCOL_2 = Release("45c9429", "0.2.0")
+RELEASES = [Release("f096341", "0.1.0", "systemd:cyrus-imapd", modern=False), FIRST_OF_PROTOCOL_2,
+            Release("7455e9c", "0.2.0")]
+
+LMTP_PORT = 24
+SHARED, OWN = "/etc/postfix/shared", "/etc/postfix/nodes.cidr"
+
+FENCE = """
+primitive fence_{node} stonith:fence_ipmi params ip={address} username={user} \
+    password_script=/etc/mailha/bmc-password node={node} pcmk_host_list={node}
+location fence_{node}_not_there fence_{node} -inf: {node}
+"""
+
+RESOURCES = """
+property stonith-enabled=true stonith-timeout=120s
+rsc_defaults resource-stickiness=200
+op_defaults timeout=120s
+primitive guard ocf:mailha:fencing-guard op monitor interval=30s
+primitive lib ocf:heartbeat:Filesystem params device=/dev/san-lib directory=/var/lib/cyrus \
+    fstype=ext4
+primitive spool ocf:heartbeat:Filesystem params device=/dev/san-spool directory=/var/spool/cyrus \
+    fstype=ext4
+primitive storage ocf:mailha:cyrus-storage params policy=strict op monitor interval=30s
+primitive address ocf:heartbeat:IPaddr2 params ip={address} cidr_netmask=24 nic=eth0
+primitive imapd {agent} op monitor interval=10s
+primitive config ocf:mailha:config-sync params profile=cyrus generation_dir=/var/spool/cyrus \
+    meta critical=false op monitor interval=10s
+group cyrus guard lib spool storage address imapd config
+location preferred cyrus 50: alice
+"""
+
+CERTIFICATE = """
+openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 30 \
+    -subj /CN=mail.example.com -keyout /etc/ssl/mail.key -out /etc/ssl/mail.crt 2>/dev/null
+chown cyrus /etc/ssl/mail.key
+"""
 
 
-def test_a_living_pair_is_upgraded_one_node_after_the_other(image: Path) -> None:
-    with Pair(image) as pair:
-        nodes = SyncNodes(pair, install_old)
+def install(node: Node, made: Path) -> None:
+    shutil.copy(made, node.path("/root"))
+    node.sandbox.run([*package.INSTALL, f"/root/{made.name}"], timeout=package.LIMIT, check=True)
+
+
+def test_configuration_follows_in_both_directions_between_releases(image: Path) -> None:
+    old = package.ensure(SUITE, commit=FIRST_OF_PROTOCOL_2.commit)
+    with Pair(image) as sandboxes:
+        nodes = SyncNodes(sandboxes, lambda node: node.sh(f"mkdir -p {APP}"))
         alice, bob = nodes.alice, nodes.bob
-        for node in (alice, bob):
-            node.sh(f"mkdir -p {APP}")
-        nodes.generation = 7
-        alice.settings(nodes.generation)
-        alice.resume()
-        for name in ("changed", "deleted", "same", "stays"):
-            alice.write(f"{APP}/{name}", "of 0.1.0\n")
-        nodes.acknowledged()
-        bob.write(f"{APP}/changed", "by hand\n")
-        alice.ask("verify")
-        nodes.acknowledged()
+        install(alice, old)
+        alice.write(f"{APP}/main.cf", "stock\n")
+        alice.write(f"{APP}/shared", "from the old release\n")
+        nodes.start_sender()
+        assert nodes.differences() == []
 
-        upgrade(bob)
-        pair.peers[1].stop_ssh()            # until then the old receiver lives on
-        pair.peers[1].start_ssh()
-        alice.write(f"{APP}/changed", "while they differ\n")
-        wait_for("the old sender to say why", lambda: "upgrade mailha on the node that is behind"
-                 in str(alice.peer_state()))
-        assert bob.read(f"{APP}/changed") == "of 0.1.0\n"
-
-        upgrade(alice)
-        # The old sender runs on, and the new tool can talk to it.
-        assert "upgrade mailha" in " ".join(alice.call("status").stdout.split())
-        alice.sh(f"rm {APP}/deleted")
         alice.kill()
-        alice.resume()
-        nodes.acknowledged()
-        assert bob.read(f"{APP}/changed") == "while they differ\n"
-        assert bob.read(f"{APP}/deleted") is None
-        assert [copy.read_text() for copy in bob.kept("changed", "conflict")] == ["by hand\n"]
-        assert f'"generation": {nodes.generation}' in (bob.read(f"{STATE}/state") or "")
+        bob.start(2)
+        bob.write(f"{APP}/shared", "from the new release\n")
+        bob.wait_flushed()
+        assert nodes.differences() == [] and bob.call("diff").returncode == 0
+        alice.write(f"{APP}/shared", "changed on the standby\n")
+        assert "alice keeps copies" in bob.ask("push")["reason"]
+        assert "changed on the standby node" in bob.call("kept", "--on", "alice").stdout
 
-        # The other way round: the active node first.
-        alice.kill()
-        bob.sh(f"mv {LIBRARY}/mailha {LIBRARY}/new; mv {LIBRARY}/gone {LIBRARY}/mailha")
-        alice.resume()
-        said = alice.wait_state("refused")
-        assert "upgrade mailha on the node that is behind" in said["remedy"]
-        upgrade(bob)
-        nodes.acknowledged()
+        own = f"{sandboxes.peers[1].address} OK\n"
+        for name in ("main.cf", "nodes.cidr"):
+            bob.write(f"{APP}/{name}", own)
+        bob.kill()
+        alice.start(3)
+        alice.wait_state("behind")
+        said = " ".join(alice.call("push").stdout.split())
+        assert "main.cf: the file there has" in said and "nodes.cidr: only that node has" in said
+        assert bob.read(f"{APP}/main.cf") == bob.read(f"{APP}/nodes.cidr") == own
         nodes.end()
+
+
+class CyrusAlone(cyrus.Cyrus):
+    """Cyrus without Postfix, for which the first releases have no agent. The nodes are paired."""
+
+    over = ("../config-sync/cyrus.crm",)
+
+    def prepare_shared(self, lab: Lab, say: Callable[[str], None]) -> None:
+        disks = cyrus.DISKS.format(users=" ".join(cyrus.USERS), password=cyrus.PASSWORD)
+        for node, script in (("alice", CERTIFICATE + disks), ("bob", CERTIFICATE)):
+            lab.execute(node, ["/bin/sh", "-euc", script], timeout=120)
+
+
+class ServingPair:
+    """Cyrus and config-sync of an earlier release on two nodes, and a client that delivers mail."""
+
+    def __init__(self, release: Release) -> None:
+        self.release = release
+        self.cluster = Cluster(CyrusAlone(), f"t{os.getpid()}-u", SUITE, post_seconds=1.0)
+        self.lab = self.cluster.lab
+        self.cluster.text = RESOURCES.format(address=ADDRESS, agent=release.agent) + "".join(
+            FENCE.format(node=node, address=self.lab.bmc(node).address, user=BMC_USER)
+            for node in self.cluster.nodes)
+        self.cluster.resources = configuration.resources(self.cluster.text)
+        self.postman = Postman(lambda timeout: self.cluster.connect(ADDRESS, LMTP_PORT, timeout),
+                               [f"{user}@{cyrus.DOMAIN}" for user in cyrus.USERS], 2.0)
+        self._changes = 0
+
+    def up(self) -> None:
+        """Install the earlier release, and let alice serve."""
+        old = package.ensure(SUITE, commit=self.release.commit)
+        self.lab.up(wait=False)
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(lambda node: self.install(node, old, self.release.version),
+                          self.cluster.nodes))
+        self.cluster.up()
+        for user in cyrus.USERS:        # the first login makes the mailbox
+            mailboxes.log_in(lambda timeout: self.cluster.connect(ADDRESS, IMAP_PORT, timeout),
+                             user, cyrus.PASSWORD).logout()
+        self.postman.start()
+        self.serves("alice")
+
+    def install(self, node: str, made: Path, version: str) -> None:
+        arrived = f"{package.ARRIVED}/{made.name}"
+        self.lab.copy_in(node, arrived, made.read_bytes())
+        self.lab.execute(node, [*package.INSTALL, arrived], timeout=package.LIMIT)
+        assert self.mailha(node, "--version").stdout == f"mailha {version}\n"
+
+    def update(self, node: str) -> None:
+        self.install(node, package.ensure(SUITE), mailha.__version__)
+
+    def sh(self, node: str, script: str) -> str:
+        return self.lab.execute(node, ["/bin/sh", "-euc", script], timeout=120).stdout
+
+    def mailha(self, node: str, *argv: str) -> subprocess.CompletedProcess[str]:
+        """Call the tool. Whatever it finds, it must not report a defect."""
+        done = self.lab.execute(node, ["mailha", *argv], timeout=120, check=False)
+        said = done.stdout + done.stderr
+        assert "Traceback" not in said and "defect" not in said, said
+        return done
+
+    def reports(self, node: str, text: str) -> None:
+        """Wait until `mailha sync status` has a text."""
+        self.cluster.wait_until(f"{node} reports '{text}'", lambda: text in " ".join(
+            self.mailha(node, "sync", "status").stdout.split()))
+
+    def serves(self, node: str) -> None:
+        """Wait until both nodes are online, and one runs everything and accepts mail."""
+        self.cluster.wait_until(f"everything runs on {node}", lambda: self.cluster.all_run(node))
+        before = len(self.postman.receipts)
+        self.cluster.wait_until("mail is accepted", lambda: len(self.postman.receipts) > before)
+
+    def replicates(self, active: str, standby: str) -> None:
+        """Change a file, and wait until it is on the standby and the sender has no complaint."""
+        self._changes += 1
+        self.sh(active, f"echo {self._changes} >{SHARED}")
+        self.cluster.wait_until(f"{standby} has the change of {active}", lambda: (
+            self.mailha(active, "sync", "push").returncode == 0
+            and self.sh(standby, f"cat {SHARED} || :") == f"{self._changes}\n"))
+
+    def check(self, node: str) -> str:
+        """Return what `mailha check` says."""
+        done = self.mailha(node, "check")
+        assert done.stdout and done.returncode in (0, 1, 2, 3), done.stderr
+        return " ".join((done.stdout + done.stderr).split())
+
+
+@pytest.fixture(params=RELEASES, ids=lambda release: release.commit)
+def pair(image: Path, request: pytest.FixtureRequest) -> Iterator[ServingPair]:
+    made = ServingPair(request.param)
+    with keep(made.lab):
+        try:
+            made.up()
+            yield made
+        finally:
+            if made.postman.is_alive():
+                made.postman.finish(0)
+
+
+@pytest.mark.matrix
+def test_update_of_a_serving_pair_with_a_failover_between_the_releases(pair: ServingPair) -> None:
+    old = pair.release
+    both_releases = f"alice has mailha {old.version} and bob has {mailha.__version__}"
+    pair.replicates("alice", "bob")
+
+    pair.update("bob")
+    if old.modern:
+        pair.replicates("alice", "bob")
+    else:
+        pair.sh("bob", "systemctl kill --signal=KILL ssh; systemctl restart ssh")
+        pair.reports("alice", "upgrade mailha on the node that is behind")
+
+    # The fencing switches alice on again.
+    pair.sh("alice", "sync")
+    pair.lab.poweroff("alice")
+    pair.serves("bob")
+    if old.modern:
+        pair.replicates("bob", "alice")
+        for node in ("alice", "bob"):
+            said = pair.check(node)
+            assert not re.search(r"not-compared|-differs?\]", said), said
+    else:
+        pair.mailha("bob", "sync", "push")
+        pair.reports("bob", both_releases)
+        assert both_releases in pair.check("bob")
+
+    own = f"{pair.lab.plan.address('bob')} OK\n"
+    pair.lab.copy_in("bob", OWN, own.encode())
+    pair.sh("bob", "crm_resource -r cyrus --move --node alice")
+    pair.serves("alice")
+    if old.modern:
+        pair.reports("alice", f"{OWN}: only that node has it")
+
+    # The old sender runs on, and the new tool talks to it.
+    pair.update("alice")
+    pair.reports("alice", "crm_resource --restart -r config")
+    pair.sh("alice", "crm_resource --restart -r config")
+    pair.reports("alice", f"{OWN}: only that node has it")
+    assert pair.sh("bob", f"cat {OWN}") == own
+    pair.sh("bob", f"rm {OWN}")
+    pair.replicates("alice", "bob")
+
+    assert pair.postman.finish(60) == 0, pair.postman.refusals[-1:]
+    acknowledged = {receipt.message_id for receipt in pair.postman.receipts}
+    assert acknowledged <= cyrus.by_imap(pair.cluster.connect)
