@@ -38,7 +38,8 @@ proving := $(shell cd lib && find mailha/__init__.py mailha/errors.py mailha/cli
     mailha/cli/main.py mailha/cli/prove.py mailha/cli/terminal.py mailha/cli/why.py mailha/agent \
     mailha/cluster mailha/node mailha/prove mailha/why mailha/fencing/__init__.py \
     mailha/fencing/deadline.py mailha/fencing/failures.py mailha/fencing/secrets.py \
-    mailha/sync/__init__.py mailha/sync/peers.py mailha/sync/ssh.py -name '*.py' | sort)
+    mailha/sync/__init__.py mailha/sync/peers.py mailha/sync/protocol.py mailha/sync/ssh.py \
+    -name '*.py' | sort)
 
 .PHONY: all install install-prove uninstall check metadata
 

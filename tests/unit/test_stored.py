@@ -22,7 +22,8 @@ from sync_node import RESOURCE, SyncNode, bring
 from sync_node import call as sync
 
 from mailha.sync import settings
-from mailha.sync.generation import Refused, raise_in_file
+from mailha.sync.generation import raise_in_file
+from mailha.sync.protocol import Refused
 
 STORED = Path(__file__).parent / "data" / "stored"
 

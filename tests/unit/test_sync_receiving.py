@@ -13,11 +13,12 @@ from sync_node import RESOURCE, SyncNode, bring
 
 from mailha import errors
 from mailha.sync import comparing, kept, receiving
-from mailha.sync.generation import Refused, SyncState
+from mailha.sync.generation import SyncState
 from mailha.sync.hooks import Hooks, run_due
 from mailha.sync.kept import Copy, Kept
 from mailha.sync.link import Order
 from mailha.sync.manifest import Manifest
+from mailha.sync.protocol import Refused
 from mailha.sync.selection import Selection
 
 

@@ -25,6 +25,7 @@ from mailha.node import files
 from mailha.node.commands import ChildFailed
 from mailha.node.files import write_atomic
 from mailha.node.machine import Machine
+from mailha.sync.protocol import Refused
 from mailha.sync.settings import Places
 
 NAME = ".mailha-sync-generation"
@@ -108,18 +109,6 @@ def raise_in_cluster(machine: Machine, resource: str, least: int, timeout: float
 
 class StateDamaged(errors.Failed):
     """It is not known which generation was seen last."""
-
-
-class Refused(errors.Failed):
-    """The receiver takes nothing from this sender.
-
-    code: "generation", "superseded", "active", "replaced" (active, and started later), "packages",
-    "busy" or "version".
-    """
-
-    def __init__(self, reason: str, *, code: str, remedy: str = "") -> None:
-        super().__init__(reason, remedy=remedy)
-        self.refusal = code
 
 
 @contextmanager

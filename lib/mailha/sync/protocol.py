@@ -22,7 +22,6 @@ from typing import Any, Iterable, Mapping
 
 import mailha
 from mailha import errors
-from mailha.sync.generation import Refused
 
 PROTOCOL = 2
 """A node with another one is sent nothing."""
@@ -56,6 +55,18 @@ _ERROR: Members = {"error": str, "remedy": str}
 
 ADDED = ("skipped", "waiting")
 """Lists that an earlier release does not send. They count as empty."""
+
+
+class Refused(errors.Failed):
+    """The receiver takes nothing from this sender.
+
+    code: "generation", "superseded", "active", "replaced" (active, and started later), "packages",
+    "busy" or "version".
+    """
+
+    def __init__(self, reason: str, *, code: str, remedy: str = "") -> None:
+        super().__init__(reason, remedy=remedy)
+        self.refusal = code
 
 
 class PeerFailed(errors.Failed):

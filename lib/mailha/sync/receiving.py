@@ -30,13 +30,13 @@ from mailha.node.machine import Machine
 from mailha.sync import pause, protocol
 from mailha.sync.beneath import clone, parent
 from mailha.sync.comparing import Comparison
-from mailha.sync.generation import Refused, SyncState, locked
+from mailha.sync.generation import SyncState, locked
 from mailha.sync.hooks import Hooks, run_due
 from mailha.sync.installing import Installation
 from mailha.sync.kept import CONFLICT, OPEN, Kept
 from mailha.sync.link import Order, order_file, require_rsync
 from mailha.sync.manifest import Manifest
-from mailha.sync.protocol import CALL
+from mailha.sync.protocol import CALL, Refused
 from mailha.sync.scanning import EVERYTHING
 from mailha.sync.selection import Selection, check_path
 from mailha.sync.settings import Places

@@ -16,10 +16,9 @@ from typing import Any, Collection, Mapping
 from mailha import errors
 from mailha.agent import defect
 from mailha.sync.comparing import FOREIGN, WITHHELD
-from mailha.sync.generation import Refused
 from mailha.sync.link import Order, PeerLink, require_rsync
 from mailha.sync.peers import Peer
-from mailha.sync.protocol import HOOKS, PeerFailed
+from mailha.sync.protocol import HOOKS, PeerFailed, Refused
 from mailha.sync.scanning import EVERYTHING
 from mailha.sync.source import SyncSource
 
