@@ -147,6 +147,8 @@ class Service(NamedTuple):
     """Addresses that it has only as long as it serves there, and is asked for its greeting."""
     settle: float = 1.0
     """Seconds that it must have lived to be believed, if it listens nowhere."""
+    serves_at_once: bool = False
+    """True if it has nothing to load or recover once its unit is active, so waiting cannot help."""
     pid_file: str = ""
     """The one that it leaves behind."""
 

@@ -253,6 +253,7 @@ class Start:
         self._without_room: set[str] = set()
         self._last_reason: dict[str, str] = {}
         self._empty: set[str] = set()
+        self._active: set[str] = set()
         self._without_pid: dict[str, float] = {}
         self._kill_times: dict[tuple[int, int], float] = {}
 
@@ -320,6 +321,8 @@ class Start:
         Raises errors.Failed when it is dead, or in a state that no waiting will cure.
         """
         service = state.service
+        if state.unit is not None and state.unit.active == "active":
+            self._active.add(service.name)
         if not state.empty:
             self._empty.discard(service.name)
         elif self._may_recover(state):
@@ -482,9 +485,11 @@ class Start:
             what = "; ".join(f"{service.name}: "
                              f"{self._last_reason.get(service.name, 'it does not answer')}"
                              for service in required)
+            remedy = "see its log; if it needs longer, raise the timeout of the start operation"
+            if all(service.serves_at_once and service.name in self._active for service in required):
+                remedy = "it has started, so a longer timeout does not help: see its log"
             raise errors.BudgetSpent(f"after {seconds:.0f} s not everything serves: {what}",
-                                     remedy="see its log; if it needs longer, raise the timeout of "
-                                            "the start operation")
+                                     remedy=remedy)
 
     def _give_up(self, service: Service, why: str) -> None:
         """Go on without an optional service."""
