@@ -12,6 +12,7 @@ from mailha.dovecot import doveconf, places
 from mailha.dovecot.doveconf import Certificate, Settings
 from mailha.dovecot.examination import dangers
 from mailha.dovecot.mailserver import disk_of
+from mailha.node.sockets import ANYWHERE
 from mailha.services.service import Listening
 
 # As printed for the same site by 2.3.19.1 and 2.4.1, without what nobody asks for.
@@ -166,6 +167,27 @@ def test_a_systems_user_has_his_mail_where_the_settings_say():
 def test_a_certificate_that_stands_in_the_configuration_itself_is_no_file():
     settings = Settings("ssl = yes\nssl_cert = -----BEGIN CERTIFICATE-----\nssl_key = </etc/key\n")
     assert settings.certificates() == []
+
+
+@pytest.mark.parametrize("top, service, listener, protocol, host", [
+    ("", "", "haproxy = yes", "tcp", "*"),
+    ("", "inet_listener_haproxy = yes", "", "tcp", "*"),
+    ("inet_listener_haproxy = yes", "", "haproxy = no", "imap", "*"),
+    ("listen = *", "listen = 127.0.0.1", "", "imap", "127.0.0.1"),
+    ("listen = mail.town.example", "", "", "imap", ANYWHERE),
+    ("listen = [::1]", "", "", "imap", "::1")])
+def test_no_address_or_banner_is_expected_that_the_configuration_rules_out(
+        top, service, listener, protocol, host):
+    settings = Settings(f"protocols = imap\n{top}\nservice imap-login {{\n{service}\n"
+                        f"inet_listener imap {{\n{listener}\n}}\n}}")
+    assert settings.listens() == [Listening(protocol, host, 143)]
+
+
+def test_only_the_sockets_of_the_service_lmtp_are_asked_for_its_banner():
+    settings = Settings("protocols = lmtp\nservice auth {\nunix_listener /run/lmtp-auth {\n}\n}\n"
+                        "service lmtp {\nunix_listener lmtp {\nmode = 0\n}\n"
+                        "unix_listener in {\n}\nunix_listener named {\npath = /run/mta\n}\n}")
+    assert settings.lmtp_sockets() == ["/run/dovecot/in", "/run/mta"]
 
 
 def test_an_empty_file_of_users_counts_only_where_no_other_database_is():

@@ -27,9 +27,10 @@ to start without working STONITH, with mail on a disk of the node, with a certif
 belong to its key, and with software that is older than what last ran on the data. A newer release
 waits for 'mailha accept-version RESOURCE'.
 
-monitor looks at the unit, its main process and its listeners (depth 0), reads the greetings of
-IMAP, POP3, LMTP and sieve, and asks for users (depth 10). A user database that does not answer is
-reported as "degraded": Dovecot finds it again by itself.
+monitor checks the unit, its main process and its listeners (depth 0), reads the banners of IMAP,
+POP3, LMTP and sieve, and asks for users (depth 10). It does not connect to a listener with TLS or
+with haproxy = yes. A user database that does not answer is reported as "degraded": Dovecot finds it
+again by itself.
 
 stop ends every process of Dovecot, also those that have lost their master, and proves that nothing
 is left on the disk.

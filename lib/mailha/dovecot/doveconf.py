@@ -13,6 +13,7 @@ from mailha import errors
 from mailha.node.commands import ChildFailed, ChildMissing
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
+from mailha.node.sockets import ANYWHERE, canonical
 from mailha.services.service import Listening
 
 _FATAL = re.compile(r"^doveconf: Fatal: (.*)$", re.MULTILINE)
@@ -109,28 +110,40 @@ class Settings:
         return found
 
     def listens(self) -> list[Listening]:
-        """Return the addresses on which it listens. Those that begin with TLS speak "tls"."""
-        found = []
+        """Return its TCP listeners. Those that send no banner first speak "tls" or "tcp"."""
+        listens = []
         protocols = self.protocols()
         for service in self.all.below("service"):
             protocol = _LOGINS.get(service.name, "")
             if protocol not in protocols:
                 continue
-            for each in service.below("inet_listener"):
-                port = int(each["port"] or _PORTS.get(each.name, 0))
-                tls = each["ssl"] == "yes" or each.name in ("imaps", "pop3s", "submissions")
-                if tls and self.all["ssl"] == "no":
+            for listener in service.below("inet_listener"):
+                port = int(listener["port"] or _PORTS.get(listener.name, 0))
+                tls = listener["ssl"] == "yes" or listener.name in ("imaps", "pop3s", "submissions")
+                if not port or tls and self.all["ssl"] == "no":
                     continue        # doveconf prints it, and Dovecot does not open it
-                speaks = "tls" if tls else "smtp" if protocol == "submission" else protocol
-                hosts = each["address"] or each["listen"] or self.all["listen"] or "*"
-                found += [Listening(speaks, host, port) for host in _hosts(hosts) if port]
-        return found
+                # In 2.4 a listener inherits the settings of its service.
+                haproxy = listener["haproxy"] or service["inet_listener_haproxy"] \
+                    or self.all["inet_listener_haproxy"]
+                hosts = listener["address"] or listener["listen"] or service["listen"] \
+                    or self.all["listen"] or "*"
+                speaks = "tls" if tls else "tcp" if haproxy == "yes" else \
+                    "smtp" if protocol == "submission" else protocol
+                listens += [Listening(speaks, host, port) for host in _hosts(hosts)]
+        return listens
 
     def unix_listeners(self) -> list[str]:
         """Return the sockets that it makes outside of its own directory, mostly for Postfix."""
-        return [each.name for service in self.all.below("service")
-                for kind in ("unix_listener", "fifo_listener") for each in service.below(kind)
-                if each.name.startswith("/") and int(each["mode"] or "0600", 8)]
+        return [path for service in self.all.below("service")
+                for kind in ("unix_listener", "fifo_listener") for path in _paths(service, kind)
+                if path.startswith("/")]
+
+    def lmtp_sockets(self) -> list[str]:
+        """Return the unix sockets of the service lmtp."""
+        return [path if path.startswith("/") else self.socket(path)
+                for service in self.all.below("service")
+                if service.name == "lmtp" and "lmtp" in self.protocols()
+                for path in _paths(service, "unix_listener")]
 
     def certificates(self) -> list[Certificate]:
         """Return the certificates, none where TLS is switched off."""
@@ -174,13 +187,20 @@ def _file_of(block: Block) -> str:
     return block["passwd_file_path"] or block["args"].rpartition(" ")[2]
 
 
-def _hosts(text: str) -> list[str]:
-    """Return the addresses in a list; without "::" where "*" stands beside it.
+def _paths(service: Block, kind: str) -> list[str]:
+    """Return the paths of a service's listeners of one kind. Mode 0 switches a listener off."""
+    return [listener["path"] or listener.name for listener in service.below(kind)
+            if int(listener["mode"] or "0600", 8)]
 
-    Dovecot does without IPv6 where the machine has none.
+
+def _hosts(text: str) -> list[str]:
+    """Return the addresses in a list; ANYWHERE for a host name, which only Dovecot resolves.
+
+    "::" counts only if it stands alone: Dovecot does without IPv6 where the machine has none.
     """
-    hosts = text.replace(",", " ").split()
-    return [each for each in hosts if each not in ("::", "[::]")] or hosts
+    hosts = [host if host in ("*", "localhost") else canonical(host) or ANYWHERE
+             for host in text.replace(",", " ").split()]
+    return [host for host in hosts if host != "::"] or hosts
 
 
 def read(machine: Machine, timeout: float) -> Settings:

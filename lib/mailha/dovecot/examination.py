@@ -57,10 +57,8 @@ class DovecotExamination(Examination):
     def service(self, name: str) -> Service:
         """Return Dovecot with the addresses on which it listens."""
         settings = self.settings
-        lmtp = [path for path in (settings.socket("lmtp"), *settings.unix_listeners())
-                if "lmtp" in path] if "lmtp" in settings.protocols() else []
         return SERVICE._replace(listens=settings.listens(), asked=[
-            *(Listening("lmtp", path, 0) for path in lmtp),
+            *(Listening("lmtp", path, 0) for path in settings.lmtp_sockets()),
             Listening("connect", settings.socket(SOCKET), 0)])
 
     def package(self, name: str) -> str:
