@@ -13,7 +13,7 @@ from twonode.lab import Lab
 from waiting import wait_for
 
 RESOURCE = "dovecot_imapd"
-AGENT = "/usr/lib/ocf/resource.d/mailha/dovecot"
+AGENTS = "/usr/lib/ocf/resource.d/mailha"
 
 # The disk and Dovecot are in the cluster's configuration, and the tests start them in its place.
 CIB = f"""
@@ -82,12 +82,13 @@ class Node:
         self._executors.close()
         self._door.close()
 
-    def call(self, action, level=0, timeout=60, **parameters):
-        """Call the agent, and return its answer."""
+    def call(self, action, level=0, timeout=60, agent="dovecot", **parameters):
+        """Call an agent, and return its answer."""
         interval = 10 if action == "monitor" else 0
         return self._executors.begin(
-            [AGENT, action], calling.environment(
-                RESOURCE, action, timeout=timeout, interval=interval, level=level,
+            [f"{AGENTS}/{agent}", action], calling.environment(
+                RESOURCE if agent == "dovecot" else agent, action, timeout=timeout,
+                interval=interval, level=level,
                 parameters={"require_stonith": "false", **parameters}),
             timeout=timeout, check=(action, False)).answer()
 

@@ -162,3 +162,51 @@ def test_a_dead_database_of_users_is_no_failure_of_dovecot(node):
     log = wait_for("an answer", lambda: re.findall(
         "status=[a-z]+ .*User doesn't exist", node.sh("cat /var/log/mail.log")))
     assert log[-1].startswith("status=deferred"), log
+
+
+LISTENERS = """
+ssl = no
+listen = alice, 127.0.0.1
+haproxy_trusted_networks = 192.0.2.9
+service imap-login {
+  inet_listener proxied {
+    port = 10143
+    haproxy = yes
+  }
+}
+service auth {
+  unix_listener /var/spool/postfix/private/auth-for-lmtp {
+  }
+}
+service lmtp {
+  unix_listener lmtp {
+    mode = 0
+  }
+}
+"""
+
+
+def test_dovecot_starts_with_listeners_that_are_off_or_send_no_banner(node):
+    node.configure(LISTENERS)
+    started = node.call("start")
+    assert started.code == 0, started
+    assert node.call("monitor", level=10).code == 0
+
+
+@pytest.mark.matrix
+def test_postfix_starts_without_port_25_and_a_wrong_setting_is_no_matter_of_time(node):
+    def call(action, **options):
+        return node.call(action, agent="postfix", queue_dir=f"{DIRECTORY}/queue", **options)
+
+    node.sh("systemctl stop postfix 'postfix@*'; cp -a /etc/postfix /root/postfix; "
+            "postconf -MX smtp/inet; postconf -M '2525/inet=2525 inet n - y - - smtpd'")
+    try:
+        started = call("start")
+        assert started.code == 0, started
+        assert call("monitor", level=10).code == 0 and call("stop").code == 0
+        node.sh("postconf -e smtpd_relay_restrictions=permit smtpd_recipient_restrictions=permit")
+        failed = call("start", timeout=30)
+        assert failed.code == 1 and "a longer timeout does not help" in failed.reason, failed
+    finally:
+        call("stop")
+        node.sh("mailha guards off postfix; cp -a /root/postfix /etc; systemctl restart postfix")

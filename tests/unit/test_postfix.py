@@ -5,15 +5,16 @@ from __future__ import annotations
 
 import os
 import shutil
-from types import SimpleNamespace
 
 import pytest
 from fake_machine import FakeMachine
 
 from mailha import errors
+from mailha.node.sockets import ANYWHERE
 from mailha.node.systemd import Unit
-from mailha.postfix import queue
+from mailha.postfix import listeners, ownership, queue
 from mailha.postfix.agent import INSTANCE, PLAIN, unit_name
+from mailha.services.service import Listening
 
 LETTER = b"Subject: disk 3 is failing\n"
 
@@ -79,6 +80,7 @@ def queues(tmp_path):
     """The node's own queue with a letter that somebody holds, and the directory on the disk."""
     (tmp_path / "own/hold").mkdir(parents=True)
     (tmp_path / "own/maildrop").mkdir()
+    (tmp_path / "own/active").mkdir()
     (tmp_path / "own/hold/5A3F1").write_bytes(LETTER)
     (tmp_path / "own/hold/5A3F1").chmod(0o700)
     machine = FakeMachine()
@@ -110,6 +112,13 @@ def test_a_queue_that_is_a_disk_of_the_node_does_not_count_as_moved(queues):
         queue.mount(machine, str(shared), str(own), 10)
 
 
+def test_the_stop_after_that_refusal_leaves_the_disk_mounted(queues):
+    machine, own, shared = queues
+    machine.mount(str(own))
+    queue.unmount(machine, str(shared), str(own), 10)
+    assert not machine.children.ran
+
+
 @pytest.mark.parametrize("command, runs", [(("/bin/true",), INSTANCE),
                                            (("/usr/sbin/postfix", "start"), PLAIN)])
 def test_the_unit_is_the_one_that_runs_postfix_itself(command, runs):
@@ -118,16 +127,50 @@ def test_the_unit_is_the_one_that_runs_postfix_itself(command, runs):
     assert unit_name(seen) == runs
 
 
-def test_a_letter_belongs_to_postfix_on_the_node_that_sends_it(tmp_path, monkeypatch):
-    """Its user has another number on each machine, and Postfix did not start."""
-    for part in ("own/active", "shared/active"):
-        (tmp_path / part).mkdir(parents=True)
-    (tmp_path / "shared/active/5A3F1").write_bytes(LETTER)
-    (tmp_path / "shared/maildrop").mkdir()
-    stat, given = os.stat, []
-    monkeypatch.setattr(os, "stat", lambda path, **options: SimpleNamespace(st_uid=300)
-                        if path == f"{tmp_path}/own/active" else stat(path, **options))
-    monkeypatch.setattr(os, "chown", lambda path, *numbers, **options: given.append(
-        (path, *numbers)))
-    queue._adopt(str(tmp_path / "own"), str(tmp_path / "shared"))
-    assert given == [(f"{tmp_path}/shared/active/5A3F1", 300, -1)]
+@pytest.fixture
+def walks(tmp_path, monkeypatch):
+    """The directories that are searched after a first adoption."""
+    (tmp_path / "active").mkdir()
+    ownership.adopt(str(tmp_path), os.getuid())
+    searched = []
+    monkeypatch.setattr(os, "fwalk", lambda top: searched.append(top) or ())
+    return searched
+
+
+def test_an_ordinary_start_does_not_search_the_queue(tmp_path, walks):
+    ownership.adopt(str(tmp_path), os.getuid())
+    assert not walks
+
+
+def test_a_queue_of_an_earlier_release_is_searched_once(tmp_path, walks):
+    """Its top directories may have the new uid, and those below them the old one."""
+    (tmp_path / ownership.MARK).unlink()
+    for _ in range(2):
+        ownership.adopt(str(tmp_path), os.getuid())
+    assert walks == [f"{tmp_path}/active"]
+
+
+def test_a_queue_that_an_earlier_release_has_given_to_the_other_node_is_searched(tmp_path, walks):
+    (tmp_path / ownership.MARK).write_text(f"{os.getuid() + 1}\n")
+    ownership.adopt(str(tmp_path), os.getuid() + 1)
+    assert walks
+
+
+SMTPD = "{} inet n - y - - smtpd\n"
+
+
+@pytest.mark.parametrize("master, settings, protocol, port", [
+    (SMTPD.format(587) + SMTPD.format(25), "", "smtp", 25),
+    (SMTPD.format(25), "smtpd_upstream_proxy_protocol = haproxy", "tcp", 25),
+    (SMTPD.format(25), "smtpd_upstream_proxy_protocol = haproxy\n"
+     "25/inet/smtpd_upstream_proxy_protocol =", "smtp", 25),
+    ("25 inet n - y - 1 postscreen", "postscreen_greet_banner = mail ESMTP\n"
+     "postscreen_upstream_proxy_protocol = haproxy", "tcp", 25),
+    (SMTPD.format("127.0.0.1:10025") + SMTPD.format("[2001:db8::1]:2525"), "", "smtp", 2525),
+    (SMTPD.format(465) + SMTPD.format(587), "465/inet/smtpd_tls_wrappermode = yes", "smtp", 587),
+    (SMTPD.format("smtps"), "known_tcp_ports = smtp=25, smtps=submissions=465\n"
+     "smtps/inet/smtpd_tls_wrappermode = yes", "tcp", 465),
+    (SMTPD.format(25) + SMTPD.format(2525), "master_service_disable = 25.inet", "smtp", 2525)])
+def test_no_port_or_banner_is_expected_that_the_configuration_rules_out(
+        master, settings, protocol, port):
+    assert listeners.choose(master, settings) == [Listening(protocol, ANYWHERE, port)]

@@ -3,16 +3,15 @@
 
 from __future__ import annotations
 
-from typing import Mapping
+from typing import Mapping, Sequence
 
 from mailha import errors
 from mailha.agent.declaration import Agent, Parameter
 from mailha.agent.values import Path
 from mailha.node import mounts
 from mailha.node.commands import ChildFailed
-from mailha.node.sockets import ANYWHERE
 from mailha.node.systemd import SystemdUnavailable, Unit
-from mailha.postfix import queue
+from mailha.postfix import listeners, queue
 from mailha.services.actions import actions
 from mailha.services.mailserver import MailServer
 from mailha.services.parameters import MANUAL_NODE, disk_timeout, require_stonith
@@ -47,7 +46,9 @@ class Postfix(MailServer):
         if seen.load in ("masked", "not-found"):
             raise errors.NotInstalled(f"the unit {unit} is {seen.load} on this node",
                                       remedy=f"install postfix, or 'systemctl unmask {unit}'")
-        return self._group(unit, queue.directory(self.machine, disk_timeout(self.call)))
+        timeout = disk_timeout(self.call)
+        return self._group(unit, queue.directory(self.machine, timeout),
+                           listeners.read(self.machine, timeout))
 
     def touches_data(self) -> bool:
         """Tell that two of it would send letters twice and damage the queue."""
@@ -81,17 +82,21 @@ class Postfix(MailServer):
     def tidy_up(self, group: Group) -> None:
         """Unmount the queue, and let the node send its own letters again."""
         [own] = group.mount_points
-        queue.unmount(self.machine, own, self.call.left() / 2)
+        try:
+            queue.unmount(self.machine, self.call.parameters["queue_dir"], own,
+                          self.call.left() / 2)
+        except errors.Failed as error:
+            self.call.log.warning(f"the mounts of Postfix's queue are not as before: {error}")
         try:
             self.machine.children.run(["systemctl", "start", "--no-block", STANDBY],
                                       timeout=self.call.left() / 2)
         except ChildFailed as error:
             self.call.log.warning(f"letters of this node's own programs wait: {error.reason}")
 
-    def _group(self, unit: str, own: str) -> Group:
+    def _group(self, unit: str, own: str, listens: Sequence[Listening] = ()) -> Group:
         return Group(self.call.resource, SYSTEMD, [Service(
-            "postfix", unit, touches_data=True, leader="master",
-            listens=(Listening("smtp", ANYWHERE, 25),))], mount_points=[own])
+            "postfix", unit, touches_data=True, leader="master", listens=listens,
+            serves_at_once=True)], mount_points=[own])
 
 
 def unit_name(seen: Mapping[str, Unit]) -> str:
@@ -110,14 +115,22 @@ go out from the other node after a failover.
 It is a resource of its own, on the node with the mail's address: while only the mail server is
 restarted, Postfix goes on taking letters.
 
-start mounts queue_dir over Postfix's queue directory, and starts Postfix. Letters that wait in the
-node's own queue are taken along. Sockets that Dovecot, OpenDKIM or saslauthd have in the queue
-directory stay where they are: these services may start before Postfix, and are not restarted.
+start mounts queue_dir over Postfix's queue directory, and starts Postfix. Messages that wait in the
+node's own queue are taken along. If Postfix has another uid on this node, the queue is given to
+that uid first; the next start finishes what a power cut has interrupted.
 
-monitor looks at the unit, its master process, port 25 and the mount (depth 0), and reads the
-greeting (depth 10).
+Mounts below the queue directory stay visible, such as the directory of saslauthd that /etc/fstab
+binds into the chroot. They belong to the node, so both nodes need the line in /etc/fstab. Sockets
+that Dovecot, OpenDKIM or saslauthd have in the queue directory stay where they are: these services
+may start before Postfix, and are not restarted.
 
-stop ends Postfix, unmounts the queue and proves that no process of Postfix lives.
+monitor checks the unit, its master process, one port and the mount (depth 0), and reads the banner
+of that port (depth 10). The port is 25, or another one of master.cf if Postfix does not listen on
+25. No banner is expected where the configuration rules it out: with the PROXY protocol, TLS wrapper
+mode, an empty postscreen_greet_banner, or client restrictions with smtpd_delay_reject = no.
+
+stop ends Postfix, proves that no process of Postfix lives, and unmounts queue_dir. Any other file
+system at the queue directory stays mounted.
 
 While the mail service runs on the other node, mailha-postfix.service sends the letters of this
 node's own programs, such as cron, to the address of the mail service. For letters to other domains

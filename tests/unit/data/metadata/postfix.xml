@@ -29,14 +29,22 @@ go out from the other node after a failover.
 It is a resource of its own, on the node with the mail's address: while only the mail server is
 restarted, Postfix goes on taking letters.
 
-start mounts queue_dir over Postfix's queue directory, and starts Postfix. Letters that wait in the
-node's own queue are taken along. Sockets that Dovecot, OpenDKIM or saslauthd have in the queue
-directory stay where they are: these services may start before Postfix, and are not restarted.
+start mounts queue_dir over Postfix's queue directory, and starts Postfix. Messages that wait in the
+node's own queue are taken along. If Postfix has another uid on this node, the queue is given to
+that uid first; the next start finishes what a power cut has interrupted.
 
-monitor looks at the unit, its master process, port 25 and the mount (depth 0), and reads the
-greeting (depth 10).
+Mounts below the queue directory stay visible, such as the directory of saslauthd that /etc/fstab
+binds into the chroot. They belong to the node, so both nodes need the line in /etc/fstab. Sockets
+that Dovecot, OpenDKIM or saslauthd have in the queue directory stay where they are: these services
+may start before Postfix, and are not restarted.
 
-stop ends Postfix, unmounts the queue and proves that no process of Postfix lives.
+monitor checks the unit, its master process, one port and the mount (depth 0), and reads the banner
+of that port (depth 10). The port is 25, or another one of master.cf if Postfix does not listen on
+25. No banner is expected where the configuration rules it out: with the PROXY protocol, TLS wrapper
+mode, an empty postscreen_greet_banner, or client restrictions with smtpd_delay_reject = no.
+
+stop ends Postfix, proves that no process of Postfix lives, and unmounts queue_dir. Any other file
+system at the queue directory stays mounted.
 
 While the mail service runs on the other node, mailha-postfix.service sends the letters of this
 node's own programs, such as cron, to the address of the mail service. For letters to other domains

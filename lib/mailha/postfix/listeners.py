@@ -1,0 +1,116 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The port at which the agent checks Postfix, from what postconf prints.
+
+One port is enough, because master opens all of its ports or none. With more, a restart of the mail
+server would fail the check at a port that needs it for logins, and so would a service that the
+administrator has removed with 'postfix reload'.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import socket
+from typing import Iterator, Mapping, NamedTuple
+
+from mailha.node.machine import Machine
+from mailha.node.sockets import ANYWHERE
+from mailha.services.service import Listening
+
+SMTP = 25
+
+_PARAMETERS = ("master_service_disable", "known_tcp_ports", "postscreen_greet_banner",
+               "postscreen_upstream_proxy_protocol", "smtpd_upstream_proxy_protocol",
+               "smtpd_tls_wrappermode", "smtpd_delay_reject", "smtpd_client_restrictions",
+               "smtpd_sasl_auth_enable")
+
+_LOOPBACK = ("127.0.0.1", "[127.0.0.1]", "localhost", "[::1]")
+
+
+class InetService(NamedTuple):
+    """A line of master.cf. settings: those of main.cf, overridden by the line's -o options."""
+
+    host: str
+    port: int
+    program: str
+    settings: Mapping[str, str]
+
+    def value(self, name: str) -> str:
+        """Return a setting in lower case, "" if this release of Postfix does not have it."""
+        return self.settings.get(name, "").lower()
+
+    def sends_banner(self) -> bool:
+        """Return whether every client gets a 220 as soon as it has connected."""
+        if self.value(f"{self.program}_upstream_proxy_protocol"):
+            return False
+        if self.program == "postscreen":
+            return bool(self.value("postscreen_greet_banner"))
+        checks_client_first = self.value("smtpd_delay_reject") == "no" \
+            and self.value("smtpd_client_restrictions")
+        return self.program == "smtpd" and self.value("smtpd_tls_wrappermode") != "yes" \
+            and not checks_client_first
+
+
+def read(machine: Machine, timeout: float) -> list[Listening]:
+    """Return the listener to check; none if Postfix has no TCP port. Raises errors.Failed."""
+    def postconf(*arguments: str) -> str:
+        return os.fsdecode(machine.children.run(["postconf", "-x", *arguments],
+                                                timeout=timeout).stdout)
+
+    return choose(postconf("-M"), postconf(*_PARAMETERS) + postconf("-P"))
+
+
+def choose(master: str, settings: str) -> list[Listening]:
+    """Return port 25, or else the port whose banner says most about Postfix itself.
+
+    master: what 'postconf -M' prints. settings: "NAME = VALUE" and "SERVICE/TYPE/NAME = VALUE".
+    """
+    services = list(_services(master, settings))
+    if not services:
+        return []
+    port = min(services, key=lambda service: (
+        service.port != SMTP, service.host in _LOOPBACK, not service.sends_banner(),
+        service.value("smtpd_sasl_auth_enable") == "yes")).port
+    # Several services may share the port. The agent connects to the loopback address if it can.
+    sharing = [service for service in services if service.port == port]
+    asked = [service for service in sharing if service.host in _LOOPBACK] or sharing
+    return [Listening("smtp" if all(service.sends_banner() for service in asked) else "tcp",
+                      ANYWHERE, port)]
+
+
+def _services(master: str, settings: str) -> Iterator[InetService]:
+    """Yield the TCP services that master starts."""
+    values = {name: value.strip() for line in settings.splitlines()
+              for name, _, value in [line.partition(" =")]}
+    for row in map(str.split, master.splitlines()):
+        if len(row) < 8 or row[1] != "inet" \
+                or _is_disabled(row[0], values.get("master_service_disable", "")):
+            continue
+        host, _, name = row[0].rpartition(":")
+        port, prefix = _port(name, values.get("known_tcp_ports", "")), f"{row[0]}/inet/"
+        if port:
+            yield InetService(host, port, row[7], {**values, **{
+                key[len(prefix):]: value for key, value in values.items()
+                if key.startswith(prefix)}})
+
+
+def _is_disabled(name: str, patterns: str) -> bool:
+    """Return whether master_service_disable names a TCP service. The first match decides."""
+    for pattern in patterns.replace(",", " ").split():
+        if pattern.lstrip("!") in ("inet", *(f"{service}{separator}{kind}"
+                                             for service in (name, "*") for separator in "./"
+                                             for kind in ("inet", "*"))):
+            return not pattern.startswith("!")
+    return False
+
+
+def _port(name: str, known: str) -> int:
+    """Return the number of a port, 0 if it is unknown. known: "smtp=25, smtps=submissions=465"."""
+    for entry in known.split(","):
+        *names, number = re.split(r"\s*=\s*", entry.strip())
+        if name in names:
+            name = number
+    try:
+        return int(name) if name.isdigit() else socket.getservbyname(name, "tcp")
+    except OSError:
+        return 0

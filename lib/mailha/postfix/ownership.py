@@ -1,0 +1,65 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The owner of the shared queue. Postfix's package takes the next free uid on each node."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import stat
+
+MESSAGES = ("active", "bounce", "corrupt", "defer", "deferred", "flush", "hold", "incoming",
+            "saved", "trace")
+"""The parts of a queue in which every file and directory belongs to Postfix's user."""
+
+MAILDROP = "maildrop"
+"""The part in which local programs submit messages. The owner of such a file is its sender."""
+
+MARK = ".mailha-uid"
+"""A file in the shared queue with the uid that owns all of it. It is missing during an adoption."""
+
+
+def adopt(shared: str, uid: int) -> None:
+    """Give the shared queue to a uid; do nothing if the mark says that it has it. Raises OSError.
+
+    After a power cut the files may have either node's uid, so the old owner is never asked for.
+    """
+    if _is_adopted(shared, uid):
+        return
+    with contextlib.suppress(FileNotFoundError):
+        os.unlink(f"{shared}/{MARK}")
+    _sync_directory(shared)
+    for part in (*MESSAGES, MAILDROP):
+        if os.path.isdir(f"{shared}/{part}"):
+            _change_owner(shared, part, uid)
+    # The journal of the file system commits this after the changes of the owners.
+    with open(f"{shared}/{MARK}", "w", encoding="ascii") as mark:
+        mark.write(f"{uid}\n")
+
+
+def _is_adopted(shared: str, uid: int) -> bool:
+    """Return whether an adoption has finished. An earlier release changes only the owners."""
+    try:
+        with open(f"{shared}/{MARK}", "rb") as mark:
+            return mark.read(32) == b"%d\n" % uid and os.stat(f"{shared}/active").st_uid == uid
+    except FileNotFoundError:
+        return False
+
+
+def _change_owner(shared: str, part: str, uid: int) -> None:
+    """Give one part of the queue to a uid. No symbolic link is followed."""
+    for _, _, names, directory in os.fwalk(f"{shared}/{part}"):
+        os.fchown(directory, uid, -1)
+        for name in names:
+            status = os.stat(name, dir_fd=directory, follow_symlinks=False)
+            # postdrop makes its files readable for pickup. Requeued messages are not.
+            is_senders = part == MAILDROP and status.st_mode & stat.S_IROTH
+            if status.st_uid != uid and not is_senders:
+                os.chown(name, uid, -1, dir_fd=directory, follow_symlinks=False)
+
+
+def _sync_directory(path: str) -> None:
+    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)

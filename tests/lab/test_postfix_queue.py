@@ -1,0 +1,251 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A real Postfix on the shared queue: owners, mounts, and the port at which it is checked."""
+
+from __future__ import annotations
+
+import shutil
+import sys
+from pathlib import Path
+
+import pytest
+
+from conftest import SUITE
+from mailserver.recipe import DOVECOT
+from twonode import layer
+from twonode.bare import BareSandbox
+from waiting import wait_for
+
+pytestmark = pytest.mark.releases
+
+OWN, SHARED = "/var/spool/postfix", "/srv/mail/postfix"
+
+PREPARE = """
+cp /usr/share/postfix/master.cf.dist /etc/postfix/master.cf
+printf '%s\\n' compatibility_level=2 myhostname=mail.town.example inet_protocols=ipv4 alias_maps= \\
+    'relayhost=[127.0.0.1]:9' maillog_file=/var/log/mail.log >/etc/postfix/main.cf
+install -m 666 /dev/null /var/log/mail.log; postfix post-install create-missing
+mkdir -p /srv/mail; mount -t tmpfs mail /srv/mail
+# As systemd has it.
+mount --make-rshared /
+"""
+
+IMPORTS = f"""
+from mailha.node.machine import Machine
+from mailha.postfix import listeners, queue
+from mailha.services import greetings
+from mailha.services.service import Service
+machine, places = Machine(), ("{SHARED}", "{OWN}", 60)
+"""
+
+LISTEN = "python3 -c 'import socket, sys; socket.socket(socket.AF_UNIX).bind(sys.argv[1])'"
+
+
+class Node:
+    """A machine with Postfix and the library."""
+
+    def __init__(self, sandbox):
+        self._sandbox = sandbox
+
+    def sh(self, script):
+        done = self._sandbox.run(["sh", "-euc", script], timeout=120)
+        log = self._sandbox.path("/var/log/mail.log")
+        assert done.returncode == 0, done.stderr + log.read_text()
+        return done.stdout.strip()
+
+    def python(self, code):
+        return self.sh(f"PYTHONPATH=/opt/lib python3 - <<'END'\n{IMPORTS}{code}\nEND")
+
+    def mount(self):
+        self.python("queue.mount(machine, *places)")
+
+    def unmount(self):
+        self.python("queue.unmount(machine, *places)")
+
+    def mounts(self):
+        return self.sh("findmnt --list --noheadings --output ID,TARGET,SOURCE")
+
+    def stop(self):
+        self.sh("postfix stop")
+        wait_for("the end of Postfix", lambda: not self.sh("pgrep -r RSD -u postfix || :"))
+
+    def change_ids(self, uid):
+        """Be the other node, on which the package has taken other ids."""
+        self.sh(f"""user=$(id -u postfix); group=$(getent group postdrop | cut -d : -f 3)
+usermod --non-unique --uid {uid} postfix; groupmod --gid {uid} postdrop
+find {OWN} /var/lib/postfix -user $user -exec chown postfix {{}} +
+find {OWN} /usr/sbin -group $group -exec chgrp postdrop {{}} +
+chmod 2555 /usr/sbin/postdrop /usr/sbin/postqueue""")
+
+    def wait_for_deferred(self, count):
+        wait_for("the deferred messages", lambda: self.sh(
+            f"find {OWN}/deferred -type f | wc -l") == str(count))
+
+
+@pytest.fixture
+def node(image):
+    packages = layer.ensure(SUITE, DOVECOT, lambda line: print(line, file=sys.stderr))
+    with BareSandbox(image, layers=[packages]) as sandbox:
+        shutil.copytree(Path(__file__).resolve().parents[2] / "lib", sandbox.path("/opt/lib"))
+        made = Node(sandbox)
+        made.sh(PREPARE)
+        yield made
+
+
+def test_postfix_starts_with_another_uid_after_a_message_was_deferred(node):
+    node.mount()
+    node.sh("postfix start; echo x | sendmail first@elsewhere.example")
+    node.wait_for_deferred(1)
+    node.stop()
+    node.sh("postsuper -r ALL; echo x | sendmail second@elsewhere.example")
+    node.unmount()
+    node.change_ids(444)
+    node.mount()
+    node.sh("postfix start; echo x | sendmail third@elsewhere.example")
+    node.wait_for_deferred(3)
+    assert node.sh("grep -c 'pickup.* uid=0 ' /var/log/mail.log") == "3", "root is still the sender"
+
+
+MESSAGES = f"""
+mkdir -p {SHARED}/deferred/A {SHARED}/deferred/B
+cd {SHARED}/deferred; touch A/A1 A/A2 B/B1 B/B2; chown -R postfix .
+"""
+
+ADOPT = "from mailha.postfix import ownership\nownership.adopt(places[0], {})"
+
+POWER_CUT = """
+import os
+chown = os.chown
+os.chown = lambda *arguments, **options: (chown(*arguments, **options), os._exit(0))
+"""
+
+
+@pytest.mark.matrix
+@pytest.mark.parametrize("next_node", ["the same", "the first"])
+def test_an_interrupted_adoption_is_finished_by_the_next_start(node, next_node):
+    def owners():
+        return set(node.sh(f"find {SHARED}/deferred -printf '%U '").split())
+
+    node.mount()
+    node.unmount()
+    node.sh(MESSAGES)
+    first = node.sh("id -u postfix")
+    node.python(POWER_CUT + ADOPT.format(444))
+    assert owners() == {first, "444"}
+    uid = "444" if next_node == "the same" else first
+    node.python(ADOPT.format(uid))
+    assert owners() == {uid}
+
+
+MOUNTS = f"""
+mkdir -p /run/saslauthd/inner {OWN}/var/run/saslauthd {OWN}/etc {OWN}/out /run/out {OWN}/linked
+mount --bind /run/saslauthd {OWN}/var/run/saslauthd
+mount -t tmpfs inner {OWN}/var/run/saslauthd/inner; touch {OWN}/var/run/saslauthd/inner/file
+echo node >/run/hosts; touch {OWN}/etc/hosts; mount --bind /run/hosts {OWN}/etc/hosts
+mount --bind {OWN}/out /run/out
+ln -s {OWN}/linked /run/linked; {LISTEN} /run/linked/mux
+mkdir -p {SHARED}/etc; ln -s /etc/hosts {SHARED}/etc/hosts
+"""
+
+# A service with a mount namespace of its own, as with PrivateTmp=.
+SERVICE = "unshare --mount --propagation slave sh -c 'echo $$; exec sleep 600 >/dev/null 2>&1' &"
+
+
+@pytest.mark.matrix     # test_site_town has one such mount
+@pytest.mark.parametrize("propagation", ["rshared", "rprivate"])
+def test_mounts_below_the_queue_stay_visible_and_the_disk_can_move(node, propagation):
+    node.sh(f"mount --make-{propagation} /\n{MOUNTS}")
+    before, services = node.mounts(), [node.sh(SERVICE)]
+    node.mount()
+    services.append(node.sh(SERVICE))
+    node.sh(f"{LISTEN} /run/saslauthd/mux; {LISTEN} /run/out/mux; cd {OWN}\n"
+            "ls var/run/saslauthd/mux var/run/saslauthd/inner/file out/mux linked/mux")
+    assert node.sh(f"cat {OWN}/etc/hosts") == "node" != node.sh("cat /etc/hosts")
+    node.unmount()
+    assert node.mounts() == before
+    node.sh("umount /srv/mail")
+    for pid in services if propagation == "rshared" else ():
+        assert "/srv/mail" not in node.sh(f"cat /proc/{pid}/mountinfo")
+
+
+@pytest.mark.matrix
+def test_mounts_that_a_killed_start_has_left_are_removed(node):
+    node.sh(f"mount --make-rprivate /\n{MOUNTS}")
+    before = node.mounts()
+    for _ in range(2):
+        node.mount()
+        node.sh(f"umount --lazy {OWN}")
+    node.unmount()
+    assert node.mounts() == before
+
+
+@pytest.mark.matrix
+def test_a_mount_whose_source_was_replaced_does_not_fail_the_start(node):
+    node.sh(f"{MOUNTS}\nrm /run/hosts; mkdir /run/gone {OWN}/gone; "
+            f"mount --bind /run/gone {OWN}/gone; rmdir /run/gone")
+    before = node.mounts()
+    node.mount()
+    assert node.sh(f"findmnt --noheadings --output SOURCE {OWN}") == "mail[/postfix]"
+    node.unmount()
+    assert node.mounts() == before
+
+
+@pytest.mark.matrix
+def test_a_mount_that_was_added_on_the_active_node_is_there_after_the_stop(node):
+    node.mount()
+    node.sh(f"mkdir -p /run/late {OWN}/run/late; touch /run/late/mux\n"
+            f"echo '/run/late {OWN}/run/late none bind' >>/etc/fstab; mount {OWN}/run/late")
+    node.unmount()
+    node.sh(f"ls {OWN}/run/late/mux; umount /srv/mail")
+
+
+@pytest.mark.matrix
+def test_the_stop_leaves_the_administrators_file_system_mounted(node):
+    node.sh(f"mkdir {SHARED} /srv/mail/other; mount --bind /srv/mail/other {OWN}")
+    before = node.mounts()
+    node.unmount()
+    assert node.mounts() == before
+
+
+@pytest.mark.matrix
+def test_the_stop_unmounts_the_queue_of_a_disk_that_was_unmounted_first(node):
+    node.mount()
+    node.sh("umount --lazy /srv/mail")
+    node.unmount()
+    assert "mail[" not in node.mounts()
+
+
+def service(name, *options, program="smtpd"):
+    return f"postconf -M '{name}/inet={name} inet n - n - 1 {program} " \
+        f"{' '.join(f'-o {option}' for option in options)}'\n"
+
+
+POSTSCREEN = service("smtp", program="postscreen") \
+    + "postconf -M 'smtpd/pass=smtpd pass - - n - - smtpd'\n"
+NO_25 = "postconf -MX smtp/inet\n"
+PROXY = "smtpd_upstream_proxy_protocol=haproxy"
+
+
+@pytest.mark.matrix
+@pytest.mark.parametrize("script, checked", [
+    ("", "smtp 25"),
+    (POSTSCREEN, "smtp 25"),
+    (POSTSCREEN + "postconf -e postscreen_access_list=", "smtp 25"),
+    (POSTSCREEN + "postconf -e postscreen_access_list= postscreen_greet_banner=", "tcp 25"),
+    (POSTSCREEN + "postconf -e postscreen_upstream_proxy_protocol=haproxy", "tcp 25"),
+    (f"postconf -e {PROXY}", "tcp 25"),
+    (NO_25 + service("127.0.0.1:25") + service("127.0.0.2:25", PROXY), "smtp 25"),
+    (service("smtp", "smtpd_delay_reject=no", "smtpd_client_restrictions=reject"), "tcp 25"),
+    (NO_25 + service("submission", "smtpd_sasl_auth_enable=yes") + service("2525"), "smtp 2525"),
+    (NO_25 + service("465", "smtpd_tls_wrappermode=yes"), "tcp 465"),
+    (NO_25 + service("127.0.0.2:submission"), "smtp 587"),
+    (service("2525") + "postconf -e master_service_disable=smtp/inet", "smtp 2525"),
+    (service("2525") + "postconf -e 'master_service_disable=!2525.inet,inet'", "smtp 2525"),
+    ("postconf -e master_service_disable=inet", "")], ids=lambda value: value[-45:].strip())
+def test_postfix_starts_whatever_it_listens_on(node, script, checked):
+    node.sh(f"{script}\npostconf -F '*/*/chroot=n'; postfix start")
+    assert node.python("""
+listens = listeners.read(machine, 60)
+for listening in listens:
+    assert listening.port in [listener.port for listener in machine.sockets.listeners()]
+    print(listening.protocol, listening.port)
+greetings.check(machine, Service("postfix", "", listens=listens), 60)""") == checked
