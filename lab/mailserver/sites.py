@@ -64,6 +64,13 @@ sed -i 's/^!include auth-system/#&/; s/^#\\(!include auth-passwdfile\\)/\\1/' \\
 cat >/etc/dovecot/local.conf <<'END'
 mail_location = maildir:~/Maildir
 mail_plugins = acl mail_crypt
+haproxy_trusted_networks = 192.0.2.9
+service imap-login {{
+  inet_listener proxied {{
+    port = 10143
+    haproxy = yes
+  }}
+}}
 protocol lmtp {{
   mail_plugins = acl mail_crypt sieve
 }}
@@ -90,6 +97,11 @@ printf '%s\\n' 'Mode v' 'AlwaysAddARHeader yes' 'UserID opendkim' 'UMask 007' \\
     'Socket local:/var/spool/postfix/opendkim/socket' 'PidFile /run/opendkim/opendkim.pid' \\
     >/etc/opendkim.conf
 sed -i 's/^#\\?SRS_DOMAIN=.*/SRS_DOMAIN=town.example/' /etc/default/postsrsd
+
+# A directory is bound into Postfix's chroot, as the guides do it for saslauthd.
+mkdir -p /run/logins /var/spool/postfix/var/run/logins
+echo '/run/logins /var/spool/postfix/var/run/logins none bind 0 0' >>/etc/fstab
+mount /var/spool/postfix/var/run/logins
 
 # Postfix has the name of its node, and sends by a second instance that holds all mail back.
 sed 's/ alice$/ alice.town.example alice/' /etc/hosts >/run/hosts; cat /run/hosts >/etc/hosts

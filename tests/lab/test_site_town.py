@@ -18,12 +18,16 @@ for user in {ANNA} {ZOE}; do printf 'Subject: old\\n\\nx\\n' | doveadm save -u $
 doveadm acl set -u {ANNA} INBOX user=bert@town.example read lookup
 echo 'keep;' | doveadm sieve put -a -u {ANNA} mine
 printf 'Subject: waiting\\n\\nx\\n' | sendmail far@elsewhere.example
+echo 'down.example smtp:[127.0.0.1]:9' >/etc/postfix/routes
+postconf -e transport_maps=texthash:/etc/postfix/routes; systemctl restart postfix@-
+printf 'Subject: deferred\\n\\nx\\n' | sendmail far@down.example
 """
 
 # The id that Dovecot has on alice belongs to another account on bob.
 TAKEN_ID = "useradd --system --uid {} --user-group printer"
 
 WAITING = "postqueue -c /etc/postfix-out -j | grep -c far@elsewhere.example"
+DEFERRED = "postqueue -j | grep -c 'deferred.*far@down.example'"
 SRS = "postmap -q a@far.example tcp:127.0.0.1:10001"
 
 
@@ -31,6 +35,7 @@ SRS = "postmap -q a@far.example tcp:127.0.0.1:10001"
 def lab(image):
     with site("t", FOR_TOWN, TOWN + IN_USE) as made:
         wait_for("the queued message", lambda: succeeds(made, "alice", WAITING))
+        wait_for("the deferred message", lambda: succeeds(made, "alice", DEFERRED))
         sh(made, "bob", TAKEN_ID.format(sh(made, "alice", "id -u dovecot")))
         for node in made.plan.nodes:
             sh(made, node, f"echo 'address add {made.plan.address(node)}/24 dev eth0' >/etc/cards")
@@ -137,6 +142,8 @@ def test_the_whole_site_moves_and_the_rehearsal_leaves_no_trace(lab):
     assert done.returncode == 0 and "Dovecot runs in the cluster, on alice" in words(done)
     assert words(done).count(f"a test message for {ANNA} is stored in the mailbox") == 2
     assert subjects(lab, ANNA) == ["old"] and sh(lab, "alice", WAITING) == "1"
+    log = sh(lab, "alice", "journalctl --quiet --identifier=postfix/master")
+    assert "daemon started" in log and "reload" not in log, "a reload delivers messages twice"
     assert check(lab, "alice").returncode == 0
     assert sh(lab, "bob", "ss -Hltn | grep -v ':22 ' || :") == ""
 
@@ -174,6 +181,8 @@ def test_all_of_the_site_is_on_the_other_node_after_a_power_cut(lab):
     assert sh(lab, "bob", "ls /var/mail/carl*") == "/var/mail/carl"
     assert sh(lab, "bob", "curl -s localhost:8080") == "open today"
     assert sh(lab, "bob", SRS) == rewritten and sh(lab, "bob", WAITING) == "1"
+    wait_for("the deferred message", lambda: succeeds(lab, "bob", DEFERRED))
+    sh(lab, "bob", "touch /run/logins/mux; ls /var/spool/postfix/var/run/logins/mux")
 
 
 @pytest.mark.matrix

@@ -19,7 +19,7 @@ from mailha.cluster import cib
 from mailha.services.contents import Contents
 from mailha.site import model
 from mailha.steps import cluster, runner
-from mailha.steps.postfix import TO_MAILDROP, AddPostfix
+from mailha.steps.postfix import TO_MAILDROP, AddPostfix, CopyQueueMounts
 
 STARTS = '<rsc_op id="{0}" operation="{1}" on_node="{2}"><primitive id="{3}"/></rsc_op>'
 PLANNED = ("monitor", "bob", "postfix"), ("start", "bob", "postfix")
@@ -77,6 +77,31 @@ def test_a_node_that_cannot_run_postfix_is_named_first(says, why):
     pair.standby.says.update(says)
     with pytest.raises(errors.Failed, match=why):
         add(pair)
+
+
+SASLAUTHD = "/run/saslauthd /var/spool/postfix/var/run/saslauthd bind"
+
+
+def with_bind_mount():
+    pair = running()
+    pair.active.says = {"mountpoint -q /var/spool/postfix/": "", "-v queue=": SASLAUTHD,
+                        "stat -L": "-o root -g sasl -m 710", **pair.active.says}
+    return pair
+
+
+def test_the_standby_gets_the_mounts_of_the_chroot():
+    pair = with_bind_mount()
+    pair.standby.says = {"source=": "", **pair.standby.says}
+    add(pair)
+    assert "install -d -o root -g sasl -m 710" in pair.standby.log
+    assert "bind,nofail >>/etc/fstab" in pair.standby.log
+    pair.standby.says["-v queue="] = f"{SASLAUTHD},nofail"
+    assert CopyQueueMounts(pair).done()
+
+
+def test_a_mount_that_fails_on_the_standby_is_a_warning():
+    pair = with_bind_mount()
+    assert "warning: bob binds /run/saslauthd to " in CopyQueueMounts(pair).apply()
 
 
 def test_postfix_runs_as_before_when_it_cannot_start_on_the_disk():

@@ -23,7 +23,7 @@ from mailha.services.contents import PARTS
 from mailha.site import programs
 from mailha.site.model import Pair, Site
 from mailha.site.node import DIRECTORY, SiteNode, Unreachable, in_time, local
-from mailha.steps import cluster, configuration, data, drbd, rehearsal, runner, units
+from mailha.steps import cluster, configuration, data, drbd, postfix, rehearsal, runner, units
 from mailha.steps.interruptions import Uninterrupted
 from mailha.steps.runner import Say
 from mailha.steps.state import BEGUN, COMMITTED, PLAN, STOPPED
@@ -111,6 +111,7 @@ def steps(pair: Pair, plan: Plan) -> list[Step]:
         rehearsal.Baseline(pair, findings, plan.own, plan.network),
         # The first copy of the configuration takes the time while clients are still served.
         configuration.CopyConfiguration(standby, pair),
+        *([postfix.CopyQueueMounts(pair)] if programs.POSTFIX in rows else []),
         configuration.Configure(active, pair),
         units.StopSingleServer(active, pair),
         data.LastCopy(pair, copy, rehearsal.queues(site)),

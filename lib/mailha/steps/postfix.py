@@ -16,7 +16,7 @@ from mailha.postfix.agent import STANDBY, USUAL_QUEUE
 from mailha.postfix.product import PRODUCT
 from mailha.site import model, programs, render
 from mailha.site.model import Pair
-from mailha.site.node import how_to_install, rsync
+from mailha.site.node import CommandFailed, how_to_install, rsync
 from mailha.steps import cluster, configuration, data, rehearsal, units
 from mailha.steps.step import Step
 
@@ -49,6 +49,12 @@ done
 fi"""
 """Messages that a start has taken along go back into the node's own queue."""
 
+FSTAB = "/etc/fstab"
+
+BINDS = f"""awk -v queue={USUAL_QUEUE}/ '$1 !~ /^#/ && $4 ~ /(^|,)r?bind(,|$)/ &&
+    (index($1, queue) == 1 || index($2, queue) == 1) {{ print $1, $2, $4 }}' {FSTAB}"""
+"""Prints source, target and options of the bind mounts into and out of the queue directory."""
+
 
 def require_movable_queue(pair: Pair) -> None:
     """Raise errors.Failed if the queue of a node is a disk. The agent mounts the shared one there.
@@ -58,6 +64,57 @@ def require_movable_queue(pair: Pair) -> None:
             raise errors.Failed(f"{USUAL_QUEUE} on {node.name} is a disk of its own",
                                 remedy="with Postfix stopped, copy what is on it into the "
                                        "directory below it, and take it out of /etc/fstab")
+
+
+class CopyQueueMounts(Step):
+    """Give the standby the bind mounts into and out of Postfix's chroot. /etc/fstab is not copied.
+
+    Without them Postfix starts there, and cannot reach saslauthd or a database.
+    """
+
+    title = "copy the bind mounts of Postfix's chroot from the other node"
+
+    def __init__(self, pair: Pair) -> None:
+        super().__init__(pair.standby)
+        self._active = pair.active
+
+    def done(self) -> bool:
+        """Return whether the standby has each of these mounts in its /etc/fstab."""
+        return not self._missing()
+
+    def apply(self) -> str | None:
+        """Mount each one and add its line. Return a warning for those that cannot be mounted."""
+        warnings = []
+        for source, target, options in self._missing():
+            try:
+                self._add(source, target, options)
+            except CommandFailed as error:
+                warnings.append(f"warning: {self._active.name} binds {source} to {target}, and "
+                                f"that fails {error.reason}; add this mount to /etc/fstab there")
+        return "\n".join(warnings) or None
+
+    def _missing(self) -> list[list[str]]:
+        """Return source, target and options of each mount that only the active node has."""
+        wanted, known = ([line.split() for line in node.ask(BINDS).splitlines()]
+                         for node in (self._active, self.node))
+        return [row for row in wanted if row[1] not in [target for _, target, _ in known]
+                and self._active.test(f"mountpoint -q {shlex.quote(row[1])}")]
+
+    def _add(self, source: str, target: str, options: str) -> None:
+        """Add one mount. A missing directory gets the owner and mode of the active node's."""
+        paths = f"source={shlex.quote(source)}; target={shlex.quote(target)}\n"
+        owner = self._active.ask(
+            paths + """[ -d "$source" ] && stat -L -c '-o %U -g %G -m %a' "$source" """)
+        make = f'[ -e "$source" ] || install -d {owner} "$source"; mkdir -p "$target"' if owner \
+            else 'stat "$source"; [ -e "$target" ] || install -D -m 644 /dev/null "$target"'
+        # A source that is missing must not stop the boot.
+        if "nofail" not in options.split(","):
+            options += ",nofail"
+        self.node.keep(FSTAB)
+        self.node.run(f"""{paths}{make}
+mountpoint -q "$target" || mount -o {shlex.quote(options)} "$source" "$target"
+printf '\\n%s %s none %s 0 0\\n' "$source" "$target" {shlex.quote(options)} >>{FSTAB}
+sync {FSTAB}; systemctl daemon-reload""", timeout=units.RELOAD)
 
 
 class AddPostfix(Step):
@@ -98,6 +155,7 @@ class AddPostfix(Step):
                                 remedy=how_to_install(standby, "postfix"))
         require_movable_queue(self._pair)
         cluster.require_harmless(self.node, self._patch)
+        warning = CopyQueueMounts(self._pair).apply()
         try:
             self._start_on_the_disk()
             self._load()
@@ -108,7 +166,7 @@ class AddPostfix(Step):
                 str(error), remedy=f"Postfix is off on {self.node.name}: if 'crm_mon -1rf' does "
                 "not show it, call 'systemctl start postfix' there") from None
         return f"Postfix is in the cluster, on {self.node.name}. The MX record must lead to " \
-            f"{self._pair.site.ip}."
+            f"{self._pair.site.ip}." + (f"\n{warning}" if warning else "")
 
     def _start_on_the_disk(self) -> None:
         """Start Postfix with the queue that moves. After a failure it is started as before."""

@@ -112,12 +112,21 @@ class Baseline(Uncommitted):
             "| awk '$1 == \"nameserver\" && $2 !~ /%/ { print $2 }'").split()]
         findings.allowed = [site.ip, *configuration.fixed_addresses(self.pair), *resolvers,
                             *servers]
+        remarks = []
         if servers or self._network:
             findings.recipients = []
-            return "No test message will be sent: it could leave traces on " \
-                f"{errors.listed([*servers, *self._network])}, which cannot be discarded."
-        return None if findings.recipients else \
-            "No test message will be sent: port 25 accepts none of the users that were tried."
+            remarks.append("No test message will be sent: it could leave traces on "
+                           f"{errors.listed([*servers, *self._network])}, which cannot be "
+                           "discarded.")
+        elif not findings.recipients:
+            remarks.append("No test message will be sent: port 25 accepts none of the users that "
+                           "were tried.")
+        if not findings.single.get("the banner on port 25", "220").startswith("220"):
+            remarks.append("warning: port 25 sends no 220 banner, as with the PROXY protocol. Mail "
+                           "from the standby's own programs will wait: on both nodes, give the "
+                           "relay in /etc/mailha/postfix/main.cf or /etc/mailha/exim.conf another "
+                           "port.")
+        return "\n".join(remarks) or None
 
 
 class ClientGotIn(errors.Failed):
