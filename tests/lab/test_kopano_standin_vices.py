@@ -10,6 +10,7 @@ from typing import Iterator
 
 import pytest
 
+from kopano_faults import COUNT_DEAD_THREADS, refuse
 from standin_machine import Machine
 from waiting import wait_for
 
@@ -119,6 +120,65 @@ def test_whoever_comes_when_all_lmtp_threads_are_busy_gets_no_greeting(node: Mac
         first.sendall(b"QUIT\r\n")
         second.settimeout(60)
         assert second.recv(100).startswith(b"220 ")
+
+
+def dialogue(node: Machine, port: int, *lines: str) -> str:
+    """Send all lines, the last of which ends the session, and return all answers."""
+    with node.connect(port) as connection, connection.makefile() as answers:
+        banner = answers.readline()
+        if banner.startswith("421"):
+            return banner
+        connection.sendall("".join(f"{line}\r\n" for line in lines).encode())
+        return banner + answers.read()
+
+
+@pytest.mark.parametrize("dead", [1, 6])
+def test_only_refused_threads_stay_without_the_database(node: Machine, dead: int) -> None:
+    node.serve("server")
+    node.run(refuse(dead))
+    assert int(node.run(COUNT_DEAD_THREADS)) == dead
+
+
+def test_with_dead_threads_some_banners_are_good_and_nothing_is_delivered(node: Machine) -> None:
+    node.serve("server", "dagent", "gateway")
+    node.run(refuse(6))
+    message = ("RCPT TO:<test1@example.com>", "DATA", "Subject: x", "", ".")
+    said = ""
+    for _ in range(16):
+        said += dialogue(node, 2003, "LHLO test", *message * 3, "QUIT")
+        said += dialogue(node, 143, "a LOGIN test1 test1", "b LOGOUT")
+    for answer in ("220 2.1.5", "421 internal error", "503 5.1.1 User does not exist",
+                   "a NO LOGIN wrong username or password"):
+        assert answer in said
+    assert node.sql("SELECT COUNT(*) FROM kopano.messages") == "0"
+
+
+@pytest.mark.parametrize("version, settings, leaks", [
+    ("8.7.25", "", False), ("8.7.25", "process_model = thread", False),
+    ("8.7.25", "process_model = thread\nplugin_enabled = no", True),
+    ("9.0.1", "", True), ("11.0.2", "process_model = fork", False)])
+def test_each_421_costs_a_thread_but_no_process(node: Machine, version: str, settings: str,
+                                                leaks: bool) -> None:
+    with open(node.path("/etc/kopano/dagent.cfg"), "a", encoding="ascii") as file:
+        file.write(f"lmtp_max_threads = 2\n{settings}\n")
+    release = node.path("/usr/lib/kopano-standin/version")
+    before = release.read_text()
+    release.write_text(version)
+    try:
+        dagent = node.daemon("dagent")
+        wait_for("the port", lambda: ":2003 " in node.run("ss -ltn"))
+    finally:
+        release.write_text(before)
+    for _ in range(2):
+        assert dialogue(node, 2003).startswith("421")
+    if not leaks:
+        assert dialogue(node, 2003).startswith("421")
+        return
+    with node.connect(2003, timeout=1) as connection, pytest.raises(socket.timeout):
+        connection.recv(1)
+    dagent.kill("TERM")
+    wait_for("the wait for threads", lambda: "Waiting for 2 " in node.log("dagent"))
+    assert not dagent.ended()
 
 
 def test_a_server_does_not_end_while_its_database_hangs(node: Machine) -> None:

@@ -52,7 +52,8 @@ class Session:
 
 
 def test_kopano_acknowledges_a_message_by_lmtp_when_its_server_has_stored_it():
-    said = answers(lambda theirs: lmtp.talk(theirs, Session, print), b"", b"MAIL FROM:<>\r\n",
+    said = answers(lambda theirs: lmtp.talk(theirs, Session, print, on_refusal=print),
+                   b"", b"MAIL FROM:<>\r\n",
                    b"RCPT TO:<test1@example.com>\r\n", b"DATA\r\n", b"a\r\n..b\r\n.\r\n")
     assert said[0] == b"220 2.1.5 LMTP server is ready\r\n"
     assert [each[:3] for each in said[1:]] == [b"250", b"250", b"354", b"250"]

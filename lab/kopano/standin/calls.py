@@ -82,6 +82,8 @@ class Calls:
     def _logon(self, call: soap.Call, trusted: bool) -> soap.Elements:
         user = call.elements.get("szUsername", "")
         known = all(name in call.elements for name in LOGON_ELEMENTS)
+        if user == SYSTEM:
+            self._mailboxes.answer_from_cache()
         allowed = known and (trusted if user == SYSTEM else self._password_fits(call))
         if not allowed:
             raise Refused(soap.LOGON_FAILED)
@@ -110,10 +112,12 @@ class Calls:
         return []
 
     def _groups(self, user: str, call: soap.Call) -> soap.Elements:
+        self._mailboxes.answer_from_cache()
         self._mailboxes.require_plugin()
         return []
 
     def _logoff(self, user: str, call: soap.Call) -> soap.Elements:
+        self._mailboxes.answer_from_cache()
         with self._lock:
             self._sessions.pop(call.elements["ulSessionId"], None)
         return []

@@ -45,6 +45,7 @@ class Context:
         self._configuration = configuration
         self.log = Journal(self.program, settings)
         self._threads: Set[threading.Thread] = set()
+        self._leaked: Set[threading.Thread] = set()
         self._muted: List[socket.socket] = []
 
     def check_user(self) -> None:
@@ -140,8 +141,12 @@ class Context:
             self._threads.discard(threading.current_thread())
 
     def sessions(self, signals: lifecycle.Signals) -> int:
-        """Return how many clients are being talked to."""
-        return len(self._threads) + len(signals.children)
+        """Return how many clients the service believes it is talking to."""
+        return len(self._threads | self._leaked) + len(signals.children)
+
+    def leak_thread(self) -> None:
+        """Count the calling thread as a session for ever. A forked child changes only its copy."""
+        self._leaked.add(threading.current_thread())
 
     def wait_for_sessions(self, signals: lifecycle.Signals, seconds: int) -> None:
         """Give the sessions ``seconds`` to end, looking once a second as the real ones do."""

@@ -28,17 +28,21 @@ def run(context: Context) -> int:
     context.hang_if_told()
     signals = context.signals()
     context.write_pid_file(0o600)
-    fork = settings["process_model"] == "fork" and context.release.forks_for_lmtp
+    # Python plugins force a process for each client (DAgent.cpp).
+    fork = not (context.release.can_use_lmtp_threads and settings["process_model"] == "thread"
+                and not settings.flag("plugin_enabled"))
     if fork:
         context.log.move_to_child()
 
     def complain(text: str) -> None:
-        if not context.release.forks_for_lmtp:      # older ones are silent (measured)
+        if context.release.logs_lost_lmtp_clients:
             context.log(journal.ERROR, text)
 
     def handler(listener: socket.socket) -> Handler:
+        # A thread that has said 421 counts as busy for ever (measured). A child process does not.
         return lambda connection: lmtp.talk(
-            connection, lambda: Session(settings["server_socket"], context.program), complain)
+            connection, lambda: Session(settings["server_socket"], context.program), complain,
+            on_refusal=context.leak_thread)
 
     # Whoever comes when all threads are busy gets no greeting until one is free (measured).
     context.serve(signals, listeners, handler, fork=fork, most=settings.number("lmtp_max_threads"))

@@ -72,11 +72,16 @@ class Connection:
             raise kind(str(error.args[1])) from error
         self._refusal = (_LOST, "Lost connection")      # what is wrong if it does not answer
 
+    @property
+    def is_dead(self) -> bool:
+        """Whether the database has refused it with an error after which it never reconnects."""
+        return self._refusal[0] not in self._heals_after
+
     def __enter__(self) -> Connection:
         try:
             self._connection.ping(reconnect=False)
         except (AttributeError, self._driver.err.MySQLError, OSError):
-            if self._refusal[0] not in self._heals_after:
+            if self.is_dead:
                 raise DatabaseDown(str(self._refusal[1])) from None
             self._connect()
         return self
@@ -113,13 +118,14 @@ class Connection:
 
 
 class Connections:
-    """The connections of the running server: one for each thread, of which any may get a call.
+    """The connections of the running server: one for each thread.
 
-    So after "Too many connections" the server answers without its database until it is restarted,
-    however well that is by then (measured).
+    A thread that the database has refused once, as with "Too many connections", stays without it
+    until the server is restarted. The other threads work as before (measured: 2 and 3 were left).
+    Idle threads take the calls in turn, also calls that need no database (ECThreadPool.cpp).
     """
 
-    # The real one has some 15.
+    # The default of "threads" in server.cfg.
     _COUNT = 8
 
     def __init__(self, settings: Settings, release: Release,
@@ -141,6 +147,15 @@ class Connections:
             raise
         finally:
             self._free.put(connection)
+
+    def take_turn(self) -> bool:
+        """Give the next idle thread a call without SQL; return False if that thread is dead."""
+        try:
+            connection = self._free.get_nowait()
+        except queue.Empty:
+            return True
+        self._free.put(connection)
+        return not connection.is_dead
 
 
 def create(settings: Settings, release: Release) -> None:

@@ -21,12 +21,13 @@ class Recipient(NamedTuple):
 
 
 def talk(connection: socket.socket, log_on: Callable[[], Session],
-         complain: Callable[[str], None]) -> None:
+         complain: Callable[[str], None], *, on_refusal: Callable[[], None]) -> None:
     """Receive mail from one client until it leaves.
 
     log_on: opens a SYSTEM session on the server; this happens before the greeting, hence the 421
     that is all a client hears when server or database are down.
     complain: logs an error.
+    on_refusal: called with each 421.
     """
     conversation = Conversation(connection)
     try:
@@ -34,6 +35,7 @@ def talk(connection: socket.socket, log_on: Callable[[], Session],
             session = log_on()
             session.open_store()
         except (ServerUnreachable, ServerRefused):
+            on_refusal()
             conversation.say("421 internal error: GetSession failed")
             return
         conversation.say("220 2.1.5 LMTP server is ready")

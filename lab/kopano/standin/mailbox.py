@@ -10,7 +10,11 @@ from pathlib import Path
 from typing import Callable, List, Tuple
 
 from .attachments import Attachments
-from .database import Connections
+from .database import Connections, DatabaseDown
+
+# A real delivery makes many calls, and each may meet a dead thread: with 2 or 3 threads left none
+# succeeded (measured). The number is invented.
+_CALLS_BEFORE_DELIVERY = 3
 
 
 class NoSuchThing(Exception):
@@ -37,6 +41,10 @@ class Mailboxes:
         """Do nothing but need the database."""
         with self._connections.transaction() as connection:
             connection.run("SELECT COUNT(*) FROM users")
+
+    def answer_from_cache(self) -> None:
+        """Use a thread for a call that needs no database."""
+        self._connections.take_turn()
 
     def require_plugin(self) -> None:
         """Raise NoSuchThing where the plugin that knows the users is not here."""
@@ -79,6 +87,8 @@ class Mailboxes:
 
         OSError is raised when the file cannot be written; then there is no row either.
         """
+        if not all(self._connections.take_turn() for _ in range(_CALLS_BEFORE_DELIVERY)):
+            raise DatabaseDown("a thread has no connection")
         headers = email.parser.BytesHeaderParser(policy=email.policy.compat32).parsebytes(message)
         message_id = str(headers.get("Message-ID", "")).strip()[:255]
         with self._connections.transaction() as connection:

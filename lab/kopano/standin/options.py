@@ -102,8 +102,8 @@ _MEANING: Dict[str, Dict[str, str]] = {
         "user_plugin": "db",
     },
     "spooler": {"server_socket": "default:"},
-    # Two processes were seen without any setting, which is what process_model = fork looks like.
-    "dagent": {"server_socket": "default:", "process_model": "fork", "lmtp_max_threads": "20"},
+    "dagent": {"server_socket": "default:", "process_model": "fork", "plugin_enabled": "yes",
+               "lmtp_max_threads": "20"},
     "monitor": {"server_socket": "default:"},
     "gateway": {"server_socket": "http://localhost:236/", "process_model": "thread"},
     "ical": {"server_socket": "http://localhost:236/"},
@@ -135,6 +135,8 @@ def defaults(service: str, release: Release) -> Dict[str, str]:
     known.update(
         log_method="auto", log_level="3", log_timestamp="1",
         run_as_user="kopano", run_as_group="kopano", pid_file=f"{_RUN}/{service}.pid")
+    if service == "dagent" and release.defaults_to_lmtp_threads:
+        known.update(process_model="thread", plugin_enabled="no")
     if release.has_listen_key(service):
         known.update(_LISTEN.get(service, {}))
     if release.has_bind_keys:

@@ -76,9 +76,19 @@ class Release:
         return self.numbers < (8, 7, 80, 0)
 
     @property
-    def forks_for_lmtp(self) -> bool:
-        """Whether the dagent has a process for each client, and not a thread as 11.0.2."""
-        return self.numbers < (11, 0, 0, 0)
+    def can_use_lmtp_threads(self) -> bool:
+        """Whether the dagent reads ``process_model``; before 8.7 it always forks (DAgent.cpp)."""
+        return self.numbers >= (8, 7, 0, 0)
+
+    @property
+    def defaults_to_lmtp_threads(self) -> bool:
+        """Whether the dagent's default is a thread for each client, without plugins: 9.0 on."""
+        return self.numbers >= (8, 7, 81, 0)
+
+    @property
+    def logs_lost_lmtp_clients(self) -> bool:
+        """Whether the dagent logs a client that hangs up: 11.0.2 does, 8.7.25 not (measured)."""
+        return self.numbers >= (11, 0, 0, 0)
 
     @property
     def refusal_without_unicode(self) -> int:
