@@ -14,7 +14,10 @@ import textwrap
 from pathlib import Path
 from typing import Any, Iterator
 
+import calling
 import pytest
+from agent_node import AGENT
+from kopano_faults import refuse
 from standin_machine import MYSQL_IP, Machine
 from twonode import package
 from waiting import wait_for
@@ -53,6 +56,8 @@ def node(image: Path) -> Iterator[Machine]:
             package.lay(image, (), Path(directory) / "suite")
             shutil.copytree(Path(directory) / "suite" / package.LIBRARY,
                             machine.path(package.LIBRARY))
+            agents = Path(AGENT).parent
+            shutil.copytree(f"{directory}/suite{agents}", machine.path(str(agents)))
         yield machine
 
 
@@ -98,6 +103,24 @@ def test_too_many_connections_are_the_databases_own_words(node: Machine) -> None
         wait_for("the connections' end",
                  lambda: node.answer("mariadb", "-e",
                                      f"SET GLOBAL max_connections = {before}")[0] == 0)
+
+
+def monitor(node: Machine, level: int) -> tuple[int, str]:
+    """Return exit code and output of a recurring monitor of the server."""
+    variables = calling.environment("kopano", "monitor", timeout=60, interval=30, level=level,
+                                    parameters={"services": "server", "manager": "direct"})
+    return node.answer("env", *map("=".join, variables.items()), AGENT, "monitor")
+
+
+@pytest.mark.parametrize("dead", [1, pytest.param(6, marks=pytest.mark.matrix)])
+def test_all_was_green_after_the_database_had_refused_some_threads(node: Machine, dead: int
+                                                                   ) -> None:
+    node.serve("server")
+    assert monitor(node, 10)[0] == 0
+    node.run(refuse(dead))
+    for level in (10, 0, 0):
+        code, text = monitor(node, level)
+        assert code == 190 and "cannot use database 'kopano'" in text, text
 
 
 def test_the_database_says_which_of_its_settings_lose_mail(node: Machine) -> None:

@@ -45,6 +45,14 @@ def test_depth_10_hears_every_service_and_leaves_politely(running: Node) -> None
     assert not asked_database(running)
 
 
+def test_depth_10_samples_the_server_with_one_logon_and_no_child(running: Node) -> None:
+    running.machine.children.ran.clear()
+    assert running.monitor(10).code == 0
+    sent = b"".join(data for _, data in running.machine.sockets.sent)
+    assert (sent.count(b"<ns:logon>"), sent.count(b"<ns:getStore>")) == (1, 30)
+    assert running.machine.children.ran == []
+
+
 def test_each_monitor_left_an_error_in_the_gateways_log(running: Node) -> None:
     """It finds nobody to say goodbye to: "HrProcessCommand threw ... Broken pipe" (measured)."""
     imap = running.script("gateway", IMAP)
@@ -64,7 +72,7 @@ def test_each_monitor_left_an_error_in_the_gateways_log(running: Node) -> None:
 def test_depth_20_opens_a_store_and_logs_off(running: Node) -> None:
     assert running.monitor(20).code == 0
     said = [data for endpoint, data in running.machine.sockets.sent if endpoint == SOCKET]
-    assert [data.partition(b"<ns:")[2].partition(b">")[0] for data in said] == [
+    assert [data.partition(b"<ns:")[2].partition(b">")[0] for data in said[-4:]] == [
         b"logon", b"getStore", b"getGroupListOfUser", b"logoff"]
 
 
@@ -280,9 +288,9 @@ def test_the_monitor_of_leaves_whose_server_is_another_resource(
 def test_a_store_that_cannot_be_opened_for_want_of_the_database(running: Node) -> None:
     """The logon alone succeeds from the cache (measured)."""
     running.script("server", SOCKET).answers[b"<ns:getStore>"] = soap("getStore", er=0x80000007)
-    assert running.monitor(10).code == 0
-    answer = running.monitor(20)
-    assert answer.code == 190 and "database" in answer.reason
+    for level in (10, 20):
+        answer = running.monitor(level)
+        assert answer.code == 190 and "database" in answer.reason
 
 
 def test_a_server_without_its_users_is_degraded(running: Node) -> None:
@@ -296,8 +304,9 @@ def test_a_server_without_its_users_is_degraded(running: Node) -> None:
 def test_a_logon_that_root_may_not_do_is_no_fault_of_the_service(running: Node) -> None:
     """local_admin_users without root: restarting cures that nowhere."""
     running.script("server", SOCKET).answers[b"<ns:logon>"] = soap("logon", er=0x80000009)
-    answer = running.monitor(20)
-    assert answer.code == 0 and "add root to local_admin_users" in answer.log
+    for level in (10, 20):
+        answer = running.monitor(level)
+        assert answer.code == 0 and answer.log.count("add root to local_admin_users") == 1
 
 
 @pytest.mark.parametrize("away, code", [(False, 1), (True, 190)])

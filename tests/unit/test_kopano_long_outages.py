@@ -3,8 +3,11 @@
 
 from __future__ import annotations
 
+import itertools
+from typing import Collection
+
 import pytest
-from kopano_node import LMTP, SOCKET, Node, soap
+from kopano_node import DATABASE, LMTP, NO_SESSION, SOCKET, Node, soap
 
 PORT = f"{LMTP[1]:04X}"
 HEAD = "  sl  local_address rem_address st tx_queue tr tm->when retrnsmt uid timeout inode\n"
@@ -47,6 +50,175 @@ def test_a_dagent_none_of_whose_sessions_ends_for_ten_minutes_hangs(full: Node) 
     full.machine.clock.sleep(620.0)
     answer = full.monitor(10)
     assert "dagent hangs and is killed" in answer.log and full.main("server").pid == before
+
+
+@pytest.mark.parametrize("setting, sessions", [
+    ("", 20), ("lmtp_max_threads = 0", 20), ("process_model = single", 1)])
+def test_depth_0_leaves_a_busy_dagent_alone(full: Node, setting: str, sessions: int) -> None:
+    full.write("dagent", f"lmtp_listen = {LMTP[0]}:2003\n{setting}\n")
+    open_sessions(full, range(100, 100 + sessions), waiting=5)
+    full.machine.sockets.connected.clear()
+    assert full.monitor().code == 0 and full.machine.sockets.connected == []
+    assert "dagent is busy" in full.monitor(10).reason
+
+
+@pytest.mark.parametrize("level, code", [(0, 0), (10, 190)])
+def test_a_busy_dagent_between_two_sessions_is_not_killed(full: Node, level: int, code: int
+                                                          ) -> None:
+    before = full.main("dagent").pid
+    open_sessions(full, range(101, 120), waiting=5)
+    full.machine.clock.after(15.0, lambda: open_sessions(full, range(101, 121), waiting=4))
+    assert full.monitor(level).code == code and full.main("dagent").pid == before
+
+
+# The dagent loses a thread with each 421
+
+@pytest.fixture
+def leaked(node: Node) -> Node:
+    """A dagent that has no session and accepts none, until it is killed."""
+    node.started()
+    lmtp, kill = node.script("dagent", LMTP), node.machine.systemd.kill
+    lmtp.mood = "mute"
+    open_sessions(node, range(0), waiting=3)
+
+    def kill_and_recover(unit: str, **options: float) -> None:
+        kill(unit, **options)
+        lmtp.mood = "closes"
+        open_sessions(node, range(0))
+
+    node.machine.systemd.kill = kill_and_recover  # type: ignore[method-assign,assignment]
+    return node
+
+
+def test_a_dagent_without_threads_stayed_mute_until_the_deep_monitor(leaked: Node) -> None:
+    server, dagent = leaked.main("server").pid, leaked.main("dagent").pid
+    answer = leaked.monitor()
+    assert answer.code == 0 and "dagent hangs and is killed" in answer.log
+    assert leaked.main("server").pid == server and leaked.main("dagent").pid != dagent
+
+
+def test_a_client_that_has_just_connected_is_no_fault(leaked: Node) -> None:
+    leaked.script("dagent", LMTP).mood = "closes"
+    answer = leaked.monitor()
+    assert (answer.code, answer.log) == (0, "") and answer.seconds < 1.0
+
+
+def test_depth_0_does_not_blame_a_dagent_that_accepts_and_waits_for_its_server(leaked: Node
+                                                                               ) -> None:
+    leaked.machine.clock.after(1.0, lambda: open_sessions(leaked, range(100, 104)))
+    answer = leaked.monitor()
+    assert (answer.code, answer.log) == (0, "")
+
+
+def test_a_dagent_is_not_restarted_before_the_database_is_back(leaked: Node) -> None:
+    """The new one would lose its threads, too."""
+    before = leaked.main("dagent").pid
+    leaked.lose_database()
+    answer = leaked.monitor()
+    assert answer.code == 190 and "cannot be reached" in answer.reason
+    assert leaked.main("dagent").pid == before
+    leaked.regain_database()
+    assert leaked.monitor().code == 0 and leaked.main("dagent").pid != before
+
+
+def test_a_stop_waited_30_s_for_threads_that_the_dagent_had_lost(node: Node) -> None:
+    node.started()
+    node.main("dagent").program.term_takes = 30.0
+    answer = node.stop()
+    assert answer.code == 0 and answer.seconds < 8.0
+
+
+# The server loses the threads that the database has refused
+
+def kill_threads(node: Node, dead: Collection[int]) -> None:
+    """Let 8 threads take the calls in turn; those with these numbers have no database."""
+    answers, turns = node.script("server", SOCKET).answers, itertools.cycle(range(8))
+    healthy = dict(answers)
+
+    def answer(request: bytes) -> bytes:
+        if next(turns) in dead and b"<ns:getStore>" in request:
+            return soap("getStore", er=0x80000007)
+        return next(reply for call, reply in healthy.items() if call in request)
+
+    answers.update(dict.fromkeys(healthy, answer))
+
+
+def fail_stores(node: Node, failing: Collection[int]) -> None:
+    """Let the calls of getStore with these numbers fail, counted from now."""
+    numbers = itertools.count()
+    node.script("server", SOCKET).answers[b"<ns:getStore>"] = lambda request: soap(
+        "getStore", er=0x80000007 if next(numbers) in failing else 0)
+
+
+@pytest.mark.parametrize("dead", [range(2, 8), *([number] for number in range(8))])
+def test_mail_stayed_down_and_all_was_green_with_some_threads_dead(node: Node,
+                                                                   dead: Collection[int]) -> None:
+    node.started()
+    kill_threads(node, dead)
+    codes = [node.monitor(10).code]
+    for _ in range(2):
+        node.machine.clock.sleep(30.0)
+        codes.append(node.monitor().code)
+    assert codes == [190, 190, 1]
+
+
+@pytest.mark.parametrize("level", [0, 10, 20])
+def test_one_clean_sample_does_not_end_the_state(node: Node, level: int) -> None:
+    node.started()
+    fail_stores(node, [0])
+    assert node.monitor(10).code == 190
+    node.machine.clock.sleep(60.0)
+    fail_stores(node, [59])
+    assert node.monitor(level).code == 1
+
+
+def test_a_slow_server_is_not_restarted(node: Node) -> None:
+    node.started()
+    node.script("server", SOCKET).delay = 0.5
+    for _ in range(3):
+        assert node.monitor(10).code == 0 and node.monitor().code == 0
+        node.machine.clock.sleep(120.0)
+
+
+def test_a_timeout_neither_confirms_nor_ends_the_state(node: Node) -> None:
+    node.started()
+    kill_threads(node, [3])
+    assert node.monitor(10).code == 190
+    node.machine.clock.sleep(60.0)
+    node.script("server", SOCKET).mood = "mute"
+    assert node.monitor().code == 0
+    node.script("server", SOCKET).mood = "answers"
+    assert node.monitor().code == 1
+
+
+def test_the_minute_begins_again_when_depth_0_finds_the_database_away(node: Node) -> None:
+    """A start without the database would fail, and ban the node."""
+    node.started()
+    kill_threads(node, [3])
+    assert node.monitor(10).code == 190
+    node.machine.clock.sleep(60.0)
+    node.database.program.listens[DATABASE].mood = "refuses"
+    assert node.monitor().code == 190
+    node.database.program.listens[DATABASE].mood = "answers"
+    assert node.monitor(10).code == 190
+
+
+def test_a_new_server_gets_a_new_minute(node: Node) -> None:
+    node.started()
+    kill_threads(node, [3])
+    assert node.monitor(10).code == 190
+    node.machine.clock.sleep(60.0)
+    node.stops()
+    assert node.started().monitor(10).code == 190
+
+
+def test_the_monitor_itself_used_up_the_threads_of_the_dagent(node: Node) -> None:
+    node.started()
+    kill_threads(node, range(2, 8))
+    node.script("dagent", LMTP).greeting = NO_SESSION
+    node.machine.sockets.connected.clear()
+    assert node.monitor(10).code == 190
+    assert node.machine.sockets.connected.count(LMTP) == 1
 
 
 def test_a_database_that_refused_for_five_seconds_costs_no_five_minutes(node: Node) -> None:

@@ -12,8 +12,6 @@ from hypothesis import strategies as st
 
 from mailha import errors
 from mailha.kopano import soap
-from mailha.mariadb.database import Database
-from mailha.node.packages import Version
 
 PIPE = "/var/run/kopano/server.sock"
 LOGON = ("<er>0</er><ulSessionId>6021357442109349888</ulSessionId><lpszVersion>0,8,7,25"
@@ -49,8 +47,8 @@ def machine_that_answers(answers: Dict[str, bytes] | None = None, **elements: st
     return machine
 
 
-def log_on(machine: Any, **more: Any) -> None:
-    soap.log_on(machine, PIPE, Version("8.7.25.0-0+123.1"), 10.0, **more)
+def log_on(machine: Any) -> None:
+    soap.log_on(machine, PIPE, 10.0)
 
 
 def calls(machine: Any) -> list[str]:
@@ -81,12 +79,10 @@ def test_every_child_is_in_the_logon_because_without_one_it_is_refused() -> None
     assert f"Content-Length: {len(body)}" in head
 
 
-@pytest.mark.parametrize("version, wire", [
-    ("8.7.25.0-0+1.1", "8,7,25,0"), ("11.0", "11,0,0,0"), ("1:10.0.7.45.6", "10,0,7,45")])
-def test_how_a_version_is_spelt(version: str, wire: str) -> None:
+def test_the_calls_of_a_sample_follow_each_other_in_one_session() -> None:
     machine = machine_that_answers()
-    soap.log_on(machine, PIPE, Version(version), 10.0)
-    assert f"<szVersion>{wire}</szVersion>".encode() in machine.sockets.sent[0][1]
+    soap.sample_threads(machine, PIPE, 10.0, 3)
+    assert calls(machine) == ["logon", "getStore", "getStore", "getStore", "logoff"]
 
 
 def test_the_client_claims_unicode_because_kopano_9_to_11_refuse_it_else() -> None:
@@ -98,9 +94,8 @@ def test_the_client_claims_unicode_because_kopano_9_to_11_refuse_it_else() -> No
 
 def test_the_logon_succeeds_from_the_cache_but_the_store_tells_that_the_database_is_dead() -> None:
     machine = machine_that_answers(getStore=f"<er>{0x80000007}</er>")
-    with pytest.raises(soap.DatabaseUnusable) as caught:
-        log_on(machine, database=Database("192.0.2.2", 3306, "", "kopano", "mail"))
-    assert "cannot use database 'mail' at 192.0.2.2:3306" in str(caught.value)
+    with pytest.raises(soap.DatabaseUnusable):
+        log_on(machine)
     assert calls(machine) == ["logon", "getStore", "logoff"]
 
 

@@ -45,7 +45,7 @@ def test_a_frozen_server_is_woken_before_those_that_wait_for_it_are_told(node: N
 
 
 @pytest.mark.parametrize("name, least, most", [
-    ("gateway", 2.0, 5.0), ("dagent", 30.0, 50.0), ("spooler", 60.0, 80.0)])
+    ("gateway", 2.0, 5.0), ("dagent", 4.0, 8.0), ("spooler", 60.0, 80.0)])
 def test_a_service_of_kopano_that_hangs_is_killed_after_its_own_time(
         node: Node, name: str, least: float, most: float) -> None:
     node.started()

@@ -6,7 +6,8 @@ profile         its services
 mailserver      in which points it differs from other mail servers
 group           the services of a resource, by its parameters and the configuration files
 examination     what keeps this node from running it
-monitor         greetings, a logon (soap), and whether its database is at fault
+monitor         banners, a sample of the server's threads (soap), whether its database is at fault
+busy            whether a mute dagent is busy, or has lost its threads
 configuration   what SERVICE.cfg makes a service do: addresses, sockets, data directories
 cfg, options    the text of these files, and which release has which option
 files           pid files, sockets, /run/kopano, the directories of attachments

@@ -48,6 +48,18 @@ def configurations(call: Call, machine: Machine, version: Version, names: Iterab
     return found, wrong
 
 
+def configuration_for_monitor(call: Call, machine: Machine, name: str
+                              ) -> ServiceConfiguration | None:
+    """Return the configuration of one service, None if it cannot be read."""
+    try:
+        version = installed_version(call, machine, max(1.0, call.left() / 4))
+    except errors.MailhaError as error:
+        call.log.warning(str(error))
+        return None
+    found, _ = configurations(call, machine, version, [name])
+    return found.get(name)
+
+
 def manager(call: Call, machine: Machine) -> str:
     """Return what runs the services; DIRECT also where systemd does not run."""
     return SYSTEMD if call.parameters["manager"] == SYSTEMD and machine.systemd.running() \

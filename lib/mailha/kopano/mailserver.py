@@ -171,8 +171,7 @@ class Kopano(MailServer):
         if service.name != "server" or not service.pipes:
             return
         try:
-            soap.log_on(self.machine, service.pipes[0], self._configurations["server"].version,
-                        timeout)
+            soap.log_on(self.machine, service.pipes[0], timeout)
         except soap.UsersUnknown as error:
             message = logs.user_plugin_message(self.machine, service,
                                                **self._log_arguments(service))
@@ -214,12 +213,13 @@ class Kopano(MailServer):
     # Its monitor and its stop
 
     def check_state(self, group: Group, seen: list[Health]) -> errors.Degraded | None:
-        """Look after a server that has been found without its database."""
-        monitor.check_database(self.call, self.machine, seen)
+        """At depth 0, follow up signs of a fault that cannot wait for the next deep monitor."""
+        if self.call.check_level < 10:
+            monitor.shallow_check(self.call, self.machine, group, seen)
         return None
 
     def check_answers(self, group: Group, seen: list[Health]) -> None:
-        """Read greetings, and at depth 20 log on and open a store."""
+        """Read banners, sample the server's threads, and at depth 20 check its user plugin."""
         monitor.deep_check(self.call, self.machine, group, seen)
 
     def must_go_on(self, state: Health) -> bool:
@@ -230,6 +230,7 @@ class Kopano(MailServer):
 
     def tidy_up(self, group: Group) -> None:
         """Remove pid files and sockets of stopped services, within half of the time left."""
+        monitor.unusable_state(self.call, self.machine).end()
         files.clear(self.machine, group.services, timeout=self.call.left() / 2)
 
 

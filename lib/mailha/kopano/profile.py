@@ -29,8 +29,9 @@ _CORE = (
     # It waits up to 60 s for messages that are being sent (ProcessQueue in Spooler.cpp).
     Service("spooler", "kopano-spooler.service", _SERVER, stop_timeout=75),
     # "-l" is LMTP in the foreground; "-F" means something else to the dagent, and without "-l" or
-    # "-d" it delivers one message. That of 11.0.2 took 30 s to end with a session open.
-    Service("dagent", "kopano-dagent.service", _SERVER, stop_timeout=45, arguments=("-l",),
+    # "-d" it delivers one message. With process_model = thread it waits 30 s for idle sessions and
+    # for leaked threads (busy.py). Postfix repeats a delivery that got no answer.
+    Service("dagent", "kopano-dagent.service", _SERVER, stop_timeout=5, arguments=("-l",),
             daemon_options=("-l", "--listen", "-d", "--daemonize")),
     Service("monitor", "kopano-monitor.service", _SERVER),
     # With clients connected it cuts them off at once, and then waits 10 s for nothing (measured).

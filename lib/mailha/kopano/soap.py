@@ -12,13 +12,12 @@ unless server.cfg says otherwise.
 from __future__ import annotations
 
 import re
-from typing import Sequence
+from contextlib import contextmanager
+from typing import Iterator, Sequence
 
 from mailha import errors
-from mailha.mariadb.database import Database, name_of
 from mailha.node import http
 from mailha.node.machine import Machine
-from mailha.node.packages import Version
 from mailha.node.sockets import ConnectionFailed
 
 # Kopano's error numbers (kcodes.h).
@@ -31,6 +30,8 @@ LOGON_FAILED = 0x80000009
 _SYSTEM = "2"
 # KOPANO_CAP_UNICODE: from 9.0.1 on a client without it is refused.
 _UNICODE = "512"
+# The version that this client claims. 8.0 to 11.0 refuse only clients before 6 (logon in cmd.cpp).
+_CLIENT_VERSION = "8,7,25,0"
 
 _LOGOFF_TIMEOUT = 2.0
 
@@ -66,31 +67,47 @@ class UsersUnknown(errors.Failed):
     """The server cannot use the plugin that knows its users, so that it has none."""
 
 
-def log_on(machine: Machine, pipe_path: str, version: Version, timeout: float, *,
-           database: Database | None = None) -> None:
+def log_on(machine: Machine, pipe_path: str, timeout: float) -> None:
     """Return if the server can use its database and its users.
 
-    pipe_path: server_pipe_name. version: that of the server, which the client claims to have.
-    timeout: seconds for all calls. database: named in the reason of an error. Raises ServerDead,
-    ServerMute, LogonRefused, DatabaseUnusable, UsersUnknown, ErrorAnswered, and errors.Failed for
-    what is not an answer of Kopano.
+    pipe_path: server_pipe_name. timeout: seconds for all calls. Raises ServerDead, ServerMute,
+    LogonRefused, DatabaseUnusable, UsersUnknown, ErrorAnswered, and errors.Failed for what is not
+    an answer of Kopano.
     """
+    with _session(machine, pipe_path, timeout) as (server, session):
+        _check(pipe_path, "getStore", server.call("getStore", (("ulSessionId", session),)))
+        _require_users(server, session)
+
+
+def sample_threads(machine: Machine, pipe_path: str, timeout: float, count: int) -> None:
+    """Open a store count times, and raise as log_on() at the first call that fails.
+
+    Each server thread has its own database connection, and idle threads take calls in turn
+    (ECThreadPool.cpp). So the calls share one session and follow each other directly: with the
+    four calls of log_on() in a loop, the same two of eight threads would open every store.
+    """
+    with _session(machine, pipe_path, timeout) as (server, session):
+        for _ in range(count):
+            _check(pipe_path, "getStore", server.call("getStore", (("ulSessionId", session),)))
+
+
+@contextmanager
+def _session(machine: Machine, pipe_path: str, timeout: float) -> Iterator[tuple[_Server, str]]:
+    """Log on as SYSTEM, yield the server and the session's number, and log off."""
     server = _Server(machine, pipe_path, machine.clock.monotonic() + timeout, timeout)
     # All of them must be there and in this order (measured: without szImpersonateUser the answer
     # is 0x80000009).
     body = server.call("logon", (
         ("szUsername", "SYSTEM"), ("szPassword", ""), ("szImpersonateUser", ""),
-        ("szVersion", _wire_version(version)), ("ulCapabilities", _UNICODE), ("ulFlags", "0"),
+        ("szVersion", _CLIENT_VERSION), ("ulCapabilities", _UNICODE), ("ulFlags", "0"),
         ("sLicenseReq", ""), ("ullSessionGroup", "0"), ("szClientApp", "mailha"),
         ("szClientAppVersion", "1"), ("szClientAppMisc", "")))
-    _check(pipe_path, "logon", body, database)
+    _check(pipe_path, "logon", body)
     session = element(body, "ulSessionId")
     if not session.isdigit():
         raise errors.Failed(f"kopano-server at {pipe_path} gave no session at logon")
     try:
-        _check(pipe_path, "getStore", server.call("getStore", (("ulSessionId", session),)),
-               database)
-        _require_users(server, session)
+        yield server, session
     finally:
         _log_off(server, machine, session)
 
@@ -105,14 +122,13 @@ def element(body: bytes, name: str) -> str:
     return match.group(1).decode("utf-8", "replace").strip() if match else ""
 
 
-def _check(pipe_path: str, call: str, body: bytes, database: Database | None) -> None:
+def _check(pipe_path: str, call: str, body: bytes) -> None:
     """Raise the error that the answer to a call reports, if any."""
     number = _error_number(body)
     if number == NO_ERROR:
         return
     if number == DATABASE_ERROR:
-        which = name_of(database) if database else "its database"
-        raise DatabaseUnusable(f"kopano-server answers, but cannot use {which}")
+        raise DatabaseUnusable("kopano-server answers, but cannot use its database")
     if number == LOGON_FAILED:
         raise LogonRefused(f"kopano-server at {pipe_path} refuses root (0x{number:08x} at {call})",
                            remedy="add root to local_admin_users in server.cfg")
@@ -152,11 +168,6 @@ def _log_off(server: _Server, machine: Machine, session: str) -> None:
         server.call("logoff", (("ulSessionId", session),))
     except errors.MailhaError:
         pass
-
-
-def _wire_version(version: Version) -> str:
-    numbers = re.findall(r"[0-9]+", version.software)[:4]
-    return ",".join((numbers + ["0", "0", "0"])[:4])
 
 
 class _Server:

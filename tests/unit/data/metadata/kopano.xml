@@ -32,10 +32,11 @@ mounted disk or its address, with configuration keys of another release of Kopan
 that is older than the data. A newer release waits for 'mailha accept-version RESOURCE', because
 Kopano then upgrades its database, and there is no way back.
 
-monitor checks units, processes and listening sockets (depth 0), the greeting of every service
-(depth 10), or a login and a store (depth 20). If the database cannot be reached, Kopano is
-"degraded" and does not fail over. It serves again when the database is back. If it does not within
-a minute, it is restarted.
+monitor checks units, processes and listening sockets (depth 0), the banner of every service and the
+database connections of the server's threads (depth 10), and the user plugin (depth 20). If the
+database cannot be reached, Kopano is "degraded" and does not fail over. It serves again when the
+database is back. If a server thread still cannot use the database a minute later, Kopano is
+restarted.
 
 If a service dies or hangs, systemd restarts only that one, within seconds. All other sessions
 continue. Pacemaker restarts the whole resource if the server dies, which all others need, or if

@@ -1,0 +1,151 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Kopano recovers without an administrator, with a real Postfix and the example's own intervals.
+
+Run with -s to see how long each outage lasts.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import time
+from pathlib import Path
+
+import pytest
+
+from cluster_view import ClusterView
+from conftest import SUITE, keep
+from failover.cluster import Cluster
+from failover.mail import Postman, Smtp
+from failover.product import EXAMPLES
+from failover.products import kopano
+from failover.products.kopano import DATABASE, KOPANO, KOPANO_ADDRESS, LMTP_PORT
+from kopano.provision import USERS
+from kopano_faults import refuse
+from mailserver.recipe import POSTFIX
+from waiting import wait_for
+
+pytestmark = pytest.mark.matrix     # test_kopano_database shows the monitor without a cluster
+
+NODES = EXAMPLES / "kopano-shared-storage/nodes"
+MAIN_CF = """
+compatibility_level = 3.6
+myhostname = mail.example.com
+mydestination =
+alias_maps =
+inet_protocols = ipv4
+maillog_file = /var/log/mail.log
+"""
+
+# The dagent cannot reach the server while 20 clients connect, and says 421 to each.
+TWENTY_REFUSALS = f"""
+chmod 0 /run/kopano/server.sock
+for each in $(seq 20); do
+    timeout 3 head -n 1 </dev/tcp/{KOPANO_ADDRESS}/{LMTP_PORT} || break
+done
+chmod 666 /run/kopano/server.sock
+"""
+
+
+class KopanoWithPostfix(kopano.Kopano):
+    """The example with its Postfix, and a dagent that uses threads as Kopano 9 to 11 do."""
+
+    layers = (POSTFIX,)
+
+    def provision(self, node, disk, plan):
+        layer = Path(plan.layers[-1])
+        (disk / "etc/postfix").mkdir(parents=True)
+        for name in ("passwd", "group", "shadow", "gshadow"):       # with Postfix's users
+            shutil.copy2(layer / "etc" / name, disk / "etc" / name)
+        super().provision(node, disk, plan)
+        with open(disk / "etc/kopano/dagent.cfg", "a", encoding="ascii") as file:
+            file.write("process_model = thread\nplugin_enabled = no\n")
+        for name, text in {
+            "main.cf": (NODES / "main.cf").read_text().replace("203.0.113.100", KOPANO_ADDRESS)
+            + MAIN_CF,
+            "master.cf": (layer / "usr/share/postfix/master.cf.dist").read_text(),
+            "kopano-replies": (NODES / "kopano-replies").read_text(),
+            "kopano-mailboxes": "".join(f"{user.email} x\n" for user in USERS),
+        }.items():
+            (disk / "etc/postfix" / name).write_text(text)
+
+
+@pytest.fixture(scope="module")
+def site(image):
+    cluster = Cluster(KopanoWithPostfix(), f"t{os.getpid()}-o", SUITE, as_shipped=True)
+    with keep(cluster.lab):
+        cluster.up()
+        view = ClusterView(cluster)
+        view.run("postfix", "start", node=view.active)
+        yield view
+
+
+@pytest.fixture(autouse=True)
+def mail(site):
+    """Send a message a second to Postfix. Afterwards all must be delivered, and none bounced."""
+    node = site.active
+    postman = Postman(lambda timeout: site.cluster.connect(KOPANO_ADDRESS, 25, timeout),
+                      [user.email for user in USERS], 1.0, protocol=Smtp)
+    postman.start()
+    await_delivery(site, postman)
+    yield postman
+    assert postman.finish(60) == 0
+    site.run("postqueue", "-f", node=node)
+    accepted = {receipt.message_id for receipt in postman.receipts}
+    site.wait_until("all messages are delivered", lambda: accepted <= stored(site))
+    assert accepted <= kopano.by_pop3(site.cluster.connect)
+    assert "status=bounced" not in site.run("cat", "/var/log/mail.log", node=node)
+    assert site.active == node and site.fenced() == []
+    print(f"{len(accepted)} messages delivered, none bounced")
+
+
+def stored(site):
+    return kopano.in_database(site.lab, site.place_of(DATABASE))
+
+
+def await_delivery(site, postman):
+    """Wait until a message that Postfix accepts from now on is in a mailbox."""
+    now = time.time()
+    wait_for("a delivery", lambda: stored(site).intersection(
+        receipt.message_id for receipt in postman.acknowledged_since(now)), timeout=400)
+
+
+def restarted(site, node, before):
+    """Return the units whose main process has changed."""
+    now = site.processes(node)
+    return {unit for unit in before if now.get(unit) != before[unit]}
+
+
+def test_a_busy_kopano_is_not_restarted(site):
+    node = site.active
+    before = site.processes(node)
+    with contextlib.ExitStack() as clients:
+        for _ in range(25):
+            clients.enter_context(site.cluster.connect(KOPANO_ADDRESS, LMTP_PORT, 30))
+        site.await_failure(KOPANO, "monitor", node=node, code=190, reason="dagent is busy")
+    assert not restarted(site, node, before) and site.fail_count(KOPANO, node) == 0
+
+
+def test_a_dagent_without_threads_is_restarted_alone(site, mail):
+    node = site.active
+    before = site.processes(node)
+    site.run("bash", "-c", TWENTY_REFUSALS, node=node, timeout=120)
+    begin = time.monotonic()
+    wait_for("a new dagent", lambda: restarted(site, node, before))
+    await_delivery(site, mail)
+    print(f"mail flows again {time.monotonic() - begin:.0f} s after the last 421")
+    assert restarted(site, node, before) == {"kopano-dagent"}
+    assert site.fail_count(KOPANO, node) == 0
+
+
+def test_mail_stayed_down_after_the_database_had_refused_connections_for_5_s(site, mail):
+    node = site.active
+    before = site.processes(node)
+    begin = time.monotonic()
+    site.run("sh", "-ec", refuse(6, meanwhile="sleep 5"), node=site.place_of(DATABASE))
+    wait_for("a new server", lambda: "kopano-server" in restarted(site, node, before), timeout=400)
+    await_delivery(site, mail)
+    print(f"mail flows again {time.monotonic() - begin:.0f} s after the refusal began")
+    assert "cannot use database 'kopano'" in site.reasons(KOPANO, "monitor", node)
+    assert site.fail_count(KOPANO, node) == 1
