@@ -87,6 +87,7 @@ def _redfish(given: Mapping[str, str]) -> Any:
         raise errors.Failed("its certificate is not known, so it is sent no password",
                             remedy="set certificate_sha256 of its device")
     return _pyghmi("redfish").Command(*_login(given), port=int(given.get("ipport", 443)),
+                                      sysurl=given.get("systems_uri"),
                                       verifycallback=lambda certificate:
                                       hashlib.sha256(certificate).hexdigest() in wanted)
 
