@@ -78,7 +78,7 @@ def test_a_person_reads_the_service_first_and_then_what_is_left_to_do(sandbox: S
                         "/why/power-cut/bob"], timeout=LIMIT)
     assert done.stdout.startswith("""\
 Thursday, 2026-12-24
-Mail was away for at least 53 s (02:34:59 to 02:35:51), because bob was lost.
+Mail was away for at least 56 s (02:34:56 to 02:35:51), because bob was lost.
   Power, hardware, a kernel panic, a hang or its network: ask its BMC with
   --bmc bob. Its own log tells more when it is back.
   02:35:11  alice switched bob off
@@ -247,7 +247,7 @@ import http.server, json, os, ssl
 ROOT = "/redfish/v1/"
 SAID = {
     ROOT: {"Systems": {"@odata.id": ROOT + "Systems"}},
-    ROOT + "Systems": {"Members": [{"@odata.id": ROOT + "Systems/1"}]},
+    ROOT + "Systems": {"Members": [{"@odata.id": ROOT + "Systems/" + each} for each in "01"]},
     ROOT + "Systems/1": {"Links": {"ManagedBy": [{"@odata.id": ROOT + "Managers/1"}]},
                          "Status": {"Health": "OK"}},
     ROOT + "Managers/1": {"LogServices": {"@odata.id": ROOT + "Logs"}},
@@ -275,7 +275,7 @@ server.socket = context.wrap_socket(server.socket, server_side=True)
 if os.fork() == 0:
     server.serve_forever()
 """
-"""A stand-in for a controller that speaks Redfish: it has a log, and nothing else."""
+"""A stand-in for a controller that speaks Redfish: it has two systems and a log."""
 
 
 def test_redfish_tells_its_log_to_who_knows_its_certificate(sandbox: Sandbox) -> None:
@@ -297,7 +297,8 @@ def test_redfish_tells_its_log_to_who_knows_its_certificate(sandbox: Sandbox) ->
             each.write_bytes(bz2.compress(re.sub(
                 rb'value="192.0.2.102"(.*?/>)', rb'value="127.0.0.1"\1<nvpair id="port" '
                 b'name="ipport" value="8443"/><nvpair id="known" name="certificate_sha256" '
-                b'value="%s"/>' % known.encode(), text)))
+                b'value="%s"/><nvpair id="system" name="systems_uri" '
+                b'value="/redfish/v1/Systems/1"/>' % known.encode(), text)))
         done = sandbox.run(["mailha", "why", "--bmc", "bob", f"/why/{case}/bob"], timeout=LIMIT)
         works = case == "known" and SUITE != "trixie"
         assert ("Uncorrectable memory error, DIMM A2" in done.stdout) == works, done.stderr
@@ -316,10 +317,68 @@ def spelled(data: bytes) -> str:
     return " ".join(f"{byte:#04x}" for byte in data)
 
 
+BOOTS = {"alice": [("05:07:58", "05:09:20"), ("05:09:45", "05:11:02"), ("05:11:25", "05:11:32"),
+                   ("05:12:29", "05:13:22"), ("05:13:53", "05:15:00")],
+         "bob": [("05:07:58", "05:08:30"), ("05:08:57", "05:10:14"), ("05:10:35", "05:11:51"),
+                 ("05:12:29", "05:13:14"), ("05:14:41", "05:15:00")]}
+"""Where the journals of the case "blackouts" begin and end. The laboratory's nodes have the boot ID
+of their host, so journalctl does not list these boots."""
+
+
+def test_power_cuts_a_minute_apart_and_blackouts_are_told_as_they_were(sandbox: Sandbox) -> None:
+    """The active node lost its power at 05:08:36, 05:09:26, 05:10:16 and 05:11:06; the first time
+    its BMC did not answer the reading. Both nodes lost theirs at 05:11:59 and at 05:13:23."""
+    for node, boots in BOOTS.items():
+        place = sandbox.path(f"/why/blackouts/{node}")
+        shutil.copytree(RECORDED / "blackouts" / node, place)
+        (place / "boots.txt").write_text("".join(
+            f"0 4f0c Sat 2026-12-26 {first} UTC Sat 2026-12-26 {last} UTC\n"
+            for first, last in boots))
+    done = told(sandbox, "blackouts", "--all")
+    outage = r"Mail was away for [^(]*\((\S+) to (\S+)\), because ([^.]*)"
+    assert re.findall(outage, done.stdout) == [
+        ("05:08:36", "05:08:47", "bob died"),
+        ("05:09:26", "05:09:32", "alice lost its power"),
+        ("05:10:16", "05:10:21", "bob lost its power"),
+        ("05:11:06", "05:11:13", "alice lost its power"),
+        ("05:11:51", "05:12:40", "alice and bob stopped without a shutdown"),
+        ("05:12:53", "05:12:56", "bob was put on standby"),
+        ("05:13:22", "05:14:47", "alice and bob stopped without a shutdown")], done.stdout
+    assert "away for about 50 s" in done.stdout and "A power failure looks like" in done.stdout
+    assert "05:09:30 bob switched alice off" in done.stdout, "the fencer has forgotten that"
+    assert not done.stderr and done.returncode == 0
+
+
+def test_node_that_booted_alone_after_a_blackout_says_that_mail_is_down(sandbox: Sandbox) -> None:
+    """The last input before the blackout orders a switchover: only a log has its result."""
+    place = sandbox.path("/why/alone/alice")
+    place.mkdir(parents=True)
+    for name in ("pe-input-5.bz2", "pe-input-6.bz2", "pe-warn-2.bz2", "corosync.log",
+                 "pacemaker.log"):
+        shutil.copy(RECORDED / "blackouts" / "alice" / name, place)
+    done = told(sandbox, "alone", "--all")
+    assert "(05:12:52 to 05:12:57), because bob was put on standby" in done.stdout, done.stdout
+    assert ("Mail went down at or before 05:13:53, because alice stopped without a shutdown, and "
+            "no record shows that bob took over.") in done.stdout, done.stdout
+    assert "Nothing starts on alice without quorum" in done.stdout and done.returncode == 1
+
+
+def test_loss_of_quorum_is_a_cause(sandbox: Sandbox) -> None:
+    """One input alone, in which all that runs has to stop."""
+    text = bz2.decompress((RECORDED / "gateway" / "bob" / "pe-input-34.bz2").read_bytes())
+    sandbox.path("/input.xml").write_bytes(text.replace(b'have-quorum="1"', b'have-quorum="0"'))
+    done = sandbox.run(["mailha", "why", "/input.xml"], timeout=LIMIT)
+    assert re.search(r"had to stop at \S+, because the cluster lost quorum",
+                     " ".join(done.stdout.split())), done.stdout
+
+
 def test_nothing_to_read_is_no_answer(sandbox: Sandbox) -> None:
+    """Not even on a node, which has records of its own."""
     sandbox.path("/why/empty").mkdir(parents=True)
+    shutil.copytree(RECORDED / "gateway" / "bob", sandbox.path("/var/lib/pacemaker/pengine"),
+                    dirs_exist_ok=True)
     done = sandbox.run(["mailha", "why", "/why/empty"], timeout=LIMIT)
-    assert done.returncode == 3
+    assert done.returncode == 3 and not done.stdout
     assert "no records of Pacemaker are in" in done.stderr and "alice/ bob/" in done.stderr
 
 

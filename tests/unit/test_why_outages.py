@@ -1,24 +1,117 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What ``mailha why`` reads of the history of a resource."""
+"""What ``mailha why`` reads of the history of a resource, and what it says is left to do."""
 
 from __future__ import annotations
 
+import shlex
+
 import pytest
+from why_records import BEGIN, CLONE, PROMOTABLE, cib, operation, series
 
-from mailha.why.incidents import outages
-from mailha.why.inputs import Recorded
+from mailha.why import words
+from mailha.why.outages import UNRECORDED, Event, degraded_since, down, outages
 
-CIB = """<cib epoch="1" execution-date="1798079590"><configuration><resources>
-<primitive id="mail" class="ocf" provider="mailha" type="kopano"/></resources></configuration>
-<status><node_state id="1" uname="alice" in_ccm="true" crmd="online" join="member"
-expected="member"><lrm><lrm_resources><lrm_resource id="mail">
-<lrm_rsc_op id="start" operation="start" interval="0" rc-code="0" op-status="0" exec-time="900"
-last-rc-change="1798079400" transition-key="3:1:0:x"/>
-<lrm_rsc_op id="monitor" operation="monitor" interval="10000" rc-code="{}" op-status="0"
-exec-time="20" last-rc-change="1798079500" transition-key="4:1:0:x"/>
-</lrm_resource></lrm_resources></lrm></node_state></status></cib>"""
+STARTED = operation("start", 0)
+
+
+def monitor(at, code):
+    return operation("monitor", at, code, interval=10000)
+
+
+def spans(inputs, **options):
+    return [(each.began - BEGIN, each.ended and each.ended - BEGIN, each.role)
+            for each in outages(series(*inputs), **options)]
 
 
 @pytest.mark.parametrize("code, is_away", [(0, False), (7, True), (190, False)])
 def test_a_service_that_runs_degraded_is_not_away(code, is_away):
-    assert bool([*outages([Recorded("alice/1", CIB.format(code).encode())], [])]) == is_away
+    assert bool(spans([cib(200, 1, STARTED + monitor(100, code))])) == is_away
+
+
+@pytest.mark.parametrize("between, since", [(190, BEGIN + 100), (0, 0)])
+def test_time_as_degraded_counts_only_if_it_lasted_until_the_failure(between, since):
+    inputs = series(*(cib(at, at, STARTED + monitor(at, code))
+                      for at, code in ((100, 190), (200, between), (400, 1))))
+    assert degraded_since(inputs, "mail", "alice", BEGIN + 400) == since
+
+
+def test_lost_promoted_instance_is_an_outage():
+    promoted = operation("promote", 1)
+    assert spans([
+        cib(10, 1, promoted, STARTED, resources=PROMOTABLE),
+        cib(100, 2, promoted, STARTED, resources=PROMOTABLE, states=("lost", "online")),
+        cib(150, 3, "", operation("promote", 144), resources=PROMOTABLE, states=("left", "online")),
+    ]) == [(100, 144, "promoted")]
+
+
+def test_failed_demotion_is_an_outage_without_a_record_of_the_promotion():
+    assert spans([cib(10, 1, operation("demote", 9, 1), STARTED, resources=PROMOTABLE)]) \
+        == [(9, None, "promoted")]
+
+
+def test_lost_unpromoted_instance_is_no_outage():
+    assert not spans([cib(10, 1, operation("promote", 1), STARTED, resources=PROMOTABLE,
+                          states=("online", "lost"))])
+
+
+@pytest.mark.parametrize("bob, expected", [(STARTED, []),
+                                           (operation("stop", 20), [(20, None, "started")])])
+def test_clone_is_away_when_its_last_instance_is(bob, expected):
+    assert spans([cib(5, 1, STARTED, STARTED, resources=CLONE),
+                  cib(30, 2, operation("stop", 10), bob, resources=CLONE)]) == expected
+
+
+def test_resource_that_never_ran_did_not_go_down():
+    failed = cib(10, 2, operation("start", 9, 5) + operation("stop", 9))
+    assert not spans([failed])
+    assert down(series(failed)[0]) == {"mail"}
+
+
+def test_outage_whose_end_was_lost_in_a_blackout_does_not_last_until_after_it():
+    inputs = series(cib(10, 50, operation("stop", 10)), cib(300, 5),
+                    cib(320, 20, operation("start", 310, dc="second")))
+    first, second = outages(inputs, logged={"mail": [Event(BEGIN + 10.5, UNRECORDED, "bob")]})
+    assert (first.began, first.ended, first.unrecorded) == (BEGIN + 10, None, True)
+    assert (second.began, second.ended) == (BEGIN + 299, BEGIN + 310)
+
+
+def test_old_monitor_of_a_resource_that_a_probe_has_not_found_is_no_outage():
+    history = monitor(5, 0) + operation("monitor", 20, 7, expected=7)
+    assert not spans([cib(30, 1, history), cib(40, 2, history, states=("left", "online"))])
+
+
+def test_deleted_resource_does_not_go_down_with_its_last_node():
+    assert not spans([cib(30, 1, STARTED), cib(40, 2, resources="", states=("left", "online"))])
+
+
+def test_restart_ends_nothing_that_started_after_it():
+    """The first input after the restart is missing."""
+    assert spans([cib(10, 50, STARTED), cib(320, 20, operation("start", 310, dc="second"))]) \
+        == [(309, 310, "started")]
+
+
+def test_node_that_booted_alone_says_that_mail_is_down_and_what_it_waits_for():
+    [now] = series(cib(10, 5, states=("online", "left"), quorum=False))
+    mail, quorum, _ = words.left(now, [], None)
+    assert mail.text.startswith("mail was down")
+    assert "Nothing starts on alice without quorum" in quorum.text
+    assert "Only if you have seen that bob has no power" in quorum.text
+    assert "cancel_wait_for_all" in quorum.command
+
+
+def test_names_are_quoted_in_commands():
+    node, resource = "a;touch x", "$(b c)"
+    text = cib(10, 1, STARTED, names=(node, "bob"), states=("lost", "online")).decode()
+    text = text.replace("<lrm>", '<transient_attributes><instance_attributes><nvpair value="1" '
+                        f'name="fail-count-{resource}"/></instance_attributes>'
+                        "</transient_attributes><lrm>", 1)
+    text = text.replace('/><node id="bob"', '><instance_attributes id="i"><nvpair id="s" '
+                        'name="standby" value="on"/></instance_attributes></node><node id="bob"')
+    text = text.replace("</resources>", '</resources><constraints><rsc_location id="cli-ban-x" '
+                        f'rsc="{resource}" node="bob"/></constraints>')
+    [now] = series(text.encode())
+    assert [shlex.split(each.command) for each in words.left(now, [], None)] == [
+        ["crm_mon", "-1"], ["crm_resource", "--clear", "-r", resource],
+        ["stonith_admin", "--confirm", node],
+        ["crm_resource", "--cleanup", "-r", resource, "-N", node],
+        ["crm_standby", "--node", node, "--delete"]]

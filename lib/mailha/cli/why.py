@@ -7,6 +7,7 @@ import argparse
 import json
 import math
 import re
+import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Sequence
@@ -17,13 +18,15 @@ from mailha.cli.terminal import Terminal
 from mailha.cluster import pacemaker
 from mailha.node.machine import Machine
 from mailha.sync import ssh
-from mailha.why import bmc, incidents, inputs, record, words
+from mailha.why import bmc, copies, inputs, record, words
 from mailha.why.bmc import BmcEvent
 from mailha.why.causes import Cause, Causes
+from mailha.why.changes import FAILURE
 from mailha.why.deaths import Deaths
-from mailha.why.incidents import Incident
-from mailha.why.inputs import Recorded
-from mailha.why.record import Fencing, NodeRecord
+from mailha.why.fencings import fencings
+from mailha.why.incidents import Finder, Incident
+from mailha.why.logs import Logs
+from mailha.why.record import NodeRecord, clock
 from mailha.why.words import Left
 
 DESCRIPTION = """\
@@ -57,8 +60,8 @@ def declare(parser: argparse.ArgumentParser) -> None:
     """Give the parser its arguments."""
     parser.add_argument("directories", nargs="*", metavar="DIRECTORY",
                         help=f"a copy of a node's {record.PLACE}, with the name of the node, or a "
-                             "directory with those of all nodes; without one, the cluster that "
-                             "runs here")
+                             "directory with those of all nodes, an archive of crm_report, or one "
+                             "pe-input file; without one, the cluster that runs here")
     span = parser.add_mutually_exclusive_group()
     span.add_argument("--since", metavar="TIME",
                       help="all incidents since then, not the last one alone: yesterday, "
@@ -84,11 +87,11 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
         terminal.line(record.collect(machine).to_json())
         return 0
     since = _since(options.since) if options.since else 0.0
-    records = [node for each in options.directories for node in record.read(each)] \
-        or _collect(machine, terminal)
+    records = copies.read(options.directories) if options.directories \
+        else _collect(machine, terminal)
     series, torn = inputs.in_order(records)
-    for name in torn:
-        terminal.warn(f"{name} cannot be read: it may be the last file of a node that lost power")
+    for name, reason in torn.items():
+        terminal.warn(f"{name} cannot be read: {reason}")
     if not series and options.directories:
         raise errors.Failed(f"no records of Pacemaker are in {' or '.join(options.directories)}",
                             remedy=f"copy {record.PLACE} of each node into a directory with its "
@@ -97,18 +100,23 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
         raise errors.Failed("Pacemaker has kept nothing that could be read",
                             remedy=f"look into {record.PLACE} of all nodes; "
                                    "pe-input-series-max=0 keeps none")
+    if any(each.time_is_estimated for each in series):
+        terminal.warn("some inputs have no execution-date: their times are estimated from the "
+                      "operations in them, and may be wrong")
     clocks = inputs.clocks(series[-RECENT:])
     if clocks:
         for node, ahead in clocks.items():
             terminal.warn(f"the clock of {node} was about {abs(ahead)} s "
                           f"{'ahead' if ahead > 0 else 'behind'}: its times are corrected here")
         series, _ = inputs.in_order(records, clocks)
-    fencings = record.fencings(records, clocks)
-    every = _find(Causes(machine.children), series, fencings, since, everything=options.all)
+    logs = Logs(records, clocks, series[-1].when)
+    fenced = fencings(records, clocks, logs)
+    finder = Finder(Causes(machine.children), fenced, logs, _progress)
+    every = finder.since(series, since) if since or options.all else finder.latest(series)
     found = every if since or options.all else ([each for each in every if each.hurt] or every)[-1:]
-    open_ends = list(words.left(series[-1], fencings, every[-1] if every else None))
+    open_ends = list(words.left(series[-1], fenced, every[-1] if every else None))
     left = [each for each in open_ends if not each.passes]
-    deaths = Deaths(records, clocks, series[-1].when)
+    deaths = Deaths(logs)
     events: list[BmcEvent] = []
     if options.bmc:
         try:
@@ -124,7 +132,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
         return 1 if left else 0
     if not found:
         begin = max(since, series[0].when)
-        terminal.say(f"No incident is recorded since {_day(begin)}, {words.clock(begin)}.")
+        terminal.say(f"No incident is recorded since {_day(begin)}, {clock(begin)}.")
         terminal.say()
     for number, each in enumerate(found):
         if not number or _day(each.began) != _day(found[number - 1].began):
@@ -147,7 +155,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
             terminal.say()
         others = len(every) - len(found)
         terminal.say(f"{others} more incident{'s' * (others > 1)} since "
-                     f"{words.clock(every[0].began)}: --all" if others else
+                     f"{clock(every[0].began)}: --all" if others else
                      "With '--all' you see everything that is recorded.")
     return 1 if left else 0
 
@@ -180,17 +188,11 @@ def _collect(machine: Machine, terminal: Terminal) -> list[NodeRecord]:
     return [own.result(), *filter(None, answers.values())]
 
 
-def _find(causes: Causes, series: Sequence[Recorded], fencings: Sequence[Fencing], since: float, *,
-          everything: bool) -> list[Incident]:
-    """Return the incidents since then, or back to the last one that hurt."""
-    found: list[Incident] = []
-    for episode in incidents.episodes(series):
-        if episode.inputs[-1].when < since:
-            break
-        found = incidents.find(causes, episode, fencings) + found
-        if not (since or everything) and any(each.hurt for each in found):
-            break
-    return [each for each in found if each.began >= since]
+def _progress(done: int, total: int) -> None:
+    """Show on a terminal how many inputs are simulated, in one line that is gone at the end."""
+    if sys.stderr and sys.stderr.isatty():
+        sys.stderr.write("\r\x1b[K" + f"{done} of {total} inputs" * (done < total))
+        sys.stderr.flush()
 
 
 def _day(when: float) -> str:
@@ -200,16 +202,13 @@ def _day(when: float) -> str:
 def _print(terminal: Terminal, incident: Incident, deaths: Deaths) -> None:
     """Print what people read of an incident."""
     terminal.say(words.sentence(incident, deaths))
-    if incident.hurt or incident.fencing:
-        for more in dict.fromkeys(words.because(each, incident, deaths).more
-                                  for each in incident.causes):
-            if more:
-                terminal.say(more, indent=2)
-        if not all(each.needed for each in incident.causes):
-            terminal.say("Not all of these were needed for it.", indent=2)
+    if incident.hurt or incident.fencing or any(
+            each.change.key[0] == FAILURE for each in incident.then):
+        for remark in words.remarks(incident, deaths):
+            terminal.say(remark, indent=2)
         course = words.course(incident, deaths)
         if course:
-            terminal.items([(f"  {words.clock(when)}", text) for when, text in course])
+            terminal.items([(f"  {clock(when)}", text) for when, text in course])
     terminal.say()
 
 
@@ -226,7 +225,7 @@ def _print_events(terminal: Terminal, node: str, events: Sequence[BmcEvent],
     terminal.say(f"The BMC of {node} reports{' up to the fencing' * (until < math.inf)}:"
                  if before else f"The BMC of {node} reports nothing.")
     for each in before:
-        when = f"{_day(each.when)} {words.clock(each.when)}  " if each.when else ""
+        when = f"{_day(each.when)} {clock(each.when)}  " if each.when else ""
         terminal.say(when + each.text, indent=2)
 
 
@@ -246,7 +245,9 @@ def _document(incident: Incident, deaths: Deaths, left: Sequence[Left]) -> dict[
             "did": [" ".join(filter(None, each)) for each in incident.did],
             "fencing": [each._asdict() for each in incident.fencing],
             "away": [{"resource": each.resource, "from": each.began, "to": each.ended,
-                      "was_on": each.was_on, "is_on": each.is_on} for each in incident.away],
+                      "was_on": each.was_on, "is_on": each.is_on, "role": each.role}
+                     for each in incident.away],
+            "degraded": [each._asdict() for each in incident.degraded],
             "left": [each._asdict() for each in left],
             "inputs": [each.name for each in incident.inputs]}
 

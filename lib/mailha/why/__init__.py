@@ -6,10 +6,14 @@ is taken back, the scheduler is asked again, and what no longer happens had that
 
 =========  =========================================================================================
 record     what a node has kept: inputs of the scheduler, fencings, its log
-inputs     those of all nodes in one series
+copies     the same from directories and archives
+logs       the logs of all nodes, by one clock
+fencings   who was switched off, and by whom
+inputs     the inputs of all nodes in one series
 changes    what has changed between two inputs, and how to take it back
 causes     ask the scheduler which change had which effect
-incidents  causes and effects that belong together, and what was away meanwhile
+outages    which resources were down, and when
+incidents  causes, effects and outages that belong together
 deaths     why a node has vanished: what the logs tell
 bmc        and what its controller has written down
 words      what people read of it

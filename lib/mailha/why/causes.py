@@ -13,10 +13,10 @@ from typing import Iterable, NamedTuple
 from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
 
-from mailha.cluster.status import FailedRun, failures, histories
+from mailha.cluster.status import LOST, FailedRun, failures, histories
 from mailha.node.commands import Children
 from mailha.prove.scheduler import Scheduler, SchedulerFailed
-from mailha.why.changes import Change, Effect, Key, changes, healed, taken_back
+from mailha.why.changes import QUORUM, Change, Effect, Key, changes, healed, taken_back
 from mailha.why.inputs import Recorded
 from mailha.why.record import moment
 
@@ -29,6 +29,9 @@ _OUTDATED = ("master", "lifetime", "rsc_location/rule[2]")
 
 TIME: Key = ("time",)
 """The key of a cause that nobody made: a failure-timeout, or a rule on dates."""
+
+RESTART: Key = ("restart",)
+"""The key of the cause that all nodes had stopped. Its change has the inputs before and after."""
 
 
 class Cause(NamedTuple):
@@ -69,6 +72,10 @@ class Causes:
 
         before: None for the oldest input.
         """
+        if before and now.restarted:
+            effects = self._effects(now.root)
+            return Step(before, now, self._effects(before.root), effects,
+                        [Cause(Change(RESTART, before, now), now.run_began, effects)])
         if before is None or now.gap:
             planned, before = frozenset[Effect](), healed(now)
         else:
@@ -76,6 +83,11 @@ class Causes:
         step = Step(before, now, planned, self._effects(now.root))
         if step.effects:
             step.causes = self._causes(step, changes(before, now, planned))
+        if now.lacks_quorum and not step.causes:
+            # The cluster may do nothing, but what ran on a lost node is gone.
+            step.causes = [Cause(change, now.when, frozenset())
+                           for change in changes(before, now, planned)
+                           if change.key == QUORUM or change.now == LOST]
         if now.when > before.when + 1:
             self._look_at_the_time(step)
         return step
@@ -108,7 +120,7 @@ class Causes:
             only = self._without(step, [each for each in changed if each is not change])
             alone = (only - base) & (step.effects - base)
             if gone or alone:
-                when = change.now.when if isinstance(change.now, FailedRun) else step.now.when
+                when = isinstance(change.now, FailedRun) and change.now.when or step.now.when
                 found.append(Cause(change, when, gone | alone, bool(gone), bool(alone)))
         return [each for each in found if each.alone or not any(
             each.effects <= other.effects for other in found if other.alone)]

@@ -22,6 +22,9 @@ Key = tuple[str, ...]
 NODE, HISTORY, ATTRIBUTE, FAILURE, CONFIGURATION = (
     "node", "history", "attribute", "failure", "configuration")
 
+QUORUM: Key = ("quorum",)
+"""The key of the change that the cluster lost its quorum, or got it back."""
+
 PROMOTION = "master-"
 """How the attributes begin in which an agent says how well a node could be promoted."""
 
@@ -61,6 +64,8 @@ def changes(before: Recorded, now: Recorded, planned: frozenset[Effect]) -> list
         was, has = before.states.get(node), now.states.get(node)
         for each in _of_node(node, was, has, ("stonith", "", node) in planned):
             found[each.key] = each
+    if before.has_quorum != now.has_quorum:
+        found[QUORUM] = Change(QUORUM, before.has_quorum, now.has_quorum)
     # What was configured longer ago had its effect then, be it that the input is missing.
     recent = planned or now.settled < PROMPT
     for each in _settings(before.configuration, now.configuration, ["configuration"]) \
@@ -126,6 +131,8 @@ def taken_back(now: Recorded, before: Recorded, undone: Iterable[Change]) -> Ele
     """Return the CIB of an input in which some changes have not happened."""
     cib = copy.deepcopy(now.root)
     for change in undone:
+        if change.key == QUORUM:
+            cib.set("have-quorum", str(int(change.was)))
         for place in change.places:
             here, there = cib.find("/".join(place)), before.root.find("/".join(place))
             if change.now in (LOST, DEAF) and here is not None and here.find("lrm") is not None:
@@ -155,6 +162,8 @@ def healed(now: Recorded) -> Recorded:
     """Return what may have been before the first input: all lost nodes online, nothing failed."""
     root = copy.deepcopy(now.root)
     root.set("execution-date", str(now.when - 1))
+    if any(True for state in now.states.values() for _ in histories(state)):
+        root.set("have-quorum", "1")    # a cluster that has run something had quorum
     for state in root.iterfind("status/node_state"):
         if membership(state) in (LOST, DEAF):
             revive(state)

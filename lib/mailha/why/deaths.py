@@ -1,14 +1,15 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Why a node has vanished: what its own log tells, and those of the others."""
+"""Why and when a node vanished, or all of them: what the logs say."""
 
 from __future__ import annotations
 
-import math
 import re
-import time
-from typing import Iterator, Mapping, NamedTuple, Sequence
+import shlex
+from typing import NamedTuple, Sequence
 
-from mailha.why.record import BOOTS, LOG, NodeRecord, moment
+from mailha.errors import listed
+from mailha.why.logs import Logs
+from mailha.why.record import STARTED, clock
 
 FENCED = 120
 """Seconds until a node that died has been switched off."""
@@ -16,9 +17,11 @@ FENCED = 120
 BACK = 3600
 """Seconds until it has booted, and systemd has put away the last words of its kernel."""
 
-_OF_INTEREST = re.compile("no active links|Members left|by sysadmin|starting up|process exited|"
-                          "found=o|Kernel panic")
-"""What tells of a network, a death or an orderly end; and what power fence_ipmi has found."""
+NOTICED = 60
+"""Seconds from Corosync's token timeout to the first input about it, at most."""
+
+RUNS_ON = ("network", "corosync-died", "shutdown")
+"""The kinds of loss after which the services of a node may still have answered."""
 
 
 class Explanation(NamedTuple):
@@ -29,73 +32,143 @@ class Explanation(NamedTuple):
     more: str = ""
 
 
+class End(NamedTuple):
+    """How the cluster ended on a node. last: its last log entry, 0 if unknown. back: its return."""
+
+    orderly: bool
+    last: float
+    back: float
+
+
 class Deaths:
-    """Explains them.
+    """Explains lost nodes by the logs."""
 
-    records: what the nodes have kept. clocks: by how many seconds those of nodes are ahead. now:
-    when the last input was recorded.
-    """
+    def __init__(self, logs: Logs) -> None:
+        self._logs = logs
 
-    def __init__(self, records: Sequence[NodeRecord], clocks: Mapping[str, int], now: int) -> None:
-        self._logs: dict[str, list[tuple[float, str]]] = {}
-        self._ends: dict[str, list[float]] = {}
-        for node, files in records:
-            ahead = clocks.get(node, 0)
-            self._logs[node] = [(when - ahead, text)
-                                for when, text in _lines(files.get(LOG, b""), now)]
-            self._ends[node] = [moment(each.decode()) - ahead for each in re.findall(
-                rb".*(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d)", files.get(BOOTS, b""))]
+    def explain(self, node: str, when: int, fenced: float = 0, cut_from: str = "") -> Explanation:
+        """Return why a node was gone at that second.
 
-    def explain(self, node: str, when: int) -> Explanation:
-        """Return why a node was gone at that second."""
-        def said(words: str, before: int, after: int, by: Sequence[str]) -> str:
-            return next((text for name in by for at, text in self._logs.get(name, ())
-                         if when - before <= at <= when + after and re.search(words, text)), "")
-
-        others = [name for name in self._logs if name != node]
-        if said("by sysadmin", 5, 2, others):
+        fenced: when it was switched off, if that is known. cut_from: who recorded its loss while
+        the node recorded theirs.
+        """
+        search, others = self._logs.search, self._others(node)
+        if search("by sysadmin", others, when - 5, when + 2):
             return Explanation("shutdown", f"Corosync was stopped on {node}")
-        own = said("no active links|Members left|process exited|starting up", 10, 3, [node])
-        if "process exited" in own:
+        if search("corosync.*process exited", [node], self.silent_since(node, when) - 10, when + 3):
             return Explanation("corosync-died", f"Corosync died on {node}",
                                f"See 'journalctl -u corosync' on {node}.")
-        if own and "starting up" not in own:        # a node that boots has no links yet
-            return Explanation("network", f"the network between {node} and the others was cut",
-                               f"{node} lost them at the same time, and lived on.")
-        panic = said("Kernel panic", 60, BACK, [node]).partition("Kernel panic")[2]
+        end = max((boot.last for boot in self._logs.boots(node)
+                   if when - 300 < boot.last < when + 3), default=0)
+        panic = self._panic(node, when)
         if panic:
             return Explanation("panic", f"the kernel of {node} panicked", f"Its last words{panic}.")
-        end = max((each for each in self._ends.get(node, ()) if when - 300 < each < when + 3),
-                  default=-math.inf)
-        last = f"Its log ends at {time.strftime('%H:%M:%S', time.localtime(end))}. " \
-            if end > 0 else ""
-        found = said(f"node={node} .*found=o", 5, FENCED, others)
-        if "found=off" in found:
+        last = f"Its log ends at {clock(end)}. " if end else ""
+        power = self._power(node, when, fenced)
+        if power == "off":
             return Explanation("power-cut", f"{node} lost its power", f"{last}Its BMC said 'off' "
                                "before the cluster switched it off.")
+        if cut_from:
+            return Explanation("network", f"the network between {node} and {cut_from} was cut",
+                               "Each took the other one for dead.")
+        # A node that starts has no links yet.
+        if any(not search(STARTED, [node], line.when - 3, line.when + 1) for line in search(
+                "no active links|Members left", [node], when - 10, when + 3)):
+            return Explanation("network", f"the network between {node} and the others was cut",
+                               f"{node} lost them at the same time, and lived on.")
         # Its own log from before would tell of a cut network.
-        known = any(at < when + 3 for at, _ in self._logs.get(node, ()))
+        known = bool(search("", [node], until=when + 3))
         maybe, hint = ("a kernel panic or a hang", "") if known else (
             "a kernel panic, a hang or its network", " Its own log tells more when it is back.")
-        if found:
+        if power:
             return Explanation("hang" if known else "node-lost", f"{node} was lost with its power "
                                "on", f"{last}That was {maybe}.{hint}")
         return Explanation("node-lost", f"{node} {'died' if known else 'was lost'}",
-                           f"{last}Power, hardware, {maybe}: ask its BMC with --bmc {node}.{hint}")
+                           f"{last}Power, hardware, {maybe}: ask its BMC with "
+                           f"--bmc {shlex.quote(node)}.{hint}")
 
+    def silent_since(self, node: str, when: int) -> int:
+        """Return since when the others had no token from a node that was lost at that second."""
+        for line in reversed(self._logs.search("A processor failed|Members joined",
+                                               self._others(node), when - NOTICED, when)):
+            if "joined" in line.text:
+                break
+            timeout = re.search(r"token timed out \((\d+)ms", line.text)
+            return int(line.when) - (int(timeout[1]) // 1000 if timeout else 0)
+        return when
 
-def _lines(log: bytes, now: int) -> Iterator[tuple[float, str]]:
-    """Yield the first line of a log and those that matter, each with its time.
+    def explain_restart(self, nodes: Sequence[str], since: int, until: int) -> Explanation:
+        """Return why the cluster stopped between two inputs. nodes: those that ran in the first."""
+        ends = {node: self._end(node, since, until) for node in nodes}
+        crashed = [node for node, end in ends.items() if end and not end.orderly]
+        stopped = [node for node, end in ends.items() if end and end.orderly]
+        unknown = [node for node, end in ends.items() if not end]
+        if not crashed and not unknown:
+            return Explanation("shutdown", f"Corosync was stopped on {listed(stopped)}")
+        more = [self._crash(node, end, since) for node, end in ends.items()
+                if end and not end.orderly]
+        if stopped:
+            more.append(f"Corosync was stopped on {listed(stopped)}.")
+        if unknown:
+            more.append(f"No record says what happened on {listed(unknown)} after {clock(since)}.")
+        guess = "A power failure looks like this, and so does a reset or a crash" if crashed \
+            else "It may have been a power failure"
+        more.append(f"{guess}: ask the BMC with --bmc {shlex.quote([*crashed, *unknown][0])}.")
+        text = f"{listed(crashed)} stopped without a shutdown"
+        if not crashed:
+            text = "the cluster stopped for a reason that these records do not show"
+        elif unknown:
+            text += f", and no record shows that {listed(unknown)} took over"
+        return Explanation("restart" if unknown else "blackout", text, " ".join(more))
 
-    It names no year.
-    """
-    for number, line in enumerate(log.decode("utf-8", "replace").splitlines()):
-        if not number or _OF_INTEREST.search(line):
-            for year in (time.localtime(now).tm_year, time.localtime(now).tm_year - 1):
-                try:
-                    when = time.mktime(time.strptime(f"{year} {line[:15]}", "%Y %b %d %H:%M:%S"))
-                except ValueError:
-                    break
-                if when < now + 30 * 86400:
-                    yield when, line[15:]
-                    break
+    def last_entry(self, nodes: Sequence[str], since: int, until: int) -> int:
+        """Return when the last log of some nodes ends before a restart; 0 unless all say it.
+
+        A node without such a record may have taken over.
+        """
+        ends = [end.last if end else 0 for end in (self._end(node, since, until) for node in nodes)]
+        return int(max(since, *ends)) if ends and all(ends) else 0
+
+    def started(self, node: str, since: int, until: int) -> int:
+        """Return when Corosync last started on a node in a period; its end if no log says it."""
+        lines = self._logs.search(STARTED, [node], since, until)
+        return int(lines[-1].when) if lines else until
+
+    def _end(self, node: str, since: int, until: int) -> End | None:
+        """Return how the cluster ended on a node between two inputs; None if no log says it."""
+        lines = self._logs.search(f"{STARTED}|exiting normally", [node], since)
+        if lines and "exiting" in lines[0].text and lines[0].when <= until:
+            return End(True, lines[0].when, 0)
+        boots = self._logs.boots(node)
+        for old, new in zip(boots, boots[1:]):
+            if old.first <= since < new.first:
+                return End(False, old.last, new.first) if old.last <= until else None
+        # Corosync started again, and had not logged its end. A container has no list of boots.
+        if lines and "exiting" not in lines[0].text and self._logs.search("", [node], until=since):
+            return End(False, 0, lines[0].when)
+        return None
+
+    def _crash(self, node: str, end: End, since: int) -> str:
+        """Say when a node stopped without a shutdown."""
+        panic = self._panic(node, end.last or since)
+        text = f"The log of {node} ends at {clock(end.last)}, and it booted at {clock(end.back)}." \
+            if end.last else f"{node} stopped between {clock(since)} and {clock(end.back)}."
+        return f"{text} Its kernel panicked{panic}." if panic else text
+
+    def _panic(self, node: str, when: float) -> str:
+        """Return the last words of a kernel that died then, as its next boot has saved them."""
+        later = [boot.first for boot in self._logs.boots(node) if boot.first > when]
+        lines = self._logs.search("Kernel panic", [node], later[0] - 5 if later else when - 60,
+                                  min([when + BACK, *(first - 5 for first in later[1:])]))
+        return lines[0].text.partition("Kernel panic")[2] if lines else ""
+
+    def _power(self, node: str, when: int, fenced: float) -> str:
+        """Return "on" or "off" as a fence agent read it before the first order; else ""."""
+        orders = self._logs.search(f"action=(off|reboot) node={re.escape(node)} .*(orders|found)=",
+                                   self._others(node), when - 5,
+                                   fenced + 3 if fenced else when + FENCED)
+        reading = re.search("found=(on|off)", orders[0].text) if orders else None
+        return reading[1] if reading else ""
+
+    def _others(self, node: str) -> list[str]:
+        return [name for name in self._logs.nodes if name != node]

@@ -7,16 +7,18 @@ import math
 import os
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
-from typing import Iterator, NamedTuple, Sequence
-from xml.etree.ElementTree import Element
+from typing import Callable, Iterator, NamedTuple, Sequence
 
-from mailha.cluster.pacemaker import DEGRADED
-from mailha.cluster.status import (COMING, LEFT, ONLINE, FailedRun, has_failed, histories,
-                                   membership, number)
-from mailha.why.causes import Cause, Causes, Step
-from mailha.why.changes import ATTRIBUTE, FAILURE, NODE, PROMOTION, SHUTDOWN, Change, Effect, Key
+from mailha.cluster.status import LEFT, LOST, ONLINE, FailedRun, attributes, membership
+from mailha.why.causes import RESTART, Cause, Causes, Step
+from mailha.why.changes import (ATTRIBUTE, FAILURE, NODE, PROMOTION, QUORUM, SHUTDOWN, Change,
+                                Effect, Key)
+from mailha.why.deaths import RUNS_ON, Deaths, Explanation
+from mailha.why.fencings import Fencing
 from mailha.why.inputs import Recorded
-from mailha.why.record import Fencing
+from mailha.why.logs import Logs
+from mailha.why.outages import (DOWN, PROMOTED, UNRECORDED, UP, Event, Outage, degraded_since,
+                                outages, role_of, services)
 
 UNKNOWN: Key = ("unknown",)
 """The key of a cause whose input is missing."""
@@ -31,14 +33,19 @@ SOON = 30
 """And within which something still stops because of it, or is found dead after maintenance."""
 
 
-class Outage(NamedTuple):
-    """A resource that was away. ended: None while it still is. was_on, is_on: "" if not known."""
+WINDOW = 24
+"""Inputs that are explained first in search of the last incident; an incident has about three."""
+
+Progress = Callable[[int, int], None]
+"""Is told how many inputs are explained, and of how many."""
+
+
+class Degraded(NamedTuple):
+    """A resource whose monitor said "degraded" from some time on, until it went down."""
 
     resource: str
-    began: int
-    ended: float | None
-    was_on: str
-    is_on: str
+    node: str
+    since: int
 
 
 @dataclass
@@ -47,7 +54,8 @@ class Incident:
 
     causes: what began it. recorded: the input in which they were seen. then: what followed from
     that, such as the return of a node. did: what the cluster did. inputs: all of them. unwatched:
-    when maintenance mode ended, if that was shortly before.
+    when maintenance mode ended, if that was shortly before. estimated: whether the outages begin
+    with the last line of a log, so that they may have been shorter.
     """
 
     causes: list[Cause]
@@ -57,7 +65,9 @@ class Incident:
     inputs: list[Recorded] = field(default_factory=list)
     fencing: list[Fencing] = field(default_factory=list)
     away: list[Outage] = field(default_factory=list)
+    degraded: list[Degraded] = field(default_factory=list)
     unwatched: int = 0
+    estimated: bool = False
 
     @property
     def began(self) -> int:
@@ -73,18 +83,34 @@ class Incident:
     @property
     def hurt(self) -> bool:
         """Whether something was away, or had to stop although nobody wanted that."""
-        return bool(self.away) or any(not self.recorded.resources[name].is_stopped
-                                      for name in self.concerned("stop"))
+        key, was, _, _ = self.causes[0].change
+        return bool(self.away or key == RESTART and staying_nodes(was)) or any(
+            not self.recorded.resources[name].is_stopped
+            for name in self.concerned("stop", "demote"))
 
     def concerned(self, *operations: str) -> set[str]:
-        """Return what had to "stop", or to "start", for the causes; nothing that is cloned."""
+        """Return the resources on which the causes made the cluster do one of these operations.
+
+        A clone serves on while single instances start and stop: only its promotions count.
+        """
         resources = self.recorded.resources
         return {name for cause in self.causes for verb, name, _ in cause.effects
-                if verb in operations and name in resources and not resources[name].is_cloned}
+                if verb in operations and name in resources
+                and (verb in ("promote", "demote") or not resources[name].is_cloned)}
+
+    def death(self, node: str, when: int, deaths: Deaths) -> Explanation:
+        """Return why a node was lost in this incident."""
+        fenced = min((each.when for each in self.fencing if each.target == node and each.succeeded),
+                     default=0)
+        other = "the other nodes" if len(self.recorded.states) > 2 else self.recorded.controller
+        return deaths.explain(node, when, fenced,
+                              other if any(each.cut for each in self.inputs) else "")
 
     def has_caused(self, outage: Outage) -> bool:
         """Tell whether a resource was away because of this."""
         keys = {each.change.key for each in self.causes}
+        if RESTART in keys and outage.began == self.recorded.run_began:
+            return True
         concerned = outage.resource in {each[1] for each in self.did} or keys & {
             (NODE, outage.was_on), (FAILURE, outage.was_on, outage.resource)}
         # One stop after the other may take long.
@@ -114,25 +140,83 @@ class Episode(NamedTuple):
     after: Recorded | None
 
 
-def episodes(series: Sequence[Recorded]) -> Iterator[Episode]:
-    """Yield the episodes of a series, the newest first."""
+def episodes(series: Sequence[Recorded], start: int = 0) -> Iterator[Episode]:
+    """Yield the episodes of a series from a place on, the newest first."""
     end = len(series)
-    while end:
+    while end > start:
         begin = end - 1
-        while begin and series[begin].when - series[begin - 1].when < QUIET:
+        while begin > start and series[begin].when - series[begin - 1].when < QUIET:
             begin -= 1
         yield Episode(series[begin - 1] if begin else None, series[begin:end],
                       series[end] if end < len(series) else None)
         end = begin
 
 
-def find(causes: Causes, episode: Episode, fencings: Sequence[Fencing]) -> list[Incident]:
-    """Return the incidents in an episode, the oldest first."""
+class Finder:
+    """Finds the incidents in the inputs, with the fencings and the logs of the same time."""
+
+    def __init__(self, causes: Causes, fencings: Sequence[Fencing], logs: Logs, progress: Progress
+                 ) -> None:
+        self._causes, self._fencings, self._logs, self._progress = causes, fencings, logs, progress
+
+    def since(self, series: Sequence[Recorded], since: float) -> list[Incident]:
+        """Return the incidents since a time, the oldest first."""
+        start = next((place for place, each in enumerate(series) if each.when >= since - QUIET),
+                     len(series))
+        found: list[Incident] = []
+        done, total = 0, len(series) - start
+        for episode in episodes(series, start):
+            found = self._find(episode, done, total) + found
+            done += len(episode.inputs)
+        return [each for each in found if each.began >= since]
+
+    def latest(self, series: Sequence[Recorded]) -> list[Incident]:
+        """Return the incidents back to the last one that hurt, and some before it."""
+        found: list[Incident] = []
+        for episode in episodes(series):
+            found = self._end_of(episode) + found
+            if any(each.hurt for each in found):
+                break
+        return found
+
+    def _end_of(self, episode: Episode) -> list[Incident]:
+        """Return the incidents of an episode, or enough of its last ones.
+
+        A resource that fails again and again makes one episode of thousands of inputs.
+        """
+        inputs, size = episode.inputs, WINDOW
+        while size < len(inputs):
+            found = self._find(Episode(inputs[-size - 1], inputs[-size:], episode.after), 0, size)
+            hurt = [place for place, each in enumerate(found) if each.hurt]
+            if len(hurt) > 1:
+                return found[hurt[0] + 1:]      # the first one may have begun before the window
+            size *= 4
+        return self._find(episode, 0, len(inputs))
+
+    def _find(self, episode: Episode, done: int, total: int) -> list[Incident]:
+        """Return the incidents in an episode. done, total: inputs, for the progress."""
+        steps = []
+        with ThreadPoolExecutor(os.cpu_count()) as executor:
+            for step in executor.map(self._causes.explain, [episode.before, *episode.inputs],
+                                     episode.inputs):
+                steps.append(step)
+                self._progress(done + len(steps), total)
+        ends = list(steps)
+        if episode.after and episode.after.restarted:
+            ends.append(self._causes.explain(episode.inputs[-1], episode.after))
+        found = _incidents(steps, episode, self._fencings, _last_results(ends, self._logs))
+        deaths = Deaths(self._logs)
+        for incident in found:
+            _backdate(incident, deaths)
+        return sorted(found, key=lambda each: each.began)
+
+
+def _incidents(steps: Sequence[Step], episode: Episode, fencings: Sequence[Fencing],
+               logged: dict[str, list[Event]]) -> list[Incident]:
+    """Return the incidents that the explained inputs of an episode make up."""
     found: list[Incident] = []
-    with ThreadPoolExecutor(os.cpu_count()) as executor:
-        for step in executor.map(causes.explain, [episode.before, *episode.inputs],
-                                 episode.inputs):
-            _take(step, found)
+    for step in steps:
+        _take(step, found)
     for was, now in zip(episode.inputs, episode.inputs[1:]):
         for each in found if was.in_maintenance and not now.in_maintenance else ():
             if now.when <= each.began < now.when + SOON:
@@ -148,22 +232,82 @@ def find(causes: Causes, episode: Episode, fencings: Sequence[Fencing]) -> list[
             found.append(Incident([Cause(off, fencing.when, frozenset())], last, inputs=[last],
                                   fencing=[fencing]))
     found.sort(key=lambda each: each.began)
-    return sorted(found + _give_outages(found, episode, unexplained), key=lambda each: each.began)
+    return found + _give_outages(found, episode, unexplained, logged)
 
 
-def _give_outages(found: Sequence[Incident], episode: Episode, fencings: Sequence[Fencing]
-                  ) -> list[Incident]:
+def _last_results(steps: Sequence[Step], logs: Logs) -> dict[str, list[Event]]:
+    """Return what became of the last operations before all nodes stopped: no input has that."""
+    events: dict[str, list[Event]] = {}
+    for step in steps:
+        before, leaving = step.before, leaving_nodes(step.before)
+        for verb, name, node in step.planned if step.now.restarted else ():
+            if name not in services(before):
+                continue
+            up, down = ("promote", "demote") if role_of(before.resources[name]) == PROMOTED \
+                else ("start", "stop")
+            done = logs.completed(verb, name, node, before.when, step.now.run_began)
+            if verb == down and (done or node in leaving or (up, name) in {
+                    effect[:2] for effect in step.planned}):
+                events.setdefault(name, []).append(Event(done or before.when, DOWN, node))
+            elif verb == up:
+                # The log has whole seconds, and a start follows its stop.
+                events.setdefault(name, []).append(
+                    Event(done + 0.5, UP, node) if done else
+                    Event(before.when + 0.5, UNRECORDED, node))
+    return events
+
+
+def leaving_nodes(recorded: Recorded) -> set[str]:
+    """Return the nodes that were asked to shut down."""
+    return {node for node, state in recorded.states.items()
+            if attributes(state).get(SHUTDOWN, "0") != "0"}
+
+
+def staying_nodes(recorded: Recorded) -> list[str]:
+    """Return the nodes that are online and were not asked to shut down."""
+    return sorted(node for node, state in recorded.states.items()
+                  if membership(state) == ONLINE and node not in leaving_nodes(recorded))
+
+
+def _backdate(incident: Incident, deaths: Deaths) -> None:
+    """Let outages begin when their node fell silent, not when the cluster noticed that."""
+    for place, cause in enumerate(incident.causes):
+        key, was, now, _ = cause.change
+        silent: dict[str, int] = {}
+        if key == RESTART:
+            end = deaths.last_entry(staying_nodes(was), was.when, now.when)
+            # Without the ends of the logs: nothing ran when the first node was back.
+            began = end or min((deaths.started(node, was.when, cause.when) for node in now.states
+                                if membership(now.states[node]) == ONLINE), default=cause.when)
+            silent = dict.fromkeys(was.states, began)
+            incident.causes[place] = cause._replace(when=began)
+            incident.estimated = bool(end)
+        elif key[0] == NODE and now == LOST \
+                and incident.death(key[1], cause.when, deaths).kind not in RUNS_ON:
+            silent = {key[1]: deaths.silent_since(key[1], cause.when)}
+        incident.away = [
+            each._replace(began=min(each.began, silent.get(each.was_on, each.began)))
+            if each.began <= cause.when else each for each in incident.away]
+
+
+def _give_outages(found: Sequence[Incident], episode: Episode, fencings: Sequence[Fencing],
+                  logged: dict[str, list[Event]]) -> list[Incident]:
     """Tell incidents what was away because of them; return one for each outage of which none is."""
     before, inputs, after = episode
     # Nothing is known of what the oldest input of all was about.
     begin = inputs[0].when - SOON if before else inputs[min(1, len(inputs) - 1)].when
     end = after.when - SOON if after else math.inf
     unknown: list[Incident] = []
-    for outage in sorted(outages([each for each in (before, *inputs, after) if each], fencings),
-                         key=lambda each: each.began):
+    series = [each for each in (before, *inputs, after) if each]
+    for outage in sorted(outages(series, fencings, logged), key=lambda each: each.began):
+        if after and after.restarted and outage.began >= after.run_began:
+            continue
         home = next((each for each in reversed(found) if each.has_caused(outage)), None)
         if home:
             home.away.append(outage)
+            since = degraded_since(series, outage.resource, outage.was_on, outage.began)
+            if since:
+                home.degraded.append(Degraded(outage.resource, outage.was_on, since))
         elif begin <= outage.began < end:
             if not unknown or outage.began > unknown[-1].away[-1].began + SOON:
                 unknown.append(Incident([Cause(Change(UNKNOWN, None, None), outage.began,
@@ -183,13 +327,19 @@ def _take(step: Step, found: list[Incident]) -> None:
         (earlier.then if earlier else first).append(cause)
     if first:
         found.append(Incident(first, step.now))
-    if found and step.effects and (step.causes or not step.now.gap):
+    if first or found and step.effects and (step.causes or not step.now.gap):
         found[-1].take(step.effects, step.now)
 
 
 def _home(cause: Cause, found: Sequence[Incident], planned: frozenset[Effect]) -> Incident | None:
     """Return the earlier incident from which a change only follows."""
-    key, _, now, _ = cause.change
+    key, was, now, _ = cause.change
+    if key == RESTART:      # after the last node was shut down
+        return None if staying_nodes(was) else next(
+            (each for each in reversed(found) if each.causes[-1].change.key[-1] == SHUTDOWN), None)
+    if key == QUORUM:
+        return next((each for each in reversed(found) if now and not each.inputs[-1].has_quorum
+                     ), None)
     if isinstance(now, FailedRun):
         return found[-1] if found and (now.operation, key[2], key[1]) in planned else None
     if key[-1].startswith(PROMOTION) and found \
@@ -201,66 +351,5 @@ def _home(cause: Cause, found: Sequence[Incident], planned: frozenset[Effect]) -
     gone = {(ATTRIBUTE, key[1], SHUTDOWN), *([(NODE, key[1])] if returns else [])}
     return next((each for each in reversed(found if returns else found[-2:])
                  if gone & {one.change.key for one in each.causes}
-                 or returns and ("stonith", "", key[1]) in each.did), None)
-
-
-def outages(series: Sequence[Recorded], fencings: Sequence[Fencing] = ()) -> Iterator[Outage]:
-    """Yield what was away, as far as the cluster saw it: from the histories of all inputs.
-
-    fencings: those that no input shows.
-
-    A history keeps the last operation alone, so a probe or a monitor that finds a resource running
-    also says that it was up by then.
-    """
-    for resource, events in _events(series).items():
-        for fencing in fencings:
-            if max((each for each in events if each[0] <= fencing.when),
-                   default=(0, False, ""))[1:] == (True, fencing.target):
-                events.add((fencing.when, False, fencing.target))
-        began, place = 0, ""
-        for when, is_up, node in sorted(events):
-            if not is_up:
-                if not began and place in ("", node):
-                    began, place = int(when), node
-            elif not began or when > began:
-                if began:
-                    yield Outage(resource, began, when, place, node)
-                began, place = 0, node
-        if began:
-            yield Outage(resource, began, None, place, "")
-
-
-def _events(series: Sequence[Recorded]) -> dict[str, set[tuple[float, bool, str]]]:
-    """Return for each resource that is on one node at a time when it was up or down, and where."""
-    found: dict[str, set[tuple[float, bool, str]]] = {}
-    lost: set[str] = set()
-    for recorded in series:
-        single = {name for name, each in recorded.resources.items()
-                  if not each.is_cloned and each.standard != "stonith"}
-        for node, state in recorded.states.items():
-            for history in histories(state):
-                if history.get("id", "") in single:
-                    found.setdefault(history.get("id", ""), set()).update(
-                        (*event, node) for event in map(_event, history) if event)
-            if membership(state) in (ONLINE, COMING):
-                lost.discard(node)
-            elif node not in lost:
-                lost.add(node)
-                for name in single & found.keys():
-                    if found[name] and max(found[name])[1:] == (True, node):
-                        found[name].add((recorded.when, False, node))
-    return found
-
-
-def _event(operation: Element) -> tuple[float, bool] | None:
-    """Return when an operation has found or made a resource run, or not run."""
-    kind, at = operation.get("operation"), number(operation, "last-rc-change")
-    if operation.get("op-status") == "-1" or not at:
-        return None
-    if kind == "stop" or has_failed(operation) and operation.get("interval") != "0":
-        return at, False
-    if kind in ("start", "monitor") and operation.get("rc-code") in ("0", "8", *DEGRADED) \
-            and not has_failed(operation):
-        # A recurring monitor is written down when its result changes: the first one after a start.
-        return at + number(operation, "exec-time") / 1000, True
-    return None
+                 or returns and (("stonith", "", key[1]) in each.did or RESTART in {
+                     one.change.key for one in each.causes + each.then})), None)

@@ -10,8 +10,7 @@ import re
 import time
 from datetime import datetime
 from pathlib import Path
-from typing import Mapping, NamedTuple, Sequence
-from xml.etree import ElementTree
+from typing import Iterable, Mapping, NamedTuple
 
 from mailha import errors
 from mailha.cluster import pacemaker
@@ -22,14 +21,33 @@ PLACE = "/var/lib/pacemaker/pengine"
 MOST = 500
 """Inputs that a node hands out, the newest ones; an incident has about three."""
 
-NOW, FENCINGS, LOG, BOOTS = "now.xml", "fencing.xml", "corosync.log", "boots.txt"
+LARGEST = 8 << 20
+"""Bytes of one input, packed or not, from which on it is not read."""
+
+NOW, FENCINGS, BOOTS = "now.xml", "fencing.xml", "boots.txt"
+
+LOGS = LOG, CONTROLLER_LOG = "corosync.log", "pacemaker.log"
+
+STARTED = "Cluster Engine .*(starting up|started and ready)"
+"""What Corosync 3 and 2 log when they start."""
+
+_RELEVANT = re.compile(
+    b"no active links|Members (left|joined)|A processor failed|by sysadmin|Cluster Engine|"
+    b"process exited|Kernel panic|action=(off|reboot) node=|was terminated|"
+    b"Result of (start|stop|promote|demote) ")
+
+_FENCE_AGENTS = ("fence_ipmi", "fence_bmc_redfish", "fence_racadm", "fence_libvirt")
+"""These log the power that they find before they switch a node off."""
 
 COMMANDS = {
     NOW: ("/usr/sbin/cibadmin", "--query", "--local"),
     # Without --verbose it shows the oldest fencing alone.
     FENCINGS: ("/usr/sbin/stonith_admin", "--history", "*", "--verbose", "--output-as=xml"),
     LOG: ("journalctl", "--quiet", "--lines=20000", "_SYSTEMD_UNIT=corosync.service", "+",
-          "UNIT=corosync.service", "+", "SYSLOG_IDENTIFIER=fence_ipmi"),
+          "UNIT=corosync.service", "+",
+          *(f"SYSLOG_IDENTIFIER={agent}" for agent in _FENCE_AGENTS)),
+    CONTROLLER_LOG: ("journalctl", "--quiet", "--lines=10000",
+                     "SYSLOG_IDENTIFIER=pacemaker-controld"),
     BOOTS: ("journalctl", "--quiet", "--list-boots")}
 """What else a directory with a node's inputs may hold, and the commands that print it."""
 
@@ -71,7 +89,9 @@ def collect(machine: Machine) -> NodeRecord:
         try:
             files[name] = pacemaker.ask(machine, command, QUESTION)
         except errors.MailhaError:
-            pass
+            continue
+        if name in LOGS:
+            files[name] = relevant_lines(files[name].splitlines())
     for place in CRASHES:
         for path in Path(machine.root + place).rglob("dmesg*"):
             found = PANIC.search(path.read_bytes())
@@ -93,62 +113,15 @@ def _newest(place: Path) -> dict[str, bytes]:
     return found
 
 
-def read(directory: str) -> list[NodeRecord]:
-    """Return what was copied from a node into a directory with its name, or into those below it.
-
-    As a whole, the directory has the name that it has on the node. Raises errors.Failed.
-    """
-    place = Path(directory)
-    found: dict[str, dict[str, bytes]] = {}
-    try:
-        for each in [*place.iterdir(), *place.glob("*/*"), *place.glob("*/*/*")]:
-            if each.suffix == ".bz2" or each.name in COMMANDS:
-                node = each.parent.resolve()
-                name = (node.parent if node.name == Path(PLACE).name else node).name
-                found.setdefault(name, {})[each.name] = each.read_bytes()
-        return [NodeRecord(name, files) for name, files in found.items()]
-    except OSError as error:
-        raise errors.Failed(f"cannot read {directory}: {error.strerror}",
-                            remedy=f"name a copy of a node's {PLACE}") from None
+def relevant_lines(lines: Iterable[bytes]) -> bytes:
+    """Return the first line of a log, which says how far back it reaches, and those that matter."""
+    return b"".join(line.rstrip(b"\r\n") + b"\n" for number, line in enumerate(lines)
+                    if not number or _RELEVANT.search(line))
 
 
-class Fencing(NamedTuple):
-    """One attempt to switch a node off. client: who asked for it. origin: on which node."""
-
-    target: str
-    when: int
-    succeeded: bool
-    client: str
-    origin: str
-    by: str
-    reason: str
-
-    @property
-    def by_hand(self) -> bool:
-        """Whether an administrator ordered it."""
-        return self.client.startswith("stonith_admin")
-
-
-def fencings(records: Sequence[NodeRecord], clocks: Mapping[str, int]) -> list[Fencing]:
-    """Return the fencings that the nodes remember, each once, in their order."""
-    found: list[Fencing] = []
-    for record in records:
-        try:
-            events = ElementTree.fromstring(record.files.get(FENCINGS) or b"<none/>")
-        except ElementTree.ParseError:
-            continue
-        for each in events.iter("fence_event"):
-            fencing = Fencing(
-                each.get("target", ""),
-                moment(each.get("completed", "")) - clocks.get(record.node, 0),
-                each.get("status") == "success", each.get("client", ""), each.get("origin", ""),
-                each.get("delegate", ""), each.get("exit-reason", ""))
-            # Nodes write down the same one up to a second apart.
-            if each.get("completed") and not any(
-                    abs(other.when - fencing.when) < 2 and other._replace(when=0)
-                    == fencing._replace(when=0) for other in found):
-                found.append(fencing)
-    return sorted(found, key=lambda each: each.when)
+def clock(when: float) -> str:
+    """Return the time of day."""
+    return time.strftime("%H:%M:%S", time.localtime(when))
 
 
 def moment(text: str) -> int:

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import math
 import re
+import shlex
 import time
 from typing import Iterator, NamedTuple, Sequence
 
@@ -12,13 +13,15 @@ from mailha.cluster.cib import INFINITY, boolean
 from mailha.cluster.status import COMING, DEAF, LEFT, LOST, ONLINE, fail_counts, membership
 from mailha.errors import listed
 from mailha.prove.knowledge import MAIL, PING, PINGD, matches
-from mailha.why.causes import TIME, Cause
-from mailha.why.changes import (ATTRIBUTE, CONFIGURATION, FAILURE, HISTORY, PROMOTION, SHUTDOWN,
-                                Change)
+from mailha.why.causes import RESTART, TIME, Cause
+from mailha.why.changes import (ATTRIBUTE, CONFIGURATION, FAILURE, HISTORY, PROMOTION, QUORUM,
+                                SHUTDOWN, Change)
 from mailha.why.deaths import Deaths, Explanation
-from mailha.why.incidents import UNKNOWN, Incident, Outage, outages
+from mailha.why.fencings import Fencing
+from mailha.why.incidents import UNKNOWN, Incident, staying_nodes
 from mailha.why.inputs import Recorded
-from mailha.why.record import Fencing
+from mailha.why.outages import PROMOTED, Outage, down, running, services
+from mailha.why.record import clock
 
 SECRET = re.compile(r"pass|secret|token|key|community", re.IGNORECASE)
 """The names of parameters whose values nobody is shown."""
@@ -49,11 +52,6 @@ class Left(NamedTuple):
     passes: bool = False
 
 
-def clock(when: float) -> str:
-    """Return the time of day."""
-    return time.strftime("%H:%M:%S", time.localtime(when))
-
-
 def because(cause: Cause, incident: Incident, deaths: Deaths) -> Explanation:
     """Return a cause in words."""
     change, recorded = cause.change, incident.recorded
@@ -63,6 +61,13 @@ def because(cause: Cause, incident: Incident, deaths: Deaths) -> Explanation:
     if change.key == UNKNOWN:
         return Explanation("unknown", "of something unknown", "The record of that moment is "
                            "missing: Pacemaker has deleted it, or it lies on another node.")
+    if change.key == RESTART:
+        nodes = staying_nodes(change.was)
+        if nodes:
+            return deaths.explain_restart(nodes, change.was.when, change.now.when)
+        return Explanation("shutdown", "the cluster was started again after a shutdown")
+    if change.key == QUORUM:
+        return Explanation("quorum", f"the cluster {'got' if change.now else 'lost'} quorum")
     if kind == CONFIGURATION:
         return Explanation(CONFIGURATION, _setting(change, recorded), _who(recorded))
     if kind == FAILURE:
@@ -87,11 +92,7 @@ def because(cause: Cause, incident: Incident, deaths: Deaths) -> Explanation:
     if change.now == LEFT:
         return Explanation("unknown", f"{node} was switched off for a reason that these records do "
                            "not show", "See 'journalctl -u pacemaker' of that minute on all nodes.")
-    if any(each.cut for each in incident.inputs):
-        other = "the other nodes" if len(recorded.states) > 2 else recorded.controller
-        return Explanation("network", f"the network between {node} and {other} was cut",
-                           "Each took the other one for dead.")
-    return deaths.explain(node, cause.when)
+    return incident.death(node, cause.when, deaths)
 
 
 def _attribute(node: str, name: str, change: Change, recorded: Recorded) -> Explanation:
@@ -183,30 +184,55 @@ def sentence(incident: Incident, deaths: Deaths) -> str:
     # What moves back later, as when a node returns, is another short one.
     until = min((each.when for each in incident.then if each.change.now in (ONLINE, None)),
                 default=math.inf)
+    resources = incident.recorded.resources
     away: list[Outage] = []
     for outage in sorted(incident.away, key=lambda each: each.began):
         if outage.began <= until:
             away.append(outage)
             until = max(each.ended or math.inf for each in away)
-    resources = incident.recorded.resources
     if not away:
-        for verb in ("stop", "start"):
+        for verb, words in (("stop", "stop"), ("demote", "be demoted"), ("start", "start"),
+                            ("promote", "be promoted")):
             concerned = incident.concerned(verb)
             if concerned:
-                return (f"{_groups(concerned, incident.recorded)} had to {verb} at "
+                return (f"{_groups(concerned, incident.recorded)} had to {words} at "
                         f"{clock(incident.began)}, because {causes}.")
+        if incident.hurt:
+            return f"The cluster started at {clock(incident.recorded.when)}, after {causes}."
         return f"Nothing was interrupted at {clock(incident.began)}, when {causes}."
     mail = [each for each in away if each.resource in resources
             and matches(resources[each.resource].type, MAIL)]
-    away = mail or away
+    away = mail or [each for each in away if each.role != PROMOTED] or away
     names = "Mail" if mail else _groups({each.resource for each in away}, incident.recorded)
-    many = " and " in names
+    if away[0].role == PROMOTED:
+        went, was = "lost the promoted instance", "had no promoted instance"
+    else:
+        went, was = "went down", "were away" if " and " in names else "was away"
     began, ended = min(each.began for each in away), max(each.ended or math.inf for each in away)
     if ended == math.inf:
-        return f"{names} went down at {clock(began)}, because {causes}."
-    return (f"{names} {'were' if many else 'was'} away for at least "
+        at = "at or before" if _begin_is_unknown(incident) else "at"
+        return f"{names} {went} {at} {clock(began)}, because {causes}."
+    vague = incident.estimated or incident.recorded.time_is_estimated
+    return (f"{names} {was} for {'about' if vague else 'at least'} "
             f"{max(1, math.ceil(ended - began))} s ({clock(began)} to {clock(ended)}), because "
             f"{causes}.")
+
+
+def _begin_is_unknown(incident: Incident) -> bool:
+    return incident.causes[0].change.key == RESTART and not incident.estimated
+
+
+def remarks(incident: Incident, deaths: Deaths) -> list[str]:
+    """Return the sentences that follow the first one."""
+    found = [because(cause, incident, deaths).more for cause in incident.causes]
+    if not all(cause.needed for cause in incident.causes):
+        found.append("Not all of these were needed for it.")
+    found += [f"{resource} had been degraded on {node} since {clock(since)}, for "
+              f"{max(1, incident.began - since)} s before: users may have been affected that long."
+              for resource, node, since in incident.degraded]
+    if any(outage.unrecorded for outage in incident.away):
+        found.append("The end of this outage is unknown: all nodes stopped before it was saved.")
+    return list(dict.fromkeys(filter(None, found)))
 
 
 def _groups(names: set[str], recorded: Recorded) -> str:
@@ -226,14 +252,19 @@ def course(incident: Incident, deaths: Deaths) -> list[tuple[float, str]]:
         verb = "switched" if fencing.succeeded else "could not switch"
         found.append((fencing.when, f"{fencing.by or 'the cluster'} {verb} {fencing.target} off"
                       + f": {fencing.reason}" * bool(fencing.reason)))
-    places: dict[tuple[str, str], list[Outage]] = {}
+    places: dict[tuple[str, str, str], list[Outage]] = {}
     for outage in incident.away:
         if outage.ended:
-            places.setdefault((outage.was_on, outage.is_on), []).append(outage)
-    for (old, new), moves in places.items():
+            # Neither a clone nor what starts after a restart has come from another node.
+            resource = incident.recorded.resources.get(outage.resource)
+            moved = not (incident.recorded.restarted or resource and resource.is_cloned)
+            places.setdefault((outage.was_on if moved else "", outage.is_on, outage.role),
+                              []).append(outage)
+    for (old, new, role), moves in places.items():
         names = _groups({each.resource for each in moves}, incident.recorded)
         found.append((max(each.ended or 0 for each in moves),
-                      f"{names} started again on {new}" if old in ("", new)
+                      f"{names} was promoted on {new}" if role == PROMOTED
+                      else f"{names} started again on {new}" if old in ("", new)
                       else f"{names} had moved from {old} to {new}"))
     return sorted(found)
 
@@ -254,39 +285,62 @@ def left(now: Recorded, fencings: Sequence[Fencing], last: Incident | None) -> I
     last: the last incident of all.
     """
     off = {each.target for each in fencings if each.succeeded and each.when >= now.when}
-    down, end = {each.resource for each in outages([now]) if not each.ended}, now.when
+    stopped, end = down(now), now.when
     if last and last.inputs[-1] is now:
-        down |= {each.resource for each in last.away if not each.ended}
-        down |= last.concerned("stop", "start")
+        stopped |= {each.resource for each in last.away if not each.ended}
+        stopped |= last.concerned("stop", "start")
         end = max(end, last.began)
+    if now.lacks_quorum:
+        stopped |= {name for name in services(now) - running(now)
+                    if not now.resources[name].is_cloned}
     names = _groups({name for name, each in now.resources.items()
-                     if name in down and not each.is_stopped}, now)
+                     if name in stopped and not each.is_stopped}, now)
     if names:
         yield Left(names, f"{names} {'were' if ' and ' in names else 'was'} down when the records "
                    f"end, at {clock(end)}. This shows what runs now", "crm_mon -1")
+    if now.lacks_quorum:
+        yield _without_quorum(now)
     for constraint in now.cib.section("constraints"):
         name, resource = constraint.get("id", ""), constraint.get("rsc", "")
         if name.startswith(("cli-prefer-", "cli-ban-")):
             what = "has to stay on" if name.startswith("cli-prefer-") else "may not run on"
             yield Left(resource, f"{resource} {what} {constraint.get('node', 'its node')}, since "
-                       f"somebody moved it ({name})", f"crm_resource --clear -r {resource}")
+                       f"somebody moved it ({name})",
+                       shlex.join(["crm_resource", "--clear", "-r", resource]))
     for node, state in now.states.items():
         if membership(state) == LOST and node not in off:
             yield Left(node, f"{node} is lost, and no record says that it was switched off. While "
                        "'crm_mon -1' shows it as UNCLEAN, nothing that ran there starts elsewhere: "
                        "go and see that it has no power. Only then",
-                       f"stonith_admin --confirm {node}")
+                       shlex.join(["stonith_admin", "--confirm", node]))
         elif membership(state) not in (ONLINE, COMING):
             yield Left(node, f"{node} is not in the cluster: nothing can take over there")
         for resource in sorted(fail_counts(state)):
             until = _forgotten(resource, node, now)
             yield Left(resource, f"{resource} has failed on {node}, which counts until "
                        f"{until or 'it is cleaned up'}",
-                       f"crm_resource --cleanup -r {resource} -N {node}", passes=bool(until))
+                       shlex.join(["crm_resource", "--cleanup", "-r", resource, "-N", node]),
+                       passes=bool(until))
     for member in now.cib.nodes():
         if boolean(dict(member.attributes()).get("standby", "")):
             yield Left(member.name, f"{member.name} is on standby: nothing can take over there",
-                       f"crm_standby --node {member.name} --delete")
+                       shlex.join(["crm_standby", "--node", member.name, "--delete"]))
     if now.in_maintenance:
         yield Left("maintenance-mode", "the cluster is in maintenance mode: nothing is watched",
                    "crm_attribute --name maintenance-mode --delete")
+
+
+def _without_quorum(now: Recorded) -> Left:
+    """Say that the cluster waits for other nodes, and how that ends."""
+    names = [member.name for member in now.cib.nodes()]
+    absent = [name for name in names if membership(now.states.get(name)) in (LOST, LEFT)]
+    present = listed([name for name in names if name not in absent])
+    text = f"Nothing starts on {present} without quorum"
+    if not absent:
+        return Left("quorum", f"{text}. This shows the votes", "corosync-quorumtool")
+    text += (f". These records do not show what runs on {listed(absent)}: start the cluster there, "
+             "or repair the network")
+    if len(names) == 2 and membership(now.states.get(absent[0])) == LEFT:
+        return Left("quorum", f"{text}. Only if you have seen that {absent[0]} has no power, let "
+                    f"{present} go on alone", "corosync-cmapctl -s quorum.cancel_wait_for_all u8 1")
+    return Left("quorum", text)

@@ -1,0 +1,67 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The fencings of a cluster: from the fencer's history, and from the logs.
+
+The history is kept in memory. It is lost when all nodes stop, and a report does not have it.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Iterator, Mapping, NamedTuple, Sequence
+from xml.etree import ElementTree
+
+from mailha.why.logs import Logs
+from mailha.why.record import FENCINGS, NodeRecord, moment
+
+_TERMINATED = re.compile(r"Peer (\S+) was terminated \((?:reboot|off)\) by (\S+) "
+                         r"(?:on behalf of|for) ([^\s@]+)(?:@(\S+))?: OK")
+
+
+class Fencing(NamedTuple):
+    """One attempt to switch a node off. client: who asked for it. origin: on which node."""
+
+    target: str
+    when: int
+    succeeded: bool
+    client: str
+    origin: str
+    by: str
+    reason: str
+
+    @property
+    def by_hand(self) -> bool:
+        """Whether an administrator ordered it."""
+        return self.client.startswith("stonith_admin")
+
+
+def fencings(records: Sequence[NodeRecord], clocks: Mapping[str, int], logs: Logs) -> list[Fencing]:
+    """Return the fencings that the nodes have recorded, each once, in their order."""
+    unique: list[Fencing] = []
+    for fencing in (*_remembered(records, clocks), *_logged(logs)):
+        # Nodes record the same fencing up to two seconds apart.
+        if not any(abs(other.when - fencing.when) <= 2 and other.target == fencing.target
+                   and other.succeeded == fencing.succeeded for other in unique):
+            unique.append(fencing)
+    return sorted(unique, key=lambda fencing: fencing.when)
+
+
+def _remembered(records: Sequence[NodeRecord], clocks: Mapping[str, int]) -> Iterator[Fencing]:
+    for record in records:
+        try:
+            history = ElementTree.fromstring(record.files.get(FENCINGS) or b"<none/>")
+        except ElementTree.ParseError:
+            continue
+        for event in history.iterfind(".//fence_event[@completed]"):
+            yield Fencing(
+                event.get("target", ""),
+                moment(event.get("completed", "")) - clocks.get(record.node, 0),
+                event.get("status") == "success", event.get("client", ""), event.get("origin", ""),
+                event.get("delegate", ""), event.get("exit-reason", ""))
+
+
+def _logged(logs: Logs) -> Iterator[Fencing]:
+    for line in logs.search("was terminated", logs.nodes):
+        match = _TERMINATED.search(line.text)
+        if match:
+            target, by, client, origin = match.groups("")
+            yield Fencing(target, int(line.when), True, client, origin, by, "")

@@ -1,0 +1,95 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The logs of the nodes: Corosync's membership, fencings, results of operations, and boots."""
+
+from __future__ import annotations
+
+import math
+import re
+import time
+from typing import Iterable, Iterator, Mapping, NamedTuple, Sequence
+
+from mailha.why.record import BOOTS, LOGS, NodeRecord, moment
+
+_ZONED = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)[.\d]*(Z|[+-]\d\d:?\d\d)")
+_DATE = re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d")
+
+
+class Line(NamedTuple):
+    """One line of a log. when: seconds since 1970. text: what follows the time."""
+
+    when: float
+    text: str
+
+
+class Boot(NamedTuple):
+    """The times of the first and the last entry that the journal has of one boot."""
+
+    first: float
+    last: float
+
+
+class Logs:
+    """The logs of all nodes, by one clock.
+
+    clocks: by how many seconds the clocks of nodes are ahead. now: the time of the last input,
+    which gives the year to lines that have none.
+    """
+
+    def __init__(self, records: Sequence[NodeRecord], clocks: Mapping[str, int], now: int) -> None:
+        self._lines: dict[str, list[Line]] = {}
+        self._boots: dict[str, list[Boot]] = {}
+        for node, files in records:
+            ahead = clocks.get(node, 0)
+            self._lines[node] = [Line(when - ahead, text) for when, text in _parse(
+                b"\n".join(files.get(name, b"") for name in LOGS), now)]
+            self._boots[node] = [
+                Boot(moment(dates[0]) - ahead, moment(dates[-1]) - ahead)
+                for dates in map(_DATE.findall, files.get(BOOTS, b"").decode(
+                    "utf-8", "replace").splitlines()) if dates]
+
+    @property
+    def nodes(self) -> list[str]:
+        """The names of the nodes that have a record."""
+        return list(self._lines)
+
+    def search(self, pattern: str, nodes: Iterable[str], since: float = -math.inf,
+               until: float = math.inf) -> list[Line]:
+        """Return the lines of some nodes that match a regular expression, the oldest first."""
+        return sorted((line for node in nodes for line in self._lines.get(node, ())
+                       if since <= line.when <= until and re.search(pattern, line.text)),
+                      key=lambda line: line.when)
+
+    def boots(self, node: str) -> list[Boot]:
+        """Return the boots of a node, the oldest first."""
+        return self._boots.get(node, [])
+
+    def completed(self, operation: str, resource: str, node: str, since: float, until: float
+                  ) -> float:
+        """Return when an operation first succeeded on a node in a period; 0 if no line says so."""
+        lines = self.search(f"Result of {operation} operation for {re.escape(resource)} on "
+                            rf"{re.escape(node)}: (ok|OK|0 )", [node], since, until)
+        return lines[0].when if lines else 0
+
+
+def _parse(log: bytes, now: int) -> list[Line]:
+    """Return the lines of a log that begin with a time, the oldest first.
+
+    A report has most lines twice, with and without their time zone. Only the first kind is certain.
+    """
+    lines = log.decode("utf-8", "replace").splitlines()
+    zoned = [Line(moment(match[1] + match[2]), match.string[match.end():])
+             for match in map(_ZONED.match, lines) if match]
+    return sorted(zoned or _in_local_time(lines, now), key=lambda line: line.when)
+
+
+def _in_local_time(lines: Iterable[str], now: int) -> Iterator[Line]:
+    """Yield the lines that begin as in "Dec 24 02:34:57"."""
+    for line in lines:
+        for year in (time.localtime(now).tm_year, time.localtime(now).tm_year - 1):
+            try:
+                when = time.mktime(time.strptime(f"{year} {line[:15]}", "%Y %b %d %H:%M:%S"))
+            except ValueError:
+                continue            # 29 February may be of the year before
+            if when < now + 30 * 86400:
+                yield Line(when, line[15:])
+                break

@@ -1,0 +1,48 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""How many inputs ``mailha why`` simulates. The scheduler is replaced by one that restarts."""
+
+from __future__ import annotations
+
+import pytest
+from why_records import BEGIN, cib, logs, operation, series
+
+from mailha.why.causes import Cause, Step
+from mailha.why.changes import changes
+from mailha.why.incidents import WINDOW, Finder
+
+RESTART = frozenset({("stop", "mail", "alice"), ("start", "mail", "alice")})
+
+
+class Restarts:
+    """Blames each new failure for a restart of the resource, and counts the inputs."""
+
+    def __init__(self):
+        self.explained = []
+
+    def explain(self, before, now):
+        self.explained.append(now)
+        causes = [Cause(change, change.now.when, RESTART)
+                  for change in changes(before or now, now, frozenset())]
+        return Step(before or now, now, frozenset(), RESTART, causes)
+
+
+@pytest.fixture(scope="module")
+def flapping():
+    """A resource that fails once a minute, 200 times."""
+    return series(*(cib(at, at, operation("start", at - 58)
+                        + operation("monitor", at, 7, interval=10000))
+                    for at in range(60, 12001, 60)))
+
+
+def test_last_incident_of_a_flapping_resource_needs_only_the_last_inputs(flapping):
+    scheduler = Restarts()
+    incidents = Finder(scheduler, [], logs(), lambda done, total: None).latest(flapping)
+    assert incidents[-1].began == BEGIN + 12000 and len(scheduler.explained) == WINDOW
+
+
+def test_since_explains_only_that_time_and_reports_progress(flapping):
+    progress = []
+    incidents = Finder(Restarts(), [], logs(), lambda *counts: progress.append(counts)).since(
+        flapping, BEGIN + 11900)
+    assert [each.began - BEGIN for each in incidents] == [11940, 12000]
+    assert progress == [(done, 17) for done in range(1, 18)]
