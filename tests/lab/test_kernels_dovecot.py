@@ -107,7 +107,7 @@ def test_check_reports_the_differences_that_verify_has_found(lab, traffic):
     node = active(lab)
     standby = other(lab, node)
     sh(lab, standby, DISK + "dd if=/dev/urandom of=$disk bs=4k count=1 oflag=direct "
-       "seek=$(($(blockdev --getsz /dev/drbd0) / 8 - 1))")
+       "seek=$(($(cat /sys/block/drbd0/size) / 8 - 1))")
     sh(lab, node, "drbdadm verify mail")
     shows(lab, node, "dmesg", "Online verify done")
     assert "DRBD's 'mail': the copies differ in 4 KiB" in words(check(lab, node))

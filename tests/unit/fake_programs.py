@@ -278,6 +278,7 @@ class FakeSockets:
         self.addresses: Set[str] = {"127.0.0.1", "::1"}
         self.sent: List[tuple[Endpoint, bytes]] = []
         self.connected: List[Endpoint] = []
+        self.waiting: Dict[Endpoint, int] = {}
 
     def _opened(self) -> Iterator[tuple[Running, Endpoint, int]]:
         for running in list(self._machine.processes.table.values()):
@@ -285,7 +286,8 @@ class FakeSockets:
                 yield running, endpoint, inode
 
     def listeners(self) -> List[TcpListener]:
-        return [TcpListener(6 if ":" in endpoint[0] else 4, _bound(endpoint[0]), endpoint[1], inode)
+        return [TcpListener(6 if ":" in endpoint[0] else 4, _bound(endpoint[0]), endpoint[1], inode,
+                            waiting=self.waiting.get(endpoint, 0))
                 for _, endpoint, inode in self._opened() if not isinstance(endpoint, str)]
 
     def unix_listeners(self) -> Dict[str, List[int]]:

@@ -18,6 +18,7 @@ def open_sessions(node: Node, inodes: range, waiting: int = 0) -> None:
     lines = [f"   0: 0A0200C0:{PORT} 0A0200C0:C000 01 0:0 0:0 0 0 0 {inode} 1\n"
              for inode in [*inodes, *[0] * waiting]]
     node.machine.files.put("/proc/net/tcp", (HEAD + "".join(lines)).encode())
+    node.machine.sockets.waiting[LMTP] = waiting
 
 
 @pytest.fixture

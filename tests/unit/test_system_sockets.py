@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import errno
 import os
+import select
 import socket
 import struct
 import threading
@@ -51,6 +52,13 @@ def test_listener_is_seen_with_its_owner_and_no_connection_is_made(
     server.setblocking(False)
     with pytest.raises(BlockingIOError):
         server.accept()
+
+
+def test_connections_that_are_not_accepted_are_counted(server: socket.socket) -> None:
+    assert find(server, SOCKETS.listeners()).waiting == 0
+    with socket.create_connection(server.getsockname()):
+        assert select.select([server], [], [], 60)[0]
+        assert find(server, SOCKETS.listeners()).waiting == 1
 
 
 IPV6_LISTENERS = [

@@ -62,10 +62,12 @@ def complaint(call: Call, machine: Machine, bad: BadGreetings) -> str:
 def sessions_if_stalled(call: Call, machine: Machine, dagent: Service) -> set[str] | None:
     """Return the open sessions if clients wait although threads should be free, else None."""
     with _warning_of_errors(call):
-        connections = _connections(machine, dagent)
-        sessions = connections - {_WAITING}
-        if _WAITING in connections and len(sessions) < _threads(call, machine):
-            return sessions
+        ports = {listening.port for listening in dagent.listens}
+        if any(listener.waiting and listener.port in ports
+               for listener in machine.sockets.listeners()):
+            sessions = _connections(machine, dagent) - {_WAITING}
+            if len(sessions) < _threads(call, machine):
+                return sessions
     return None
 
 

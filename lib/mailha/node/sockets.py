@@ -401,7 +401,7 @@ class TcpListener(NamedTuple):
 
     only6: a family 6 socket that does not also take IPv4 connections (IPV6_V6ONLY). group: the
     number of the control group in which it was made, which is the inode of its directory; 0 where
-    the kernel does not say (before 5.8).
+    the kernel does not say (before 5.8). waiting: connections that are not accepted yet.
     """
 
     family: int
@@ -410,6 +410,7 @@ class TcpListener(NamedTuple):
     inode: int
     only6: bool = False
     group: int = 0
+    waiting: int = 0
 
 
 def _listeners() -> list[TcpListener]:
@@ -442,7 +443,7 @@ def parse_listener(payload: bytes) -> TcpListener:
         raise errors.Failed("damaged socket from netlink")
     family = payload[0]
     port = unpack_from(">H", payload, 4)[0]
-    inode = unpack_from("=I", payload, 68)[0]
+    waiting, inode = unpack_from("=I8xI", payload, 56)
     only6, group = False, 0
     for kind, value in attributes(payload, 72, len(payload)):
         if kind == INET_DIAG_SKV6ONLY:
@@ -450,8 +451,8 @@ def parse_listener(payload: bytes) -> TcpListener:
         elif kind == INET_DIAG_CGROUP_ID and len(value) == 8:
             group = unpack_from("=Q", value)[0]
     if family == AF_INET:
-        return TcpListener(4, inet_ntop(AF_INET, payload[8:12]), port, inode, False, group)
-    return TcpListener(6, inet_ntop(AF_INET6, payload[8:24]), port, inode, only6, group)
+        return TcpListener(4, inet_ntop(AF_INET, payload[8:12]), port, inode, False, group, waiting)
+    return TcpListener(6, inet_ntop(AF_INET6, payload[8:24]), port, inode, only6, group, waiting)
 
 
 def parse_address(payload: bytes) -> str:
