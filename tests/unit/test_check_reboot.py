@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 from cli_machine import call, node
-from test_check import COROSYNC, facts, primitive, situation
+from test_check import facts, primitive, situation
 
 from mailha.check import reboot
 from mailha.cluster import boot
@@ -14,8 +14,8 @@ SLOW = "totem {\n    token: 10000\n    token_retransmit: 200\n}\n"
 
 
 @pytest.mark.parametrize("corosync, age, waits", [
-    (SLOW, 4, 28), (SLOW + "consensus: 600\n", 4, 16.6), ("", 4, 12.6), (SLOW, 3600, 0),
-    ("node {\n}\n" * 4, 0, 19.46)])
+    (SLOW, 4, 28), (SLOW + "totem {\nconsensus: 600\n}\n", 4, 16.6), ("", 4, 12.6),
+    (SLOW, 3600, 0), ("nodelist {\n" + "node {\n}\n" * 4, 0, 19.46)])
 def test_corosync_waits_after_a_boot_and_not_after_a_restart(monkeypatch, corosync, age, waits):
     machine = node()
     machine.files.put("/etc/corosync/corosync.conf", corosync.encode())
@@ -25,13 +25,11 @@ def test_corosync_waits_after_a_boot_and_not_after_a_restart(monkeypatch, corosy
     assert machine.clock.slept == pytest.approx(waits)
 
 
-@pytest.mark.parametrize("delay, corosync, levels", [
-    (False, SLOW, ["WARNING"]), (False, COROSYNC, ["note"]), (True, SLOW, []), (None, SLOW, [])])
-def test_check_names_a_node_without_the_delay(delay, corosync, levels):
-    findings = list(reboot.examine(situation(corosync=corosync,
-                                             alice=facts("alice", boot_delay=delay))))
-    assert [(finding.level.upper(), finding.node, finding.remedy) for finding in findings] == [
-        (level.upper(), "alice", f"systemctl enable {boot.UNIT}") for level in levels]
+@pytest.mark.parametrize("delay, is_named", [(False, True), (True, False), (None, False)])
+def test_check_names_a_node_without_the_delay(delay, is_named):
+    findings = reboot.examine(situation(alice=facts("alice", boot_delay=delay)))
+    assert [(finding.node, finding.remedy) for finding in findings] \
+        == [("alice", f"systemctl enable {boot.UNIT}")] * is_named
 
 
 @pytest.mark.parametrize("agent, parameters, remedy", [

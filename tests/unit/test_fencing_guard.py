@@ -394,6 +394,7 @@ COPIED = COPYING.replace(b"Inconsistent done:5.43", b"UpToDate")
      ["--update", "the copies differ in 4 KiB"]),
     (b"mail role:Primary\n  disk:UpToDate\n  bob connection:StandAlone\n", b"",
      ["--update", "no second copy: StandAlone"]),
+    (b"mail role:Primary\n  disk:UpToDate\n", b"", ["--update", "no second copy: StandAlone"]),
     (COPIED, b"", ["--delete", ""])])
 def test_crm_mon_shows_until_when_there_is_no_second_copy(
         guard: GuardNode, said: bytes, progress: bytes, shown: List[str]) -> None:

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import shlex
 from typing import Iterable, Iterator
 
 from mailha.check import maintenance
@@ -45,12 +46,12 @@ def _mounted_elsewhere(found: Situation) -> Iterator[Finding]:
             active = sorted(found.status.places.get(name, ()))
             where = f", and in use on {active[0]} ({name})" if active else \
                 f", and '{name}' may mount it on another node at any moment"
-            first = disk.mounted[-1].partition(" ")
-            inside = f"--namespace {first[2][len('(process '):-1]} " if first[2] else ""
+            first = disk.mounted[-1].partition(" (process ")
+            inside = f"--namespace {first[2][:-1]} " if first[2] else ""
             yield Finding(
                 "disk-mounted", CRITICAL,
                 f"{disk.device} is mounted on {node} at {', '.join(disk.mounted)}{where}",
-                DESTROYED, f"umount {inside}{first[0]}", node)
+                DESTROYED, f"umount {inside}{shlex.quote(first[0])}", node)
 
 
 def _named_twice(found: Situation) -> Iterator[Finding]:
@@ -97,7 +98,7 @@ def _of_each_node(found: Situation) -> Iterator[Finding]:
                     f"the file system on {disk.device} has recorded {disk.errors} errors",
                     "It is damaged, and may be losing mail.",
                     f"at once, and with a backup at hand: stop '{name}' in the cluster, then "
-                    f"e2fsck -f {disk.device}", node)
+                    f"e2fsck -f {shlex.quote(disk.device)}", node)
 
 
 def _mirrors(found: Situation) -> Iterator[Finding]:

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import shlex
 from typing import Callable, Iterator, Mapping
 
 from mailha.check import block_lists, certificates, logins, neighbours, postfix, settings, site
@@ -82,7 +83,7 @@ def differences(facts: Mapping[str, Facts]) -> Iterator[Finding]:
                     f"{user} is not in the group {' and '.join(missing)} on {node}, and is on the "
                     "other node", "A service may not open the socket or the files of another one "
                     "after a failover, and letters or logins are refused.",
-                    f"usermod -aG {','.join(missing)} {user}", node)
+                    shlex.join(["usermod", "-aG", ",".join(missing), user]), node)
     yield from _files(facts)
     yield from _passwords(facts)
     yield from certificates.examine({node: each.certificates for node, each in facts.items()},
@@ -96,7 +97,7 @@ def not_compared(node: str, why: str) -> Finding:
     return Finding(
         NOT_COMPARED, NOTE, f"what {node} has was not looked at: {why}",
         "Its versions, files, mounts and units may differ, and show when it takes over.",
-        f"ssh {node} sudo mailha check --facts | mailha check --with -")
+        f"ssh {shlex.quote(node)} sudo mailha check --facts | mailha check --with -")
 
 
 def _differing(facts: Mapping[str, Facts], check: str, of: Callable[[Facts], Mapping[str, str]],
@@ -125,8 +126,8 @@ def _files(facts: Mapping[str, Facts]) -> Iterator[Finding]:
         yield Finding("file-differs", WARNING,
                       f"{', '.join(differing)} {'differs' if len(differing) == 1 else 'differ'} "
                       f"between {nodes}", "After a failover the mail server has other settings, "
-                      "or does not start.", "copy them from the node with the mail; config-sync "
-                      "does it by itself from then on")
+                      "or does not start.", "copy them from the active node; config-sync does not "
+                      "copy a file with a node's own name or address: see 'mailha sync status'")
 
 
 def _passwords(facts: Mapping[str, Facts]) -> Iterator[Finding]:
@@ -141,7 +142,8 @@ def _passwords(facts: Mapping[str, Facts]) -> Iterator[Finding]:
                 "passwords", WARNING,
                 f"the passwords of {found.users} users are in {found.file} of {node}",
                 "After a failover nobody can log in.",
-                "'mailha setup' moves them; by hand, make them anew on the mail's disk: "
+                "call 'mailha setup', and let it convert the pair; by hand, create them again on "
+                "the mail disk: "
                 "sasl_sasldb_path and servername in /etc/imapd.conf, as "
                 "/usr/share/doc/mailha/examples/cyrus-shared-storage/nodes has them", node)
             return

@@ -12,10 +12,6 @@ from mailha.cluster import boot
 from mailha.cluster.cib import every, property_values
 from mailha.cluster.devices import devices
 
-QUICK_BOOT = 10.0
-"""Seconds in which a virtual machine can be back. With Corosync's default token the other node is
-quicker than that."""
-
 
 def examine(found: Situation) -> Iterator[Finding]:
     """Yield what can go wrong when a fenced node is switched on again."""
@@ -24,13 +20,15 @@ def examine(found: Situation) -> Iterator[Finding]:
 
 
 def _too_early(found: Situation) -> Iterator[Finding]:
-    """Yield the nodes without a delay at boot. Silent without fencing, and about older releases."""
+    """Yield the nodes without a delay at boot. Silent without fencing, and about older releases.
+
+    It is a note: most servers boot slowly enough, and a node that stays out is a warning itself.
+    """
     if not devices(found.cib):
         return
-    level = WARNING if boot.detection(found.corosync) > QUICK_BOOT else NOTE
     for node, facts in found.facts.items():
         if facts.boot_delay is False:
-            yield Finding("boot-delay", level, f"Corosync starts on {node} at once after a boot",
+            yield Finding("boot-delay", NOTE, f"Corosync starts on {node} at once after a boot",
                           "If the node is back before its fencing is reported, its Pacemaker "
                           "stops, and nothing can take over.", f"systemctl enable {boot.UNIT}",
                           node)

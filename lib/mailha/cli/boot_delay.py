@@ -8,6 +8,7 @@ import argparse
 from mailha.cli.terminal import Terminal
 from mailha.cluster import boot
 from mailha.cluster.stonith import COROSYNC
+from mailha.node import typed
 from mailha.node.machine import Machine
 
 DESCRIPTION = f"""\
@@ -28,7 +29,7 @@ def needs_root(options: argparse.Namespace) -> bool:
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Wait."""
     try:
-        corosync = machine.files.read(COROSYNC).decode("utf-8", "replace")
+        corosync = typed.decode(machine.files.read(COROSYNC))
     except OSError:
         corosync = ""       # Corosync reports that itself
     seconds = boot.remaining(machine, corosync)

@@ -7,13 +7,11 @@ import argparse
 import json
 import shlex
 import signal
-import sys
-import time
 
 import mailha
 from mailha import errors
 from mailha.agent.values import Invalid
-from mailha.cli.terminal import Negative, Terminal
+from mailha.cli.terminal import Negative, Progress, Terminal
 from mailha.cluster import quorum
 from mailha.cluster.quorum import Quorum
 from mailha.node import typed
@@ -53,9 +51,6 @@ COROSYNC = "/etc/corosync/corosync.conf"
 
 FAILED, WRONG_USAGE, TROUBLE = 1, 2, 3
 """Exit codes: a counter-example; a wrong command line; no answer."""
-
-PATIENT = 1.0
-"""Seconds after which a terminal shows how far it is."""
 
 FORMAT = 1
 """The number of the form of the JSON document; new keys do not change it."""
@@ -105,7 +100,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
         signal.signal(end, signal.default_int_handler)
     if options.trace:
         struck, votes = _faults(options.trace), _quorum(options)
-        _trace(terminal, proof.trace(_draft(machine, options).cib, votes, struck, _Progress()))
+        _trace(terminal, proof.trace(_draft(machine, options).cib, votes, struck, Progress()))
         return
     if options.junit:
         _write(options.junit, "", "a")      # a wrong path is refused before the work
@@ -127,7 +122,7 @@ def _proved(machine: Machine, options: argparse.Namespace) -> Proof:
     than = reading.read(machine.children, options.than).cib if options.than else None
     report = proof.prove(draft.cib, votes, double=options.double,
                          bmc_power=options.bmc_power or "", limit=options.limit,
-                         progress=_Progress(), accepted=accepted, than=than)
+                         progress=Progress(), accepted=accepted, than=than)
     report.assumed += draft.notes
     return report
 
@@ -196,21 +191,6 @@ def _quorum(options: argparse.Namespace) -> Quorum:
             raise
         return Quorum()
     return quorum.parse(typed.decode(data))
-
-
-class _Progress:
-    """Shows on a terminal how far it is, once that takes long enough to be of interest."""
-
-    def __init__(self) -> None:
-        self._since = time.monotonic()
-
-    def __call__(self, text: str) -> None:
-        seconds = time.monotonic() - self._since
-        if sys.stderr is None or not sys.stderr.isatty() or seconds < PATIENT:
-            return
-        # \r and ESC[K: the line is written over, and gone at the end.
-        sys.stderr.write(f"\r\x1b[K{text} ({seconds:.0f} s)" if text else "\r\x1b[K")
-        sys.stderr.flush()
 
 
 def _print(terminal: Terminal, report: Proof, version: str) -> None:

@@ -18,6 +18,7 @@ from typing import Iterable, Sequence
 import mailha
 from mailha import errors
 from mailha.cli.terminal import Terminal
+from mailha.node import typed
 from mailha.node.machine import Machine
 from mailha.sync import link, peers
 from mailha.sync.peers import Offer
@@ -31,8 +32,6 @@ NO_COMMAND, NO_LOGIN = 127, 255
 
 FROM = "mailha-from"
 """What the line begins with that says where a login came from."""
-
-LONGEST_OFFER = 1 << 16
 
 DESCRIPTION = """\
 Pair this node with NODE: exchange the keys that replication uses, the host keys of both SSH
@@ -171,25 +170,17 @@ def _same_node(wanted: str, name: str) -> None:
     if wanted.partition(".")[0] != name.partition(".")[0] \
             and not wanted.replace(".", "").isdigit():
         raise errors.Failed(f"{wanted} calls itself {name}",
-                            remedy=f"if that is the right one: 'mailha sync pair {name} "
-                                   f"--address {wanted}'")
+                            remedy="if that is the right one: 'mailha sync pair "
+                                   f"{shlex.join([name, '--address', wanted])}'")
 
 
 def _accept(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Take an offer that was carried by hand."""
-    try:
-        if options.accept == "-":
-            text = sys.stdin.read(LONGEST_OFFER)
-        else:
-            with open(options.accept, encoding="utf-8") as file:
-                text = file.read(LONGEST_OFFER)
-        found = Offer.of(text)
-    except (OSError, UnicodeDecodeError) as error:
-        raise errors.Failed(f"cannot read {options.accept}: {error}",
-                            remedy="name the file with the other node's offer") from None
+    found = Offer.of(typed.decode(typed.load(options.accept)))
     if found.node != options.node:
         raise errors.Failed(f"the offer is that of {found.node} and not of {options.node}",
-                            remedy=f"'mailha sync pair {found.node} --accept …' if it is right")
+                            remedy=f"'mailha sync pair {shlex.quote(found.node)} --accept …' if it "
+                                   "is right")
     own = peers.node_name(machine)
     peers.accept(machine, own, found, options.address or options.node, options.port, _program())
     terminal.say(f"{own} takes {found.node} for its peer, with the key "

@@ -11,12 +11,31 @@ import errno
 import os
 import sys
 import textwrap
+import time
 from typing import Sequence, TextIO
 
 from mailha import errors
 
 WIDTH = 79
 """Columns that prose is wrapped to; one less than a terminal has, as some wrap at the last one."""
+
+PATIENT = 1.0
+"""Seconds after which a terminal shows how far a command is."""
+
+
+class Progress:
+    """Shows on a terminal how far it is, once that takes long enough to be of interest."""
+
+    def __init__(self) -> None:
+        self._since = time.monotonic()
+
+    def __call__(self, text: str) -> None:
+        seconds = time.monotonic() - self._since
+        if sys.stderr is None or not sys.stderr.isatty() or seconds < PATIENT:
+            return
+        # \r and ESC[K: the line is written over, and gone at the end.
+        sys.stderr.write(f"\r\x1b[K{text} ({seconds:.0f} s)" if text else "\r\x1b[K")
+        sys.stderr.flush()
 
 
 class Terminal:

@@ -7,14 +7,13 @@ import argparse
 import json
 import math
 import re
-import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Sequence
 
 from mailha import errors
 from mailha.agent.values import Invalid
-from mailha.cli.terminal import Terminal
+from mailha.cli.terminal import Progress, Terminal
 from mailha.cluster import pacemaker
 from mailha.node.machine import Machine
 from mailha.sync import ssh
@@ -111,7 +110,9 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
         series, _ = inputs.in_order(records, clocks)
     logs = Logs(records, clocks, series[-1].when)
     fenced = fencings(records, clocks, logs)
-    finder = Finder(Causes(machine.children), fenced, logs, _progress)
+    progress = Progress()
+    finder = Finder(Causes(machine.children), fenced, logs,
+                    lambda done, total: progress(f"{done} of {total} inputs" * (done < total)))
     every = finder.since(series, since) if since or options.all else finder.latest(series)
     found = every if since or options.all else ([each for each in every if each.hurt] or every)[-1:]
     open_ends = list(words.left(series[-1], fenced, every[-1] if every else None))
@@ -186,13 +187,6 @@ def _collect(machine: Machine, terminal: Terminal) -> list[NodeRecord]:
             terminal.warn(f"{node} did not hand out what it has kept, so a cause may be missing; "
                           f"copy {record.PLACE} from there and name both directories")
     return [own.result(), *filter(None, answers.values())]
-
-
-def _progress(done: int, total: int) -> None:
-    """Show on a terminal how many inputs are simulated, in one line that is gone at the end."""
-    if sys.stderr and sys.stderr.isatty():
-        sys.stderr.write("\r\x1b[K" + f"{done} of {total} inputs" * (done < total))
-        sys.stderr.flush()
 
 
 def _day(when: float) -> str:

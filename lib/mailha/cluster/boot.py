@@ -8,8 +8,7 @@ until an administrator starts it.
 
 from __future__ import annotations
 
-import re
-
+from mailha.cluster import quorum
 from mailha.node.machine import Machine
 
 UNIT = "mailha-boot-delay.service"
@@ -25,13 +24,14 @@ REPORT = 10.0
 def detection(corosync: str) -> float:
     """Return the seconds until the other nodes have dropped a dead one. corosync: the file's text.
     """
-    def setting(name: str, default: float) -> float:
-        match = re.search(rf"^\s*{name}\s*:\s*(\d+)", corosync, re.MULTILINE)
-        return int(match[1]) if match else default
+    values, nodes, _ = quorum.settings(corosync)
 
-    nodes = len(re.findall(r"^\s*node\s*\{", corosync, re.MULTILINE))
+    def setting(name: str, default: float) -> float:
+        value = values.get(f"totem.{name}", "")
+        return int(value) if value.isdecimal() else default
+
     token = setting("token", TOKEN) \
-        + max(0, nodes - 2) * setting("token_coefficient", TOKEN_COEFFICIENT)
+        + max(0, len(nodes) - 2) * setting("token_coefficient", TOKEN_COEFFICIENT)
     return (token + setting("consensus", CONSENSUS_FACTOR * token)) / 1000
 
 

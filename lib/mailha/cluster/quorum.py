@@ -67,7 +67,7 @@ def parse(text: str) -> Quorum:
 
 def parse_partial(text: str) -> Quorum:
     """Return the same for any text. What is missing has Corosync's default."""
-    said, nodes, notes = _settings(text)
+    said, nodes, notes = settings(text)
     two_node = said.get("quorum.two_node") == "1"
     wait_for_all = said.get("quorum.wait_for_all", str(int(two_node))) == "1"
     votes = 0
@@ -95,7 +95,7 @@ def parse_partial(text: str) -> Quorum:
                   tie_breaker, known="quorum.provider" in said, notes=notes)
 
 
-def _settings(text: str) -> tuple[dict[str, str], list[dict[str, str]], list[str]]:
+def settings(text: str) -> tuple[dict[str, str], list[dict[str, str]], list[str]]:
     """Return the values by their dotted names, those of each node, and notes on the syntax."""
     section: list[str] = []
     said: dict[str, str] = {}

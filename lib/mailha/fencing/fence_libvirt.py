@@ -24,7 +24,7 @@ from mailha.fencing.failures import (BadAnswer, FencingFailed, NoAnswer, OrderRe
 
 OFF = "shut off"
 ON = ("running", "idle", "paused", "in shutdown", "crashed", "pmsuspended", "no state")
-"""The states of "virsh dominfo". Of the second kind some cannot write now, and all may do so again."""
+"""The states in "virsh dominfo". Of the second kind some cannot write now, and all may again."""
 
 _INFO = re.compile(rf"\bState: (?P<state>{'|'.join((OFF, *ON))}) "
                    r".*\bManaged save: (?P<saved>\w+)")

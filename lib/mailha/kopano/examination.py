@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import shlex
 from typing import Iterator
 
 from mailha import errors
@@ -104,8 +105,9 @@ class KopanoExamination(Examination):
             if path:
                 found[name] = errors.NotAllowedHere(
                     f"kopano-{name} cannot read {path} as user {each.run_as_user}",
-                    remedy=f"restore it if it is missing, else 'chgrp {each.run_as_group} {path}' "
-                           f"and 'chmod 640 {path}'")
+                    remedy="restore it if it is missing, else "
+                           f"'{shlex.join(['chgrp', each.run_as_group, path])}' and "
+                           f"'chmod 640 {shlex.quote(path)}'")
         return found
 
     def data_paths(self) -> Iterator[tuple[str, str]]:

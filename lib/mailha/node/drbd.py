@@ -75,7 +75,9 @@ def parse(said: str) -> dict[str, Mirror]:
                 peer=[state for state in peer if state != "DUnknown"],
                 done=min(re.findall(r"\bdone:([\d.]+)", section), key=float, default=""),
                 is_primary=head[2] == "Primary",
-                stands_alone=f"connection:{STAND_ALONE}" in section,
+                # DRBD 8.4 has no line for the other node then.
+                stands_alone=f"connection:{STAND_ALONE}" in section
+                or not re.search(r"^ +\S+ (role|connection):", section, re.MULTILINE),
                 out_of_sync=sum(map(int, re.findall(r"\bout-of-sync:(\d+)", section))))
     return resources
 

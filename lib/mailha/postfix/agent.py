@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import shlex
 from typing import Mapping, Sequence
 
 from mailha import errors
@@ -45,7 +46,8 @@ class Postfix(MailServer):
         seen = self.machine.systemd.units([unit], timeout=self.call.left() / 4)[unit]
         if seen.load in ("masked", "not-found"):
             raise errors.NotInstalled(f"the unit {unit} is {seen.load} on this node",
-                                      remedy=f"install postfix, or 'systemctl unmask {unit}'")
+                                      remedy="install postfix, or "
+                                             f"'systemctl unmask {shlex.quote(unit)}'")
         timeout = disk_timeout(self.call)
         return self._group(unit, queue.directory(self.machine, timeout),
                            listeners.read(self.machine, timeout))

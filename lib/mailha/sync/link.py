@@ -21,6 +21,7 @@ import hashlib
 import json
 import os
 import re
+import shlex
 import shutil
 from dataclasses import dataclass, field, fields
 from typing import Any, Container, Iterable, Mapping
@@ -234,7 +235,7 @@ def explain(peer: Peer, said: str) -> errors.Failed:
     """
     where = peer.node if (peer.address, peer.port) == (peer.node, SSH_PORT) else \
         f"{peer.node} ({peer.address}, port {peer.port})"
-    again = f"'mailha sync pair {peer.node}' on this node pairs them again"
+    again = f"'mailha sync pair {shlex.quote(peer.node)}' on this node pairs them again"
     if "HOST IDENTIFICATION HAS CHANGED" in said:
         return errors.Failed(f"{where} has another host key than the one it was paired with: it "
                              "was replaced, or it is not that node",

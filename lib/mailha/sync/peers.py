@@ -19,6 +19,7 @@ import binascii
 import hashlib
 import json
 import os
+import shlex
 from typing import Any, NamedTuple
 
 from mailha import errors
@@ -86,7 +87,7 @@ def peers(machine: Machine) -> list[Peer]:
 def find(machine: Machine, node: str) -> Peer:
     """Return the peer of this name. Raises errors.Failed."""
     path = _path(node)
-    again = f"'mailha sync pair {node}' on this node pairs them"
+    again = f"'mailha sync pair {shlex.quote(node)}' on this node pairs them"
     try:
         data = machine.files.read(path, LARGEST)
     except FileNotFoundError:
