@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import base64
-import io
 import json
 from typing import Any, Dict, List
 
@@ -157,7 +156,7 @@ class Login:
 
     def run(self, login: List[str], script: str, text: str = "") -> str:
         printed = self.printed
-        self._patch.setattr("sys.stdin", io.StringIO(text))
+        self._patch.setattr(sync_pair.typed, "load", lambda path: {"-": text.encode()}[path])
         for command in script.split("; "):
             words = command.split()
             if words[0] == "echo":
