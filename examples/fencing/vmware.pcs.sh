@@ -21,13 +21,13 @@ cluster stonith delete fence_bob
 cluster stonith delete fence_alice
 cluster stonith create fence_bob fence_vmware_rest \
     ip=vcenter.example.com ipport=443 username=fencing@vsphere.local \
-    password_script=/etc/mailha/vcenter-password ssl_secure=1 \
+    password_script=/etc/mailha/vcenter-password ssl_secure=1 pcmk_reboot_action=off \
     "filter=filter.names=mail-bob" "pcmk_host_map=bob:mail-bob" \
     op start interval=0s timeout=60s monitor interval=120s timeout=60s \
     meta migration-threshold=INFINITY failure-timeout=2min
 cluster stonith create fence_alice fence_vmware_rest \
     ip=vcenter.example.com ipport=443 username=fencing@vsphere.local \
-    password_script=/etc/mailha/vcenter-password ssl_secure=1 \
+    password_script=/etc/mailha/vcenter-password ssl_secure=1 pcmk_reboot_action=off \
     "filter=filter.names=mail-alice" "pcmk_host_map=alice:mail-alice" pcmk_delay_base=3s \
     op start interval=0s timeout=60s monitor interval=120s timeout=60s \
     meta migration-threshold=INFINITY failure-timeout=2min

@@ -102,7 +102,8 @@ def test_the_debian_package_lays_every_file_where_it_belongs(machine: BareSandbo
     assert {path: found.get(path) for path in wanted()} == wanted()
     strangers = {path for path in found if not path.startswith("/usr/share/doc/mailha/")
                  and not path.startswith("/usr/share/man/") and path not in wanted()}
-    assert strangers <= {"/usr/share/python3/runtime.d/mailha.rtupdate"}
+    assert strangers <= {"/usr/share/python3/runtime.d/mailha.rtupdate",
+                         "/usr/share/lintian/overrides/mailha"}
 
 
 def test_lintian_has_nothing_to_say(machine: BareSandbox, deb: str) -> None:
@@ -165,7 +166,7 @@ def test_the_rpm_has_every_file_of_the_debian_package_and_no_other(machine: Bare
     """Documents and manual pages too; each world compresses some, and has papers of its own."""
     papers = {"/usr/share/doc/mailha/copyright", "/usr/share/doc/mailha/changelog",
               "/usr/share/doc/mailha/changelog.Debian",
-              "/usr/share/python3/runtime.d/mailha.rtupdate",
+              "/usr/share/python3/runtime.d/mailha.rtupdate", "/usr/share/lintian/overrides/mailha",
               f"/usr/share/licenses/mailha-{VERSION}/LICENSE"}
     ours, theirs = ({path[:-3] if path.endswith(".gz") else path
                      for path in modes(shell(machine, listing).stdout)

@@ -140,6 +140,7 @@ def test_a_script_from_windows_keeps_its_continued_lines(sandbox: Sandbox) -> No
     done = sandbox.run(["mailha", "prove", "/new\x1b", "--junit", "/junit.xml"], timeout=LIMIT)
     assert done.returncode == 0 and "the nodes are" not in done.stdout, done.stdout + done.stderr
     assert ElementTree.parse(sandbox.path("/junit.xml")).getroot().get("failures") == "0"
+    assert "without a byte order mark" in done.stderr
 
 
 @pytest.mark.parametrize("options, words", [

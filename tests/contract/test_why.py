@@ -78,7 +78,7 @@ def test_a_person_reads_the_service_first_and_then_what_is_left_to_do(sandbox: S
                         "/why/power-cut/bob"], timeout=LIMIT)
     assert done.stdout.startswith("""\
 Thursday, 2026-12-24
-Mail was away for at least 56 s (02:34:56 to 02:35:51), because bob was lost.
+Mail was away for at least 55 s (02:34:56 to 02:35:51), because bob was lost.
   Power, hardware, a kernel panic, a hang or its network: ask its BMC with
   --bmc bob. Its own log tells more when it is back.
   02:35:11  alice switched bob off
@@ -344,7 +344,7 @@ def test_power_cuts_a_minute_apart_and_blackouts_are_told_as_they_were(sandbox: 
         ("05:11:51", "05:12:40", "alice and bob stopped without a shutdown"),
         ("05:12:53", "05:12:56", "bob was put on standby"),
         ("05:13:22", "05:14:47", "alice and bob stopped without a shutdown")], done.stdout
-    assert "away for about 50 s" in done.stdout and "A power failure looks like" in done.stdout
+    assert "away for about 49 s" in done.stdout and "A power failure looks like" in done.stdout
     assert "05:09:30 bob switched alice off" in done.stdout, "the fencer has forgotten that"
     assert not done.stderr and done.returncode == 0
 

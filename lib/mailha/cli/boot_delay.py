@@ -12,9 +12,10 @@ from mailha.node import typed
 from mailha.node.machine import Machine
 
 DESCRIPTION = f"""\
-Wait until the other node has had the time to report the fencing of this one:
-token + consensus of Corosync + {boot.REPORT:.0f} s after the start of systemd. A node that
-joins sooner stops its Pacemaker. {boot.UNIT} calls this."""
+Wait after a boot until the other node has had the time to report the fencing of this one. A node
+that joins sooner stops its Pacemaker. The time is Corosync's token and consensus and
+{boot.REPORT:.0f} s more, 17 s with the defaults, and counts from the start of systemd. Later it
+returns at once. {boot.UNIT} calls this."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:

@@ -100,13 +100,14 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
         signal.signal(end, signal.default_int_handler)
     if options.trace:
         struck, votes = _faults(options.trace), _quorum(options)
-        _trace(terminal, proof.trace(_draft(machine, options).cib, votes, struck, Progress()))
+        draft = _draft(machine, terminal, options)
+        _trace(terminal, proof.trace(draft.cib, votes, struck, Progress()))
         return
     if options.junit:
         _write(options.junit, "", "a")      # a wrong path is refused before the work
     report, version = Proof(), ""
     try:
-        report = _proved(machine, options)
+        report = _proved(machine, terminal, options)
         version = reading.version(machine.children)
         _judge(report)
     except (Invalid, errors.MailhaError) as error:
@@ -115,10 +116,10 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     _report(terminal, options, report, version, None)
 
 
-def _proved(machine: Machine, options: argparse.Namespace) -> Proof:
+def _proved(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> Proof:
     """Return what comes of the faults that the command line asks for."""
     accepted, votes = list(map(parse, options.ignore)), _quorum(options)
-    draft = _draft(machine, options)
+    draft = _draft(machine, terminal, options)
     than = reading.read(machine.children, options.than).cib if options.than else None
     report = proof.prove(draft.cib, votes, double=options.double,
                          bmc_power=options.bmc_power or "", limit=options.limit,
@@ -127,10 +128,14 @@ def _proved(machine: Machine, options: argparse.Namespace) -> Proof:
     return report
 
 
-def _draft(machine: Machine, options: argparse.Namespace) -> reading.Draft:
+def _draft(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> reading.Draft:
     """Return the configuration that is to be proved."""
-    return reading.read(machine.children, *options.files) if options.files \
-        else reading.Draft(reading.running(machine.children), [])
+    if not options.files:
+        return reading.Draft(reading.running(machine.children), [])
+    draft = reading.read(machine.children, *options.files)
+    for warning in draft.warnings:
+        terminal.warn(warning)
+    return draft
 
 
 def _judge(report: Proof) -> None:

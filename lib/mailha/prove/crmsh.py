@@ -38,12 +38,17 @@ def is_configuration(text: str) -> bool:
     return _ELEMENTS.search(text) is not None
 
 
+def without_comments(text: str) -> str:
+    """Return a file for crmsh without the comments after its commands."""
+    return _COMMENT.sub(lambda match: "" if match["comment"] else match[0], text)
+
+
 def tidied(text: str) -> tuple[str, list[str]]:
     """Return a file for crmsh as "load" takes it, and what is left out of it.
 
     Raises errors.Failed.
     """
-    text = _COMMENT.sub(lambda match: "" if match["comment"] else match[0], text)
+    text = without_comments(text)
     lines: list[str] = []
     sets: dict[str, dict[str, str]] = {}
     dropped = set()

@@ -7,12 +7,13 @@ Nothing is loaded anywhere, and no cluster is asked but the one that is to be pr
 from __future__ import annotations
 
 import bz2
+import codecs
 import io
 import os
 import re
 import shlex
 import tempfile
-from typing import NamedTuple
+from typing import NamedTuple, Sequence
 from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
 
@@ -32,6 +33,7 @@ TIMEOUT = 60.0
 MEMORY = "/dev/shm"
 """Where copies lie, which may hold passwords: not on a disk."""
 
+_MARKS = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 _SCRIPT = re.compile(r"\A#!|^\s*(sudo\s+)?(/\S*/)?(pcs|crm)\s", re.MULTILINE)
 """Shows a shell script that builds a cluster."""
 
@@ -57,11 +59,24 @@ def running(children: Children) -> Element:
     return parse(children, said)
 
 
+class ToolsMissing(errors.Failed):
+    """A command of Pacemaker is not installed."""
+
+    def __init__(self, error: ChildMissing) -> None:
+        super().__init__(f"Pacemaker's tools are missing here: {error.reason}",
+                         remedy="install pacemaker-cli-utils (Debian) or pacemaker-cli (RHEL, "
+                         "SUSE); no cluster has to run")
+
+
 class Draft(NamedTuple):
-    """A configuration that was read. notes: what was left out or assumed, without an end."""
+    """A configuration that was read. notes: what was left out or assumed, without an end.
+
+    warnings: why crmsh or the shell would not read a file as it is.
+    """
 
     cib: Element
     notes: list[str]
+    warnings: Sequence[str] = ()
 
 
 def read(children: Children, *paths: str) -> Draft:
@@ -71,8 +86,12 @@ def read(children: Children, *paths: str) -> Draft:
     """
     cib: Element | None = None
     notes: list[str] = []
+    warnings: list[str] = []
     for path in paths:
-        data = _content(path)
+        saved = _content(path)
+        data = typed.normalize(saved)
+        if not data.strip():
+            raise errors.Failed(f"{path} is empty")
         if data.lstrip().startswith(b"<"):
             if cib is not None:
                 raise errors.Failed(f"{path} is a whole configuration, which would replace the "
@@ -93,6 +112,12 @@ def read(children: Children, *paths: str) -> Draft:
                                 remedy="name what 'pcs cluster cib' prints")
         cib = parse(children, _empty(children)) if cib is None else cib
         is_script = _SCRIPT.search(text) is not None
+        if saved.startswith(_MARKS) or is_script and data != saved:
+            warnings.append(f"save {path} as UTF-8 without a byte order mark, and with LF at the "
+                            "end of lines, before you load it")
+        if not is_script and crmsh.without_comments(text) != text:
+            warnings.append(f"remove the comments after commands from {path} before you load it: "
+                            "crmsh refuses them")
         if is_script:
             _can_run(children, path, text)
             text = _of_script(path, text, cib, notes)
@@ -106,7 +131,7 @@ def read(children: Children, *paths: str) -> Draft:
             notes += dropped
             cib = _through_crmsh(children, path, text.encode(), cib)
     assert cib is not None
-    return Draft(cib, notes)
+    return Draft(cib, notes, warnings)
 
 
 def _can_run(children: Children, path: str, text: str) -> None:
@@ -161,10 +186,7 @@ def _content(path: str) -> bytes:
             data = bz2.BZ2File(io.BytesIO(data)).read(LARGEST + 1)
         except (OSError, EOFError) as error:
             raise errors.Failed(f"cannot unpack {path}: {error}") from None
-    data = typed.normalize(typed.require_size(path, data, LARGEST))
-    if not data.strip():
-        raise errors.Failed(f"{path} is empty")
-    return data
+    return typed.require_size(path, data, LARGEST)
 
 
 def _with_known_schema(children: Children, data: bytes) -> tuple[bytes, list[str]]:
@@ -264,9 +286,7 @@ def _empty(children: Children) -> bytes:
     try:
         return children.run(["cibadmin", "--empty"], timeout=TIMEOUT).stdout
     except ChildMissing as error:
-        raise errors.Failed(f"Pacemaker's tools are missing here: {error.reason}",
-                            remedy="install pacemaker-cli-utils (Debian) or pacemaker-cli (RHEL, "
-                            "SUSE); no cluster has to run") from None
+        raise ToolsMissing(error) from None
 
 
 def _with_file(children: Children, command: list[str], cib: bytes) -> bytes:

@@ -20,8 +20,8 @@ from typing import Iterator, Mapping, NamedTuple
 from xml.etree import ElementTree
 
 from mailha import errors
-from mailha.node.commands import ENVIRONMENT, ChildFailed, Children
-from mailha.prove.reading import MEMORY
+from mailha.node.commands import ENVIRONMENT, ChildFailed, ChildMissing, Children
+from mailha.prove.reading import MEMORY, ToolsMissing
 
 TIMEOUT = 60.0
 """Seconds for one question; the slowest that was seen took one."""
@@ -129,6 +129,8 @@ class Scheduler:
                      "--save-graph", _path(answer.fileno())], timeout=TIMEOUT,
                     accept=range(256),
                     environment={**ENVIRONMENT, "CIB_shadow_dir": copy}).code
+            except ChildMissing as error:
+                raise ToolsMissing(error) from None
             except ChildFailed as error:
                 said = error.stderr.decode("utf-8", "replace").strip().splitlines()
                 raise SchedulerFailed(

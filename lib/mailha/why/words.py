@@ -214,7 +214,7 @@ def sentence(incident: Incident, deaths: Deaths) -> str:
         return f"{names} {went} {at} {clock(began)}, because {causes}."
     vague = incident.estimated or incident.recorded.time_is_estimated
     return (f"{names} {was} for {'about' if vague else 'at least'} "
-            f"{max(1, math.ceil(ended - began))} s ({clock(began)} to {clock(ended)}), because "
+            f"{max(1, int(ended) - int(began))} s ({clock(began)} to {clock(ended)}), because "
             f"{causes}.")
 
 
