@@ -71,8 +71,9 @@ STEP = {"running": "copy the data to the mail disk while", "off": "copy what has
 """The step at which SLOW holds the move."""
 
 CONFIGURATION = ["sh", "-euc", "cat /etc/imapd.conf /etc/postfix/main.cf /etc/postfix/master.cf; "
-                 "find /etc/systemd/system /run/systemd/system -name '*mailha*'"]
-"""Prints what the move changes, and the way back restores."""
+                 "find /etc/systemd/system /run/systemd/system -name '*mailha*' "
+                 "! -path '*/corosync.service.wants/*'"]
+"""Prints what the move changes, and the way back restores. The empty cluster stays."""
 
 
 def site(mail_layer, main_cf=MAIN_CF):
