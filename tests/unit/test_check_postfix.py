@@ -38,7 +38,7 @@ def said(home, other, resources=MAIL, settled=()):
 
 @pytest.mark.parametrize("units", [UNITS, ("postfix.service",)])
 def test_a_postfix_on_the_node_with_the_mail_alone(units):
-    """After a failover no letter arrives."""
+    """After a failover no message arrives."""
     seen = said(beside(units=units), beside(""))
     assert seen["postfix"].found == "Postfix on bob does not move with the mail"
     assert (seen["postfix"].level, seen["postfix"].remedy) == ("warning", "mailha setup")

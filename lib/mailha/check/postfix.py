@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Does Postfix move with the mail? In a cluster of an earlier release, or made by hand, it may not.
 
-Then letters that it has accepted wait on a dead node, or no letter arrives after a failover at all.
+Then messages that it has accepted wait on a dead node, or no message arrives after a failover.
 """
 
 from __future__ import annotations
@@ -102,4 +102,4 @@ def examine(cib: Cib, neighbours: Mapping[str, Mapping[str, Neighbour]], known: 
                           "until that is repaired.", remedy, home)
         else:
             yield Finding("postfix", WARNING, f"Postfix on {home} does not move with the mail",
-                          "After a failover no letter arrives.", remedy, home)
+                          "After a failover no message arrives.", remedy, home)

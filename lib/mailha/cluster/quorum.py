@@ -19,7 +19,7 @@ class Quorum(NamedTuple):
     """Who may go on alone.
 
     two_node: one of two may. wait_for_all: a node that has just booted waits until it has seen all.
-    last_man_standing: whether the votes are counted anew some time after a loss. device_votes: of a
+    last_man_standing: whether the votes are recounted some time after a loss. device_votes: of a
     quorum device, 0 without one. nodes: the id of each named node, "" if it has none. tie_breaker:
     auto_tie_breaker_node, "" without auto_tie_breaker. known: whether it was read, and not assumed.
     notes: where Corosync would read the file differently, in sentences without an end.

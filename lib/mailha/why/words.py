@@ -305,7 +305,7 @@ def left(now: Recorded, fencings: Sequence[Fencing], last: Incident | None) -> I
         if name.startswith(("cli-prefer-", "cli-ban-")):
             what = "has to stay on" if name.startswith("cli-prefer-") else "may not run on"
             yield Left(resource, f"{resource} {what} {constraint.get('node', 'its node')}, since "
-                       f"somebody moved it ({name})",
+                       f"an administrator moved it ({name})",
                        shlex.join(["crm_resource", "--clear", "-r", resource]))
     for node, state in now.states.items():
         if membership(state) == LOST and node not in off:
