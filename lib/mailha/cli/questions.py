@@ -5,10 +5,9 @@ from __future__ import annotations
 
 import difflib
 import getpass
-import re
 import sys
 import textwrap
-from typing import Callable, Iterable, Iterator, Sequence, TypeVar
+from typing import Callable, Iterable, Sequence, TypeVar
 
 from mailha import errors
 from mailha.cli.terminal import WIDTH
@@ -223,41 +222,13 @@ class Questions:
 
 
 def load(path: str) -> dict[str, str]:
-    """Return the answers in a file. Raises errors.Failed, also for "Load" beside "load".
-
-    Of lines with the very same name the last one counts: scripts append to the file. Quotes and
-    a comment are removed from every answer but a password, of which they may be a part.
-    """
-    answers = {}
-    seen: dict[str, tuple[int, str, str]] = {}
-    for number, name, written in _lines(typed.decode(typed.load(path), "surrogateescape")):
-        answer = written if name.lower().endswith("password") else typed.value(written)
-        if re.search("[\udc80-\udcff]", answer):
-            raise errors.Failed(f"line {number} of the answers is not in UTF-8",
-                                remedy=f"save {path} as UTF-8")
-        first, spelling, earlier = seen.setdefault(name.lower(), (number, name, answer))
-        if name != spelling and answer != earlier:
-            # The answers are not shown: they may be passwords.
-            raise errors.Failed(f"lines {first} and {number} have different answers for '{name}'",
-                                remedy=f"remove one of them from {path}")
-        answers[name] = answer
-    return answers
+    """Return the answers in a file. Raises errors.Failed."""
+    return typed.settings(typed.load(path), path, "the answers")
 
 
 def parse(text: str) -> dict[str, str]:
     """Return the answers in a text of lines "name: answer". Raises errors.Failed."""
-    return {name: answer for _, name, answer in _lines(text)}
-
-
-def _lines(text: str) -> Iterator[tuple[int, str, str]]:
-    """Yield number, name and answer of each line that is no comment. Raises errors.Failed."""
-    for number, line in enumerate(text.splitlines(), 1):
-        if line.strip() not in ("", "---") and not line.lstrip().startswith("#"):   # as in YAML
-            match = re.fullmatch(r"\s*([a-z0-9_.@/\\-]+):\s*(.*?)\s*", line, re.IGNORECASE)
-            if match is None:
-                raise errors.Failed(f"line {number} of the answers is not 'name: answer'",
-                                    remedy="correct it")
-            yield number, match[1], match[2]
+    return {name: answer for _, name, answer in typed.pairs(text, "the answers")}
 
 
 def _fits(given: str, name: str) -> bool:

@@ -46,7 +46,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
 def _receive(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Do what another node asks for by its SSH command."""
     asked = os.environ.get("SSH_ORIGINAL_COMMAND", "")
-    if asked in (ssh.FACTS, ssh.VISIT, ssh.RECORD):
+    if asked in ssh.QUESTIONS:
         program = sys.argv[0]
         os.execv(program, [program, *asked.split()[1:]])
     receiving.serve(machine, asked)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import codecs
 import re
+from typing import Iterator
 
 from mailha import errors
 
@@ -71,3 +72,37 @@ def names(text: str) -> list[str]:
     """Return the entries of a list that has one on each line."""
     lines = [value(line) for line in text.splitlines() if not line.lstrip().startswith("#")]
     return [line for line in lines if line]
+
+
+def settings(data: bytes, path: str, title: str) -> dict[str, str]:
+    """Return the lines "name: answer" of a file. title: what messages call the file.
+
+    Of lines with the very same name the last one counts: scripts append to the file. Quotes and
+    a comment are removed from every answer but a password, of which they may be a part.
+    Raises errors.Failed, also for "Load" next to "load".
+    """
+    answers = {}
+    seen: dict[str, tuple[int, str, str]] = {}
+    for number, name, written in pairs(decode(data, "surrogateescape"), title):
+        answer = written if name.lower().endswith("password") else value(written)
+        if re.search("[\udc80-\udcff]", answer):
+            raise errors.Failed(f"line {number} of {title} is not in UTF-8",
+                                remedy=f"save {path} as UTF-8")
+        first, spelling, earlier = seen.setdefault(name.lower(), (number, name, answer))
+        if name != spelling and answer != earlier:
+            # The answers are not shown: they may be passwords.
+            raise errors.Failed(f"lines {first} and {number} have different answers for '{name}'",
+                                remedy=f"remove one of them from {path}")
+        answers[name] = answer
+    return answers
+
+
+def pairs(text: str, title: str) -> Iterator[tuple[int, str, str]]:
+    """Yield number, name and answer of each line that is no comment. Raises errors.Failed."""
+    for number, line in enumerate(text.splitlines(), 1):
+        if line.strip() not in ("", "---") and not line.lstrip().startswith("#"):   # as in YAML
+            match = re.fullmatch(r"\s*([a-z0-9_.@/\\-]+):\s*(.*?)\s*", line, re.IGNORECASE)
+            if match is None:
+                raise errors.Failed(f"line {number} of {title} is not 'name: answer'",
+                                    remedy="correct it")
+            yield number, match[1], match[2]

@@ -15,5 +15,6 @@ devices             a fencing device, and what its agent needs to know
 model               the pair, as the questions describe it and as it is read from the cluster
 render              the cluster's configuration for it, as XML
 observation         what a running site shows; messages has the part about mail
+watching            the settings of the timer that probes the mail's path and sends alerts
 node                commands on either node
 """

@@ -27,6 +27,12 @@ VISIT = "mailha drill --visit"
 RECORD = "mailha why --record"
 """And for what Pacemaker has kept of the past, for `mailha why` there."""
 
+STATUS, PROBE = "mailha status --json --here", "mailha status --json --here --probe"
+"""And for the state of the mail, with the last probe or a new one, for `mailha status` there."""
+
+QUESTIONS = (FACTS, VISIT, RECORD, STATUS, PROBE)
+"""All commands that the key of config-sync may run."""
+
 PROGRAM = "/usr/bin/ssh"
 USER = "root"
 

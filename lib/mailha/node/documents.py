@@ -1,0 +1,67 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Dataclasses as JSON: records in files, and answers of another node.
+
+A later release may add members, so those that a class does not have are ignored.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import os
+import sys
+import typing
+from typing import Any, TypeVar
+
+from mailha import errors
+from mailha.node.machine import Machine
+
+T = TypeVar("T")
+
+_PLAIN: dict[type[Any], tuple[type[Any], ...]] = {
+    str: (str,), bool: (bool,), int: (int,), float: (int, float)}
+
+
+def load(kind: type[T], members: Any) -> T:
+    """Return an instance of a dataclass from what json.loads() has made. Raises TypeError."""
+    result: T = _convert(kind, members)
+    return result
+
+
+def read(machine: Machine, path: str, kind: type[T]) -> T | None:
+    """Return the record in a file; None if it is missing or damaged."""
+    try:
+        return load(kind, json.loads(machine.files.read(path)))
+    except (OSError, errors.Failed, ValueError, TypeError):
+        return None
+
+
+def write(machine: Machine, path: str, record: Any) -> None:
+    """Write a record that only root can read. Raises errors.Failed."""
+    machine.files.make_directory(os.path.dirname(path))
+    machine.files.write_atomic(path, json.dumps(dataclasses.asdict(record)).encode(), 0o600)
+
+
+def _convert(kind: Any, value: Any) -> Any:
+    container, arguments = typing.get_origin(kind), typing.get_args(kind)
+    if container is typing.Union:
+        return None if value is None else _convert(arguments[0], value)
+    if container is list and isinstance(value, list):
+        return [_convert(arguments[0], item) for item in value]
+    if container is dict and isinstance(value, dict):
+        return {name: _convert(arguments[1], item) for name, item in value.items()}
+    if isinstance(kind, type) and dataclasses.is_dataclass(kind) and isinstance(value, dict):
+        return kind(**{member.name: _convert(_type_of(kind, member.name), value[member.name])
+                       for member in dataclasses.fields(kind) if member.name in value})
+    if isinstance(value, _PLAIN.get(kind, ())):
+        return value
+    raise TypeError(f"{value!r} is no {kind}")
+
+
+def _type_of(kind: type[Any], name: str) -> Any:
+    """Return the type of a member. typing.get_type_hints() fails for "X | None" in Python 3.9."""
+    owner = next(base for base in kind.__mro__ if name in getattr(base, "__annotations__", {}))
+    text, optional, _ = owner.__annotations__[name].partition(" | None")
+    plain = typing.get_type_hints(type("Holder", (), {"__annotations__": {name: text}}),
+                                  vars(sys.modules[owner.__module__]))[name]
+    return typing.Optional[plain] if optional else plain

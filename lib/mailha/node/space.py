@@ -1,0 +1,69 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""How full file systems are."""
+
+from __future__ import annotations
+
+import json
+import math
+import os
+from dataclasses import asdict, dataclass
+from typing import Sequence
+
+from mailha.node import paths
+from mailha.node.machine import Machine
+
+
+@dataclass
+class Space:
+    """A file system, in bytes and inodes. free: without what is reserved for root.
+
+    percent: as df(1) shows it, for bytes or inodes, whichever is fuller. inodes: 0 if the file
+    system has no fixed number of them.
+    """
+
+    path: str
+    used: int
+    free: int
+    inodes: int
+    free_inodes: int
+    percent: int
+
+    @property
+    def lacks_inodes(self) -> bool:
+        """True if the inodes are fuller than the blocks."""
+        return self.percent > _percent(self.used, self.free)
+
+
+def measure(machine: Machine, directories: Sequence[str], timeout: float) -> list[Space]:
+    """Return the file systems of some directories, each once and by its first directory.
+
+    Raises mailha.node.paths.DiskSilent and ChildFailed.
+    """
+    def measure_all() -> bytes:
+        spaces: dict[int, Space] = {}
+        for directory in directories:
+            if os.path.isdir(machine.root + directory):
+                spaces.setdefault(os.stat(machine.root + directory).st_dev,
+                                  _of(directory, os.statvfs(machine.root + directory)))
+        return json.dumps([asdict(space) for space in spaces.values()]).encode()
+
+    return [Space(**members) for members in json.loads(
+        paths.touch(machine, ", ".join(directories), measure_all, timeout))]
+
+
+def size(count: int) -> str:
+    """Return bytes as people read them, such as "20 MiB" or "1.5 TiB"."""
+    power = 4 if count >= 1 << 40 else 3 if count >= 1 << 30 else 2
+    value = count / 1024 ** power
+    return f"{value:.{int(power > 2 and value < 10)}f} {'MGT'[power - 2]}iB"
+
+
+def _of(directory: str, numbers: os.statvfs_result) -> Space:
+    used = (numbers.f_blocks - numbers.f_bfree) * numbers.f_frsize
+    free = numbers.f_bavail * numbers.f_frsize
+    return Space(directory, used, free, numbers.f_files, numbers.f_favail, max(
+        _percent(used, free), _percent(numbers.f_files - numbers.f_ffree, numbers.f_favail)))
+
+
+def _percent(used: int, free: int) -> int:
+    return math.ceil(100 * used / (used + free)) if used + free else 0
