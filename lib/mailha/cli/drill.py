@@ -18,10 +18,10 @@ from mailha.cli.terminal import Negative, Terminal
 from mailha.cluster import cib, pacemaker
 from mailha.drill import failover, letters, report, visit
 from mailha.drill.failover import Event
-from mailha.drill.mail import (REFUSED, DrillAccount, DrillMailbox, DrillSender, Imap,
-                               takes_letters)
+from mailha.drill.mail import DrillAccount, DrillMailbox, DrillSender, Imap, takes_letters
 from mailha.drill.reasons import Reasons
 from mailha.drill.report import DrillReport
+from mailha.flow.clients import REFUSED
 from mailha.node import typed
 from mailha.node.machine import Machine
 

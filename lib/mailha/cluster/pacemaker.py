@@ -99,7 +99,8 @@ class Status:
     stop at this moment. starting: for how many seconds a start has been under way, by resource.
     unmanaged: resources that Pacemaker leaves alone. worn_out: resources that have failed on a node
     as often as they may, and are not started there. fenced: the nodes that were switched off since
-    Pacemaker started, and when.
+    Pacemaker started, and when. lost: the nodes that are away and have not been fenced. started:
+    when a resource was last started on a node, in seconds since 1970.
     """
 
     def __init__(self, answer: Element) -> None:
@@ -108,6 +109,8 @@ class Status:
         self.nodes: list[str] = []
         self.watched: list[str] = []
         self.occupied: list[str] = []
+        self.lost = [node.get("name", "") for node in answer.findall("nodes/node")
+                     if _is(node, "unclean")]
         for node in answer.findall("nodes/node"):
             name = node.get("name", "")
             self.nodes.append(name)
@@ -140,6 +143,12 @@ class Status:
             if resource.get("managed") == "false":
                 self.unmanaged.append(name)
         self.starting = _starting(answer)
+        self.started = {
+            (resource.get("id", ""), node.get("name", "")): moment
+            for node in answer.findall("node_history/node")
+            for resource in node.findall("resource_history")
+            for start in resource.findall("operation_history[@task='start'][@rc='0']")
+            for moment in [_moment(start.get("last-rc-change", ""))] if moment}
         self.worn_out = [
             (each.get("id", ""), node.get("name", ""))
             for node in answer.findall("node_history/node")

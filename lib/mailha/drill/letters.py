@@ -9,8 +9,9 @@ import re
 from typing import Callable, Sequence
 
 from mailha import errors
-from mailha.drill.mail import REFUSED, DrillMailbox, DrillSender, Smtp, is_put_off, words
+from mailha.drill.mail import DrillMailbox, DrillSender, Smtp, is_put_off
 from mailha.drill.reasons import Reasons
+from mailha.flow.clients import REFUSED, reply_of
 from mailha.node.machine import Machine
 from mailha.site import messages
 
@@ -80,7 +81,7 @@ def missing(machine: Machine, mailbox: DrillMailbox, taken: Sequence[str],
         try:
             mailbox.look(everywhere=everywhere)
         except REFUSED as error:
-            refusal = words(error)
+            refusal = reply_of(error)
         lost = set(taken) - mailbox.found
         waiting = any("smtp" in word for word in lost)
         is_over = machine.clock.monotonic() > deadline

@@ -12,21 +12,18 @@ import contextlib
 import imaplib
 import re
 import smtplib
-import ssl
 import threading
 import time
 from email.utils import formatdate
-from typing import Iterator, NamedTuple
+from typing import NamedTuple
+
+from mailha.flow import clients
+from mailha.flow.clients import REFUSED, SMTP_PORT, reply_of
 
 TIMEOUT = 5.0
 """Seconds for each answer. A dead node gives none, and the next try is for the new one."""
 
 PAUSE = 0.5
-
-SMTP_PORT, IMAPS_PORT = 25, 993
-
-REFUSED = (imaplib.IMAP4.error, OSError)
-"""What a server that is away or refuses something raises; smtplib's errors are among the second."""
 
 
 class DrillAccount(NamedTuple):
@@ -96,7 +93,7 @@ class Smtp(Way):
         with smtplib.SMTP(self.account.server, SMTP_PORT, timeout=TIMEOUT) as server:
             server.ehlo()
             if server.has_extn("starttls"):
-                server.starttls(context=_encryption())
+                server.starttls(context=clients.encryption())
             server.sendmail("", [to], letter.encode())
 
     def place(self) -> str:
@@ -136,7 +133,7 @@ class DrillSender:
         try:
             self.way.deliver(f"drill {self.way.account.mark} {word}")
         except REFUSED as error:
-            self.refusal = words(error)
+            self.refusal = reply_of(error)
             raise
         self.taken.append((word, time.time()))
         self.refusal = ""
@@ -169,7 +166,7 @@ class DrillMailbox:
         everywhere: in all folders, not only in the inbox.
         """
         client = log_in(self.account)
-        for folder in _folders(client) if everywhere else [b"INBOX"]:
+        for folder in clients.folders(client) if everywhere else [b"INBOX"]:
             if client.select(folder.decode("ascii", "replace"))[0] == "OK":
                 self._collect(client)
         client.logout()
@@ -189,27 +186,9 @@ class DrillMailbox:
 
 
 def log_in(account: DrillAccount) -> imaplib.IMAP4:
-    """Return a connection that has logged in as mail clients do, encrypted where the server can.
-
-    Raises one of REFUSED.
-    """
-    client: imaplib.IMAP4
-    if account.port == IMAPS_PORT:
-        client = imaplib.IMAP4_SSL(account.server, account.port, ssl_context=_encryption(),
-                                   timeout=TIMEOUT)
-    else:
-        client = imaplib.IMAP4(account.server, account.port, timeout=TIMEOUT)
-        if "STARTTLS" in client.capabilities:
-            client.starttls(_encryption())
-    if "AUTH=PLAIN" in client.capabilities:
-        # LOGIN has no letters but those of ASCII.
-        secret = f"\0{account.name}\0{account.password}".encode("utf-8", "surrogateescape")
-        client.authenticate("PLAIN", lambda _: secret)
-    elif (account.name + account.password).isascii():
-        client.login(account.name, account.password)
-    else:
-        raise imaplib.IMAP4.error("the server offers no AUTH=PLAIN, and without it only ASCII "
-                                  "letters can be in account and password")
+    """Return a connection that has logged in. Raises one of REFUSED."""
+    client = clients.connect(account.server, account.port, TIMEOUT)
+    clients.log_in(client, account.name, account.password)
     return client
 
 
@@ -224,43 +203,6 @@ def takes_letters(server: str) -> bool:
     return True
 
 
-def words(error: Exception) -> str:
-    """Return what a server has said, or why there was no answer."""
-    if isinstance(error, smtplib.SMTPRecipientsRefused):
-        code, said = next(iter(error.recipients.values()))
-        return f"{code} {_text(said)}"
-    if isinstance(error, smtplib.SMTPResponseException):
-        return f"{error.smtp_code} {_text(error.smtp_error)}"
-    if isinstance(error, OSError) and error.strerror:
-        return error.strerror
-    return _text(error.args[0] if error.args else type(error).__name__)
-
-
 def is_put_off(refusal: str) -> bool:
     """Tell whether a server only wants a letter later, as greylisting does."""
     return re.match(r"4\d\d ", refusal) is not None
-
-
-def _folders(client: imaplib.IMAP4) -> Iterator[bytes]:
-    """Yield the names of all folders, as the server quotes them."""
-    for line in client.list()[1]:
-        match = re.search(rb'\) (?:"[^"]*"|NIL) (.+)$', line) if isinstance(line, bytes) else None
-        if match:
-            yield match[1]
-
-
-def _encryption() -> ssl.SSLContext:
-    """Return how to encrypt.
-
-    The certificate is of the name that users know, and this is an address of the cluster.
-    """
-    context = ssl.create_default_context()
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE
-    return context
-
-
-def _text(said: object) -> str:
-    """Return what was said in one line; both libraries pass it on in bytes."""
-    text = said.decode("utf-8", "replace") if isinstance(said, bytes) else str(said)
-    return " ".join(text.split())

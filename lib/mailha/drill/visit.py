@@ -13,7 +13,8 @@ import uuid
 from typing import NamedTuple
 
 from mailha import errors
-from mailha.drill.mail import REFUSED, DrillAccount, DrillSender, Imap, Smtp, is_put_off
+from mailha.drill.mail import DrillAccount, DrillSender, Imap, Smtp, is_put_off
+from mailha.flow.clients import REFUSED
 from mailha.node.machine import Machine
 from mailha.sync import ssh
 

@@ -6,6 +6,7 @@ smtp        a dialogue up to RCPT at the floating address
 postfix     the filters, policy services, LMTP servers and lookup tables that Postfix depends on
 queue       local mail that waits
 mailbox     a login, and a whole message to the test mailbox
+clients     IMAP and SMTP as the site's clients speak them
 result      what was found
 
 A probe restarts nothing, and touches no mailbox but the test mailbox.

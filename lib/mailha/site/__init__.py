@@ -13,6 +13,7 @@ services_agent      ocf:mailha:site-services
 guarding            the guards of all their units
 devices             a fencing device, and what its agent needs to know
 model               the pair, as the questions describe it and as it is read from the cluster
+service             the mail service of any cluster: its address, disks and active node
 render              the cluster's configuration for it, as XML
 observation         what a running site shows; messages has the part about mail
 watching            the settings of the timer that probes the mail's path and sends alerts

@@ -155,9 +155,7 @@ def of_configuration(running: Cib, listed: Contents) -> Site:
                             "and its address", remedy="change it with crm or pcs")
     product, names = of_resource(server), [resource.identifier for resource in members]
     database = next(filter(MARIADB.runs, members), None)
-    mta = next((resource for resource in every(running) if POSTFIX.runs(resource)
-                or resource.type == "postfix"
-                or resource.agent == SERVICES_AGENT and resource.value("part") == MTA), None)
+    mta = next(filter(is_mta, every(running)), None)
     return Site(
         product.name if product else "the mail server", nodes, "", _primitive(addresses[0]),
         _volumes(mounts, listed),
@@ -175,6 +173,12 @@ def of_configuration(running: Cib, listed: Contents) -> Site:
         contents=listed,
         address_last=addresses[0].containers == server.containers
         and names.index(addresses[0].identifier) > names.index(server.identifier))
+
+
+def is_mta(resource: Resource) -> bool:
+    """Return whether a resource runs the program that accepts mail."""
+    return POSTFIX.runs(resource) or resource.type == "postfix" \
+        or resource.agent == SERVICES_AGENT and resource.value("part") == MTA
 
 
 def backing_disks(resource_file: str) -> dict[str, list[str]]:

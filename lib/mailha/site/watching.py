@@ -17,6 +17,12 @@ from mailha.node.machine import Machine
 FILE = "/etc/mailha/watch.conf"
 MODE = 0o600
 
+RUN_DIRECTORY = "/run/mailha/watch"
+"""What the timer has found. It is in memory, so a full disk stops no alert."""
+
+STATE_DIRECTORY = "/var/lib/mailha/watch"
+"""What the timer keeps across a boot."""
+
 TIMER = "mailha-watch.timer"
 LINK = f"/etc/systemd/system/timers.target.wants/{TIMER}"
 """Exists if the timer is enabled."""

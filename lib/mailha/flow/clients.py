@@ -1,0 +1,76 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""IMAP and SMTP as the clients of a site speak them, for the probe and for a drill."""
+
+from __future__ import annotations
+
+import imaplib
+import re
+import smtplib
+import ssl
+from typing import Iterator
+
+SMTP_PORT, IMAP_PORT, IMAPS_PORT = 25, 143, 993
+
+REFUSED = (imaplib.IMAP4.error, OSError)
+"""What a server raises that is down or refuses a command. smtplib's errors are OSErrors."""
+
+
+def connect(server: str, port: int, timeout: float) -> imaplib.IMAP4:
+    """Return an IMAP connection, encrypted if the server offers it. Raises one of REFUSED."""
+    if port == IMAPS_PORT:
+        return imaplib.IMAP4_SSL(server, port, ssl_context=encryption(), timeout=timeout)
+    client = imaplib.IMAP4(server, port, timeout=timeout)
+    if "STARTTLS" in client.capabilities:
+        client.starttls(encryption())
+    return client
+
+
+def log_in(client: imaplib.IMAP4, name: str, password: str) -> None:
+    """Log in as mail clients do. Raises one of REFUSED."""
+    if "AUTH=PLAIN" in client.capabilities:
+        # LOGIN allows only ASCII.
+        secret = f"\0{name}\0{password}".encode("utf-8", "surrogateescape")
+        client.authenticate("PLAIN", lambda _: secret)
+    elif (name + password).isascii():
+        client.login(name, password)
+    else:
+        raise imaplib.IMAP4.error("the server offers no AUTH=PLAIN, and without it only ASCII "
+                                  "letters can be in account and password")
+
+
+def folders(client: imaplib.IMAP4) -> Iterator[bytes]:
+    """Yield the names of all folders, as the server quotes them."""
+    for line in client.list()[1]:
+        match = re.search(rb'\) (?:"[^"]*"|NIL) (.+)$', line) if isinstance(line, bytes) else None
+        if match:
+            yield match[1]
+
+
+def reply_of(error: Exception) -> str:
+    """Return what a server has said, or why there was no answer."""
+    if isinstance(error, smtplib.SMTPRecipientsRefused):
+        code, said = next(iter(error.recipients.values()))
+        return f"{code} {text_of(said)}"
+    if isinstance(error, smtplib.SMTPResponseException):
+        return f"{error.smtp_code} {text_of(error.smtp_error)}"
+    if isinstance(error, OSError) and error.strerror:
+        return error.strerror
+    return text_of(error.args[0] if error.args else type(error).__name__)
+
+
+def encryption() -> ssl.SSLContext:
+    """Return a TLS context that accepts any certificate.
+
+    The certificate is for the name that users know, and the client connects to the cluster's own
+    address.
+    """
+    context = ssl.create_default_context()
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    return context
+
+
+def text_of(reply: object) -> str:
+    """Return a reply on one line; both libraries pass it on in bytes."""
+    text = reply.decode("utf-8", "replace") if isinstance(reply, bytes) else str(reply)
+    return " ".join(text.split())

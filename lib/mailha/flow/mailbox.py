@@ -1,0 +1,161 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The test mailbox: a login, and a whole message through all filters, which is then deleted."""
+
+from __future__ import annotations
+
+import contextlib
+import imaplib
+import re
+import secrets
+from email.utils import formatdate
+from typing import Sequence
+
+from mailha import errors
+from mailha.flow import clients, queue, smtp
+from mailha.flow.clients import IMAP_PORT, IMAPS_PORT, REFUSED, reply_of
+from mailha.flow.postfix import Instance
+from mailha.flow.queue import NO_OUTAGE, Waiting
+from mailha.flow.result import CRITICAL, MESSAGE, OK, UNKNOWN, WARNING, Outcome, duration
+from mailha.node.machine import Machine
+
+SUBJECT = "mailha-probe"
+"""How the subject of each test message begins. No other message is deleted."""
+
+TIMEOUT = 15.0
+"""Seconds for each reply of the IMAP server."""
+
+ARRIVAL = 8.0
+"""Seconds to wait for the message. The next probe finds one that takes longer."""
+
+_OUT_OF_ORDER = re.compile(r"UNAVAILABLE|SERVERBUG|temporar|internal|generic failure|\bBAD\b",
+                           re.IGNORECASE)
+
+
+class PasswordRefused(errors.Failed):
+    """The server has answered a login as it answers a wrong password."""
+
+
+def log_in(address: str, user: str, password: str) -> imaplib.IMAP4:
+    """Return a session at port 143, or else 993. Raises PasswordRefused and one of REFUSED."""
+    try:
+        client = clients.connect(address, IMAP_PORT, TIMEOUT)
+    except ConnectionRefusedError:
+        client = clients.connect(address, IMAPS_PORT, TIMEOUT)
+    try:
+        clients.log_in(client, user, password)
+    except imaplib.IMAP4.error as error:
+        close(client)
+        if isinstance(error, imaplib.IMAP4.abort) or _OUT_OF_ORDER.search(reply_of(error)):
+            raise
+        raise PasswordRefused(reply_of(error)) from None
+    return client
+
+
+def close(client: imaplib.IMAP4) -> None:
+    """Log out."""
+    with contextlib.suppress(*REFUSED):
+        client.logout()
+
+
+class RoundTrip:
+    """A message to the test mailbox. instances: those of Postfix, none with another MTA."""
+
+    def __init__(self, machine: Machine, instances: Sequence[Instance], client: imaplib.IMAP4,
+                 recipient: str) -> None:
+        self._machine = machine
+        self._instances = instances
+        self._client = client
+        self._recipient = recipient
+
+    def run(self, session: smtp.Session) -> Outcome:
+        """Send a message after the session's RCPT, and wait for it. Raises one of REFUSED."""
+        is_late = self._collect("INBOX")
+        if not self._retry():
+            try:
+                reply = session.send(self._text())
+            except OSError as error:
+                return self._outcome(CRITICAL, f"gets no reply ({reply_of(error)})")
+            if not reply.startswith("2"):
+                return self._outcome(CRITICAL if smtp.is_outage(reply) else UNKNOWN
+                                     if reply.startswith("4") else WARNING, f"gets '{reply}'")
+        # A filter may have sorted it into another folder.
+        if self._arrives() or is_late or any([self._collect(name.decode("ascii", "replace"))
+                                              for name in clients.folders(self._client)]):
+            return self._outcome(OK, "arrives")
+        return self._explain()
+
+    def _text(self) -> str:
+        mark = f"{SUBJECT}-{secrets.token_hex(8)}"
+        return (f"From: <{self._recipient}>\r\nTo: <{self._recipient}>\r\nSubject: {mark}\r\n"
+                f"Date: {formatdate()}\r\nAuto-Submitted: auto-generated\r\n"
+                f"Message-ID: <{mark}@{self._recipient.rpartition('@')[2]}>\r\n\r\n"
+                "This message tests whether mail is delivered. It is deleted on arrival.\r\n")
+
+    def _arrives(self) -> bool:
+        clock = self._machine.clock
+        deadline, pause = clock.monotonic() + ARRIVAL, 0.25
+        while not self._collect("INBOX"):
+            if clock.monotonic() >= deadline:
+                return False
+            clock.sleep(pause)
+            pause = min(2 * pause, 2.0)
+        return True
+
+    def _collect(self, folder: str) -> bool:
+        """Delete the test messages in a folder, and return whether there were new ones."""
+        client = self._client
+        answer, reply = client.select(folder)
+        if answer != "OK" and folder == "INBOX":
+            raise imaplib.IMAP4.error(reply[-1])
+        if answer != "OK":
+            return False
+        ours = set((client.search(None, "HEADER", "Subject", SUBJECT)[1][0] or b"").split())
+        deleted = set((client.search(None, "DELETED")[1][0] or b"").split()) if ours else set()
+        for number in sorted(ours - deleted):
+            client.store(number.decode(), "+FLAGS", "\\Deleted")
+        # EXPUNGE would also remove what a user has marked, and may want back.
+        if ours and deleted <= ours:
+            client.expunge()
+        return bool(ours - deleted)
+
+    def _waiting(self) -> list[tuple[Instance, Waiting]]:
+        """Return the test messages in the queues. An alias may have changed their domain."""
+        user = self._recipient.lower().partition("@")[0]
+        waiting = []
+        for instance in self._instances:
+            with contextlib.suppress(errors.Failed):
+                waiting += [(instance, mail) for mail in queue.read(self._machine, instance)
+                            if mail.sender == "MAILER-DAEMON"
+                            and mail.recipient.partition("@")[0] == user]
+        return waiting
+
+    def _retry(self) -> bool:
+        """Let Postfix retry an earlier test message, so that an outage fills no queue with them.
+
+        Returns whether one waits. One on hold does not count, unless there are many.
+        """
+        waiting = self._waiting()
+        for instance, mail in waiting[:1]:
+            if mail.queue == "deferred":
+                with contextlib.suppress(errors.Failed):
+                    self._machine.children.run(instance.command("postqueue", "-i", mail.identifier),
+                                               timeout=TIMEOUT)
+        return any(mail.queue != "hold" for _, mail in waiting) or len(waiting) >= 10
+
+    def _explain(self) -> Outcome:
+        """Return why no test message has arrived."""
+        mail = next((mail for _, mail in self._waiting()), None)
+        if mail is None:
+            return self._outcome(WARNING, "is accepted, and does not arrive")
+        if mail.queue == "hold":
+            return self._outcome(UNKNOWN, "is on hold")
+        if mail.reason:
+            return self._outcome(UNKNOWN if NO_OUTAGE.search(mail.reason) else CRITICAL,
+                                 f"is deferred ({mail.reason})")
+        age = self._machine.clock.wall() - mail.arrived
+        return self._outcome(CRITICAL if age > queue.UNTRIED else UNKNOWN,
+                             f"has waited in the queue for {duration(age)}")
+
+    def _outcome(self, state: str, text: str) -> Outcome:
+        return Outcome(MESSAGE, self._recipient, state, f"a test message {text}",
+                       smtp.LOG if state in (CRITICAL, WARNING) else "")

@@ -1,0 +1,214 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""One probe of the whole path. It runs on the active node."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import imaplib
+import json
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import asdict
+from typing import Sequence
+
+from mailha import errors
+from mailha.flow import mailbox, postfix, queue, result, smtp
+from mailha.flow.clients import REFUSED, SMTP_PORT, reply_of
+from mailha.flow.postfix import Instance
+from mailha.flow.result import (CRITICAL, LOGIN, MESSAGE, OK, QUEUE, SMTP, TABLE, UNKNOWN, WARNING,
+                                Outcome, ProbeResult)
+from mailha.node import documents
+from mailha.node.commands import ChildTimedOut
+from mailha.node.machine import Machine
+from mailha.postfix import listeners
+from mailha.site import watching
+from mailha.site.service import MailService
+from mailha.site.watching import WatchSettings
+
+LIMIT = 55.0
+"""Seconds for a whole probe, so that it ends before the next one is due."""
+
+REPEAT = 3600.0
+"""Seconds until a refused password or recipient is tried again. fail2ban counts both; and a dead
+user database looks like a wrong password, so the probe must notice when it is back."""
+
+LOCK = f"{result.FILE}.lock"
+
+_POSTFIX_AT_BOOT = "/etc/systemd/system/multi-user.target.wants/postfix.service"
+
+
+def run(machine: Machine, service: MailService, settings: WatchSettings, *,
+        by_hand: bool = False) -> ProbeResult:
+    """Probe, record the result and return it. Raises errors.Failed.
+
+    by_hand: also try what the server has refused in the last hour.
+    """
+    machine.files.make_directory(watching.RUN_DIRECTORY)
+    deadline = machine.clock.monotonic() + LIMIT + 5
+    while (lock := machine.files.lock(LOCK)) is None:
+        if machine.clock.monotonic() > deadline:
+            raise errors.Failed("another probe does not end",
+                                remedy="'systemctl status mailha-watch' shows it")
+        machine.clock.sleep(0.2)
+    try:
+        last = result.read(machine) or ProbeResult(0.0)
+        probe = _Probe(machine, service, settings, {
+            name: time for name, time in last.refused.items()
+            if not by_hand and abs(machine.clock.wall() - time) < REPEAT})
+        try:
+            # In a child: a socket on a disk that hangs would stop this process, and its alert.
+            done = documents.load(ProbeResult, json.loads(
+                machine.children.bounded(probe.run, timeout=LIMIT)))
+        except ChildTimedOut:
+            done = ProbeResult(machine.clock.wall(), [Outcome(
+                SMTP, f"{service.address}:{SMTP_PORT}", CRITICAL,
+                f"the probe did not end within {LIMIT:g} s",
+                "look for a disk or a server that hangs: 'ps -eo pid,stat,wchan,args'")],
+                refused=last.refused)
+        done.count_failures(last)
+        documents.write(machine, result.FILE, done)
+        return done
+    finally:
+        lock.release()
+
+
+class _Probe:
+    """The tests of one probe. refused: see ProbeResult."""
+
+    def __init__(self, machine: Machine, service: MailService, settings: WatchSettings,
+                 refused: dict[str, float]) -> None:
+        self._machine = machine
+        self._service = service
+        self._settings = settings
+        self._result = ProbeResult(0.0, refused=refused)
+
+    def run(self) -> bytes:
+        """Return the result as JSON."""
+        machine, tests = self._machine, self._result.tests
+        try:
+            instances = postfix.instances(machine)
+        except errors.Failed as error:
+            instances = []
+            tests.append(Outcome(TABLE, "main.cf", WARNING, "Postfix's configuration cannot be "
+                                 f"read ({error.reason})", "'postfix check' shows the error"))
+        with ThreadPoolExecutor(8) as executor:
+            as_client = executor.submit(self._as_client, instances)
+            waiting = executor.submit(self._queue, instances)
+            dependencies = [executor.submit(test) for instance in instances
+                            for test in postfix.tests(machine, instance)]
+        outcomes = [*as_client.result(), *(test.result() for test in dependencies),
+                    waiting.result()]
+        tests += {(outcome.kind, outcome.target): outcome for outcome in outcomes}.values()
+        for outcome in tests:
+            outcome.text = errors.plain(outcome.text)
+        self._result.time = machine.clock.wall()
+        return json.dumps(asdict(self._result)).encode()
+
+    def _queue(self, instances: Sequence[Instance]) -> Outcome:
+        if not instances:
+            return Outcome(QUEUE, "", UNKNOWN, "only the queue of a running Postfix is read")
+        try:
+            waiting = [mail for instance in instances for mail in queue.local(
+                self._machine, instance, queue.read(self._machine, instance))]
+        except errors.Failed as error:
+            return Outcome(QUEUE, "", UNKNOWN, error.reason)
+        now = self._machine.clock.wall()
+        self._result.queue_age = max([0.0, *(now - mail.arrived for mail in waiting)])
+        return queue.judge(instances[0].settings, waiting, now)
+
+    def _as_client(self, instances: Sequence[Instance]) -> list[Outcome]:
+        """Return what the clients of the site would see: SMTP, a login, a message."""
+        address, recipient = self._service.address, self._settings.test_mailbox
+        if not address:
+            return [Outcome(kind, "", UNKNOWN, "the cluster has no floating address")
+                    for kind in (SMTP, LOGIN, MESSAGE)]
+        with contextlib.ExitStack() as stack:
+            login, client = self._log_in()
+            if client:
+                stack.callback(mailbox.close, client)
+            session = stack.enter_context(contextlib.closing(smtp.Session(address)))
+            offered = self._offer(session, instances)
+            message = Outcome(MESSAGE, recipient, UNKNOWN, "no test message was sent" if recipient
+                              else "there is no test mailbox")
+            if recipient and self._is_refused(recipient):
+                message = Outcome(MESSAGE, recipient, WARNING, f"{address} refuses mail for the "
+                                  f"test mailbox {recipient}", self._correct("test-mailbox"))
+            elif client and session.takes_message:
+                try:
+                    message = mailbox.RoundTrip(self._machine, instances, client,
+                                                recipient).run(session)
+                except REFUSED as error:
+                    login = Outcome(LOGIN, login.target, CRITICAL, "the test mailbox cannot be "
+                                    f"read ({reply_of(error)})", smtp.LOG)
+        return [offered, login, message]
+
+    def _log_in(self) -> tuple[Outcome, imaplib.IMAP4 | None]:
+        settings = self._settings
+        user = settings.test_user or settings.test_mailbox
+        if not settings.test_mailbox or not settings.test_password:
+            return Outcome(LOGIN, "", UNKNOWN, "there is no test mailbox"), None
+        account = f"{user} {settings.test_password}"
+        try:
+            if not self._is_refused(account):
+                client = mailbox.log_in(self._service.address, user, settings.test_password)
+                return Outcome(LOGIN, user, OK, f"{user} can log in"), client
+        except mailbox.PasswordRefused:
+            self._refuse(account)
+        except REFUSED as error:
+            return Outcome(LOGIN, user, CRITICAL, f"{user} cannot log in ({reply_of(error)})",
+                           smtp.LOG), None
+        return Outcome(LOGIN, user, WARNING, f"the password of {user} is refused, so it has "
+                       "changed, or the user database is down",
+                       self._correct("test-password")), None
+
+    def _offer(self, session: smtp.Session, instances: Sequence[Instance]) -> Outcome:
+        """Offer mail for the test mailbox, or else for postmaster."""
+        place = f"{self._service.address}:{SMTP_PORT}"
+        if instances and instances[0].expects_proxy:
+            return Outcome(SMTP, place, UNKNOWN, f"{place} takes only connections of a proxy")
+        domains = [domain for instance in instances[:1]
+                   for name in ("virtual_mailbox_domains", "mydestination")
+                   for domain in postfix.words(instance.settings.get(name, ""))
+                   if "." in domain and not set(domain) & set(":/!")]
+        # Every server must accept "postmaster" alone, but Postfix then skips all lookups.
+        recipient = next((candidate for candidate in (
+            self._settings.test_mailbox, *(f"postmaster@{domain}" for domain in domains[:1]))
+            if candidate and not self._is_refused(candidate)), "postmaster")
+        try:
+            outcome = session.offer(recipient)
+        except ConnectionRefusedError:
+            if self._must_listen():
+                return Outcome(SMTP, place, CRITICAL, f"nothing listens at {place}", smtp.LOG)
+            return Outcome(SMTP, place, UNKNOWN, f"this site takes no mail at {place}")
+        if session.is_recipient_unknown and recipient != "postmaster":
+            self._refuse(recipient)
+            return session.offer("postmaster")
+        return outcome
+
+    def _must_listen(self) -> bool:
+        """Return whether port 25 is meant to be open. An MTA may serve only the machine itself."""
+        machine = self._machine
+        if any(listener.port == SMTP_PORT for listener in machine.sockets.listeners()):
+            return False
+        if not self._service.has_mta and not machine.files.exists(_POSTFIX_AT_BOOT):
+            return False
+        try:
+            return any(listening.port == SMTP_PORT
+                       for listening in listeners.read(machine, postfix.TIMEOUT))
+        except errors.Failed:
+            return self._service.has_mta        # it is no Postfix
+
+    def _is_refused(self, what: str) -> bool:
+        return _digest(what) in self._result.refused
+
+    def _refuse(self, what: str) -> None:
+        self._result.refused[_digest(what)] = self._machine.clock.wall()
+
+    @staticmethod
+    def _correct(setting: str) -> str:
+        return f"repair the account, or correct {setting} in {watching.FILE} on both nodes; " \
+            "then: mailha status --probe"
+
+
+def _digest(text: str) -> str:
+    return hashlib.sha256(text.encode("utf-8", "surrogateescape")).hexdigest()[:16]

@@ -1,0 +1,111 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""An SMTP session at the floating address, and what its replies mean."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import smtplib
+import socket
+import ssl
+
+from mailha.flow.clients import SMTP_PORT, encryption, reply_of, text_of
+from mailha.flow.queue import NO_OUTAGE
+from mailha.flow.result import CRITICAL, OK, SMTP, UNKNOWN, WARNING, Outcome
+
+TIMEOUT = 20.0
+"""Seconds for each reply. The server may wait for a resolver first."""
+
+LOG = "'journalctl -e' or the mail log shows the cause"
+
+_GREYLISTED = "451 4.7.1 Try again later"
+"""How Rspamd greylists. Postfix says "Service unavailable" if it cannot reach a milter."""
+
+
+def is_outage(reply: str) -> bool:
+    """Return whether a reply means that the server takes mail from no client."""
+    return re.match(r"421|451|452 (4\.3\.1|\D)", reply) is not None \
+        and reply != _GREYLISTED and not NO_OUTAGE.search(reply)
+
+
+class Session:
+    """One session with the null sender, which gets no bounce and no vacation reply."""
+
+    def __init__(self, address: str) -> None:
+        self._address = address
+        self._client = smtplib.SMTP(local_hostname=_own_name(address), timeout=TIMEOUT)
+        self._no_tls = ""
+        self.takes_message = False
+        self.is_recipient_unknown = False
+
+    def offer(self, recipient: str) -> Outcome:
+        """Go as far as RCPT; a second call repeats only that command.
+
+        Raises ConnectionRefusedError if nothing listens.
+        """
+        place = f"{self._address}:{SMTP_PORT}"
+        try:
+            command, reply = ("", "") if self._client.sock else self._begin()
+            if not command:
+                command, reply = "RCPT", _line(*self._client.rcpt(recipient))
+        except ConnectionRefusedError:
+            raise
+        except ssl.SSLError as error:
+            return Outcome(SMTP, place, WARNING, f"STARTTLS fails at {place} ({error.reason})", LOG)
+        except OSError as error:
+            return Outcome(SMTP, place, CRITICAL, f"{place} does not answer ({reply_of(error)})",
+                           LOG)
+        self.takes_message = command == "RCPT" and reply.startswith("2")
+        self.is_recipient_unknown = command == "RCPT" and reply.startswith("5") \
+            and not NO_OUTAGE.search(reply)
+        if is_outage(reply):
+            return Outcome(SMTP, place, CRITICAL, f"{place} answers '{reply}'", LOG)
+        if self._no_tls:
+            return Outcome(SMTP, place, WARNING, f"{place} answers STARTTLS with '{self._no_tls}'",
+                           LOG)
+        if self.takes_message:
+            return Outcome(SMTP, place, OK, f"{place} accepts mail for {recipient}")
+        return Outcome(SMTP, place, UNKNOWN, f"{place} answers the probe's {command} with "
+                       f"'{reply}'")
+
+    def send(self, message: str) -> str:
+        """Send the message after an accepted RCPT, and return the reply. Raises OSError."""
+        try:
+            return _line(*self._client.data(message))
+        except smtplib.SMTPDataError as error:
+            return reply_of(error)
+
+    def close(self) -> None:
+        """End with QUIT, so that the server logs no lost connection."""
+        with contextlib.suppress(OSError):
+            self._client.quit()
+        self._client.close()
+
+    def _begin(self) -> tuple[str, str]:
+        """Go as far as MAIL; return the refused command with its reply, or two empty texts."""
+        client = self._client
+        client._host = self._address        # type: ignore[attr-defined]  # starttls() needs it
+        reply = _line(*client.connect(self._address, SMTP_PORT))
+        if not reply.startswith("2"):
+            return "connection", reply
+        reply = _line(*client.ehlo())
+        if reply.startswith("2") and client.has_extn("starttls"):
+            try:
+                client.starttls(context=encryption())
+                reply = _line(*client.ehlo())
+            except smtplib.SMTPResponseException as error:
+                self._no_tls = reply_of(error)
+        if not reply.startswith("2"):
+            return "EHLO", reply
+        reply = _line(*client.mail(""))
+        return ("", "") if reply.startswith("2") else ("MAIL", reply)
+
+
+def _line(code: int, text: bytes) -> str:
+    return f"{code} {text_of(text)}"
+
+
+def _own_name(address: str) -> str:
+    """Return the name for EHLO. Servers refuse one without a domain, and DNS may be down."""
+    name = socket.gethostname()
+    return name if "." in name else f"[{'IPv6:' * (':' in address)}{address}]"

@@ -1,0 +1,62 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The mail service of any cluster, also of one that was made by hand."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from mailha.cluster.cib import Cib, Resource, every
+from mailha.cluster.constraints import on_same_node
+from mailha.cluster.disks import filesystems
+from mailha.cluster.pacemaker import Status
+from mailha.postfix.product import PRODUCT as POSTFIX
+from mailha.products import mail_servers, of_resource
+from mailha.site.model import ADDRESS, is_mta
+
+
+class MailService(NamedTuple):
+    """A mail server and what moves with it.
+
+    server: its resource. title: its name. members: the resources on the same node. address: the
+    floating address, "" if it has none. directories: where its disks are mounted. has_mta: whether
+    the cluster runs a program that accepts mail.
+    """
+
+    server: str
+    title: str
+    members: list[Resource]
+    address: str
+    directories: list[str]
+    has_mta: bool
+
+    def node(self, status: Status) -> str | None:
+        """Return the active node; None if the mail server runs on no node that is online."""
+        return min(status.places.get(self.server, set()).intersection(status.online), default=None)
+
+    def is_changing(self, status: Status) -> bool:
+        """Return whether one of its resources is starting or stopping."""
+        return any(member.identifier in status.changing for member in self.members)
+
+    def since(self, status: Status) -> float | None:
+        """Return when the mail came to the active node. A cleanup makes Pacemaker forget that."""
+        node = self.node(status) or ""
+        return min((status.started[member.identifier, node] for member in self.members
+                    if (member.identifier, node) in status.started), default=None)
+
+
+def find(cib: Cib) -> MailService | None:
+    """Return the mail service, None without one. Of several mail servers it is the last one."""
+    servers = mail_servers(cib)
+    if not servers:
+        return None
+    server, near = servers[-1], on_same_node(cib, servers[-1].identifier)
+    product = of_resource(server)
+    # A database may have an address of its own on the same node.
+    members = sorted((resource for resource in every(cib)
+                      if resource.identifier in near and not resource.is_cloned),
+                     key=lambda resource: resource.containers != server.containers)
+    return MailService(
+        server.identifier, product.name if product else "the mail server", members,
+        next((member.value("ip") for member in members if member.agent == ADDRESS), ""),
+        [disk.value("directory") for disk in filesystems(cib) if disk.identifier in near],
+        any(map(is_mta, members)) or product is not None and POSTFIX.name in product.contains)
