@@ -1,0 +1,427 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Deliver an alert by SMTP to a relay outside the cluster, and to a webhook.
+
+Neither path uses the local mail server, its queue, its disk or the floating address: an alert
+often reports that one of them has failed. Nothing is queued, so the caller sends the alert again.
+
+A password and the URL of a webhook are sent only over TLS with a verified certificate, and no
+error shows them.
+"""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import email.policy
+import email.utils
+import http.client
+import ipaddress
+import json
+import re
+import smtplib
+import socket
+import ssl
+import urllib.parse
+from dataclasses import dataclass
+from email.message import EmailMessage
+from typing import Callable, NamedTuple
+
+import mailha
+from mailha import errors
+from mailha.node.commands import ChildFailed, ChildTimedOut
+from mailha.node.machine import Machine
+from mailha.site.watching import FILE, WatchSettings
+
+TIMEOUT = 30.0
+"""Seconds for one path, from the DNS query to the last reply."""
+
+SILENCE = 15.0
+"""Seconds for one reply, and for a connection before the server's next address is tried."""
+
+SMTP_PORT, SUBMISSION_PORT, TLS_PORT = 25, 587, 465
+"""The default without a login, the default with one, and the port that begins with TLS."""
+
+LONGEST_QUOTE = 300
+"""Characters of a server's reply that an error shows."""
+
+_ADDRESS = re.compile(r"[\w!#$%&'*+/=^`{|}~-]+(\.[\w!#$%&'*+/=^`{|}~-]+)*@[\w-]+(\.[\w-]+)*",
+                      re.ASCII)
+_HOST_NAME = re.compile(r"([\w-]{1,63}\.)*[\w-]{1,63}\.?", re.ASCII)
+
+_PRIVATE_CA = ("use the host name that the certificate has; add a private CA on both nodes to "
+               "/usr/local/share/ca-certificates/NAME.crt and run 'update-ca-certificates' (RHEL: "
+               "/etc/pki/ca-trust/source/anchors, 'update-ca-trust'; SUSE: /etc/pki/trust/anchors)")
+
+
+@dataclass
+class Alert:
+    """One alert. state: ok, warning or critical. node: the node that sends it."""
+
+    subject: str
+    body: str
+    state: str
+    node: str
+
+
+class Attempt(NamedTuple):
+    """The result of one path.
+
+    path: "email" or "webhook". error: "" if all went well. An alert is accepted with an error if
+    the relay refused only some of the recipients.
+    """
+
+    path: str
+    accepted: bool
+    error: str
+
+
+def send(machine: Machine, settings: WatchSettings, alert: Alert) -> list[errors.Failed]:
+    """Send an alert by each configured path, and return an error for each path that failed.
+
+    Raises errors.Failed if no path accepted the alert.
+    """
+    results = attempt(machine, settings, alert)
+    if not any(result.accepted for result in results):
+        raise errors.Failed("; also, ".join(result.error for result in results))
+    return [errors.Failed(result.error) for result in results if result.error]
+
+
+def attempt(machine: Machine, settings: WatchSettings, alert: Alert) -> list[Attempt]:
+    """Send an alert by each configured path. Raises errors.Failed if none is configured."""
+    if not _paths(settings):
+        raise errors.Failed("no path for alerts is configured", remedy=(
+            f"run 'mailha setup', or set alert-to and alert-relay, or alert-webhook, in {FILE}"))
+    return [_attempt(machine, settings, alert, path) for path in _paths(settings)]
+
+
+def describe(settings: WatchSettings) -> str:
+    """Return where alerts go, without any secret; "" if no path can work."""
+    return ", and ".join(filter(None, (describe_path(settings, path) for path in _paths(settings))))
+
+
+def describe_path(settings: WatchSettings, path: str) -> str:
+    """Return where one path leads, as in "by webhook to HOST"; "" if its settings cannot work."""
+    try:
+        return _PATHS[path](settings).describe()
+    except errors.Failed:
+        return ""
+
+
+def problems(settings: WatchSettings) -> list[errors.Failed]:
+    """Return an error for each path whose settings cannot work. Does not use the network."""
+    failures = []
+    for path in _paths(settings):
+        try:
+            _PATHS[path](settings)
+        except errors.Failed as error:
+            failures.append(error)
+    return failures
+
+
+def _paths(settings: WatchSettings) -> list[str]:
+    """Return the names of the paths that have any setting."""
+    has_email = any((settings.alert_to, settings.alert_relay, settings.alert_user,
+                     settings.alert_password))
+    return [*(["email"] if has_email else []), *(["webhook"] if settings.alert_webhook else [])]
+
+
+def _attempt(machine: Machine, settings: WatchSettings, alert: Alert, name: str) -> Attempt:
+    """Send an alert by one path, in a child process: a DNS query has no timeout of its own."""
+    try:
+        path = _PATHS[name](settings)
+    except errors.Failed as error:
+        return Attempt(name, False, str(error))
+    try:
+        refused = machine.children.bounded(lambda: path.send(machine, alert).encode(),
+                                           timeout=TIMEOUT)
+    except ChildTimedOut:
+        return Attempt(name, False, f"{path.title} did not accept the alert within {TIMEOUT:g} s; "
+                                    "check the server, DNS and the firewall")
+    except ChildFailed as error:
+        return Attempt(name, False, str(error))
+    return Attempt(name, True, refused.decode())
+
+
+class _Relay:
+    """The path by email. Raises errors.Failed for settings that cannot work."""
+
+    def __init__(self, settings: WatchSettings) -> None:
+        self._recipients = settings.alert_to.replace(",", " ").split()
+        self._from = settings.alert_from
+        self._user, self._password = settings.alert_user, settings.alert_password
+        if not self._recipients:
+            raise _wrong("alert-to is not set", "name the email addresses that get alerts")
+        if not settings.alert_relay:
+            raise _wrong("alert-to is set, but alert-relay is not",
+                         "name a mail server outside the cluster")
+        for name, address in [*(("alert-to", recipient) for recipient in self._recipients),
+                              ("alert-from", self._from)]:
+            if address and not _ADDRESS.fullmatch(address):
+                raise _wrong(f"{name} has '{errors.plain(address)}', which is not an email address",
+                             "write user@example.com in ASCII, without a name")
+        if bool(self._user) != bool(self._password):
+            raise _wrong("only one of alert-user and alert-password is set", "set both or neither")
+        self._host, self._port = _host_and_port(settings.alert_relay,
+                                                SUBMISSION_PORT if self._user else SMTP_PORT)
+        self._name = settings.alert_relay
+        self._login = _base64(f"\0{self._user}\0{self._password}")
+        self.title = f"the relay {_endpoint(self._host, self._port)}"
+
+    def describe(self) -> str:
+        """Return where this path leads."""
+        return f"by email to {errors.listed(self._recipients)} through {self._name}"
+
+    def send(self, machine: Machine, alert: Alert) -> str:
+        """Send an alert, and return which recipients were refused. Raises errors.Failed."""
+        host_name = _qualified_name(machine, alert.node)
+        # Most relays accept only the address of the login as sender.
+        sender = self._from or (self._user if _ADDRESS.fullmatch(self._user) else
+                                f"mailha@{host_name}" if host_name else self._recipients[0])
+        try:
+            with contextlib.closing(self._connect(host_name)) as smtp:
+                if self._user:
+                    self._log_in(smtp)
+                refused = self._transfer(smtp, sender, self._message(machine, alert, sender))
+                with contextlib.suppress(OSError):
+                    smtp.putcmd("QUIT")     # the alert is accepted, whatever the reply is
+                return refused
+        except smtplib.SMTPResponseException as error:
+            raise self._refusal("the alert", (error.smtp_code, error.smtp_error),
+                                "check alert-relay and the relay's log") from None
+        except OSError as error:
+            raise _network_error(self.title, "alert-relay", error) from None
+
+    def _connect(self, host_name: str, use_starttls: bool = True) -> smtplib.SMTP:
+        """Return a session after EHLO, with TLS if the relay has it."""
+        context = ssl.create_default_context()
+        if not self._user:
+            context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        # With a local_hostname, smtplib does not ask DNS for the name of this node.
+        smtp = smtplib.SMTP_SSL(self._host, self._port, "-", timeout=SILENCE, context=context) \
+            if self._port == TLS_PORT else smtplib.SMTP(self._host, self._port, "-", SILENCE)
+        assert smtp.sock is not None
+        own = smtp.sock.getsockname()[0].partition("%")[0]
+        smtp.local_hostname = host_name or (f"[IPv6:{own}]" if ":" in own else f"[{own}]")
+        smtp.ehlo_or_helo_if_needed()
+        if self._port == TLS_PORT:
+            return smtp
+        if use_starttls and smtp.has_extn("starttls"):
+            try:
+                smtp.starttls(context=context)
+            except OSError:
+                smtp.close()
+                if self._user:
+                    raise
+                return self._connect(host_name, use_starttls=False)
+            smtp.ehlo_or_helo_if_needed()
+        elif self._user:
+            raise errors.Failed(f"{self.title} does not offer STARTTLS, so the password was not "
+                                "sent", remedy="name a port with TLS in alert-relay: 587 or 465")
+        return smtp
+
+    def _log_in(self, smtp: smtplib.SMTP) -> None:
+        """Log in. The login of smtplib accepts only ASCII."""
+        mechanisms = smtp.esmtp_features.get("auth", "").upper().split()
+        if "PLAIN" in mechanisms:
+            lines = [f"AUTH PLAIN {self._login}"]
+        elif "LOGIN" in mechanisms:
+            lines = ["AUTH LOGIN", _base64(self._user), _base64(self._password)]
+        else:
+            raise errors.Failed(f"{self.title} offers neither AUTH PLAIN nor AUTH LOGIN", remedy=(
+                "name its port for submission in alert-relay, or remove alert-user and "
+                "alert-password"))
+        for line in lines:
+            reply = smtp.docmd(line)
+            if reply[0] != 334:
+                break
+        if reply[0] != 235:
+            raise self._refusal(f"the login of {errors.plain(self._user)}", reply,
+                                "check alert-user and alert-password")
+
+    def _transfer(self, smtp: smtplib.SMTP, sender: str, message: bytes) -> str:
+        """Send a message, and return which recipients were refused."""
+        reply = smtp.mail(sender)
+        if reply[0] != 250:
+            raise self._refusal(f"the sender {sender}", reply,
+                                "set alert-from to an address that the relay accepts")
+        refusals = [(recipient, reply) for recipient in self._recipients
+                    if (reply := smtp.rcpt(recipient))[0] not in (250, 251)]
+        refused = "" if not refusals else str(self._refusal(
+            f"mail from {sender} to {errors.listed([recipient for recipient, _ in refusals])}",
+            refusals[0][1], "check alert-to and alert-from, and whether the relay needs a login"))
+        if len(refusals) == len(self._recipients):
+            raise errors.Failed(refused)
+        reply = smtp.data(message)
+        if reply[0] != 250:
+            raise self._refusal("the message", reply, "check alert-from and the relay's log")
+        return refused
+
+    def _message(self, machine: Machine, alert: Alert, sender: str) -> bytes:
+        """Return the alert as a message in 7 bits, which every relay accepts."""
+        message = EmailMessage(email.policy.SMTP)
+        message["From"] = email.utils.formataddr((header(f"mailha on {alert.node}"), sender))
+        message["To"] = ", ".join(self._recipients)
+        message["Subject"] = header(alert.subject)
+        message["Date"] = email.utils.formatdate(machine.clock.wall(), localtime=True)
+        message["Message-ID"] = email.utils.make_msgid("mailha", sender.partition("@")[2])
+        message["Auto-Submitted"] = "auto-generated"
+        message.set_content(_printable_lines(alert.body), cte="quoted-printable")
+        return bytes(message)
+
+    def _refusal(self, what: str, reply: tuple[int, bytes | str], remedy: str) -> errors.Failed:
+        code, text = reply
+        quote = _quote(text, [self._login, _base64(self._password), self._password])
+        if code < 0:
+            return errors.Failed(f"{self.title} does not answer in SMTP",
+                                 remedy="check the port in alert-relay")
+        return errors.Failed(f"{self.title} refused {what}: '{code} {quote}'", remedy=(
+            "the error is temporary: try again" if 400 <= code < 500 else remedy))
+
+
+class _Webhook:
+    """The path by HTTPS. Raises errors.Failed for a URL that cannot work."""
+
+    def __init__(self, settings: WatchSettings) -> None:
+        try:
+            url = urllib.parse.urlsplit(settings.alert_webhook)
+            self._host, self._port = url.hostname or "", 443 if url.port is None else url.port
+            is_valid = url.scheme == "https" and _is_host(self._host) and self._port > 0 \
+                and re.fullmatch(r"[!-~]+", settings.alert_webhook)
+        except ValueError:
+            is_valid = False
+        if not is_valid:
+            raise _wrong("alert-webhook is not an https URL",
+                         "write https://HOST[:PORT]/PATH, in ASCII and without blanks")
+        self._target = (url.path or "/") + (f"?{url.query}" if url.query else "")
+        self._headers = {"Content-Type": "application/json",
+                         "User-Agent": f"mailha/{mailha.__version__}"}
+        # An error page may repeat the URL or a part of it. A short part is a word like "api".
+        secrets = [part for part in (self._target[1:], url.path[1:], url.query) if len(part) > 2]
+        secrets += [part for part in re.split("[/?&=]", self._target) if len(part) > 5]
+        if url.username is not None:
+            login = _base64(urllib.parse.unquote(f"{url.username}:{url.password or ''}"))
+            self._headers["Authorization"] = f"Basic {login}"
+            secrets += [login, url.password or url.username]
+        self._secrets = secrets + [urllib.parse.unquote(secret) for secret in secrets]
+        self.title = f"the webhook at {_endpoint(self._host, self._port)}"
+
+    def describe(self) -> str:
+        """Return where this path leads."""
+        return f"by webhook to {self._host}"
+
+    def send(self, machine: Machine, alert: Alert) -> str:
+        """Post an alert, and return "". Raises errors.Failed."""
+        connection = http.client.HTTPSConnection(self._host, self._port, timeout=SILENCE,
+                                                 context=ssl.create_default_context())
+        try:
+            with contextlib.closing(connection):
+                connection.request("POST", self._target, _document(machine, alert), self._headers)
+                response = connection.getresponse()
+                if 200 <= response.status < 300:
+                    return ""
+                if 300 <= response.status < 400:
+                    raise errors.Failed(
+                        f"{self.title} answered with a redirect ({response.status}), which is not "
+                        "followed", remedy="put the final URL into alert-webhook")
+                quote = _quote(f"{response.reason} {response.read(8192).decode(errors='replace')}",
+                               self._secrets)
+        except OSError as error:
+            raise _network_error(self.title, "alert-webhook", error) from None
+        except http.client.HTTPException:
+            raise errors.Failed(f"{self.title} does not answer in HTTP",
+                                remedy="check alert-webhook") from None
+        raise errors.Failed(f"{self.title} refused the alert: '{response.status} {quote}'",
+                            remedy="check alert-webhook and the receiver's log")
+
+
+_PATHS: dict[str, Callable[[WatchSettings], _Relay | _Webhook]] = {"email": _Relay,
+                                                                   "webhook": _Webhook}
+
+
+def header(text: str) -> str:
+    """Return a text for one header. Python would decode an encoded word, also to a line break."""
+    return errors.plain(text).replace("=?", "= ?")
+
+
+def _document(machine: Machine, alert: Alert) -> bytes:
+    """Return the JSON for a webhook. Chat servers show "text", and read "<...>" as markup."""
+    subject, body = errors.plain(alert.subject), _printable_lines(alert.body)
+    text = f"{subject}\n\n{body}".replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")
+    return json.dumps({"format": 1, "text": text, "subject": subject, "body": body,
+                       "state": alert.state, "node": alert.node,
+                       "time": int(machine.clock.wall())}).encode()
+
+
+def _printable_lines(text: str) -> str:
+    return "\n".join(errors.printable(line.expandtabs()) for line in text.splitlines())
+
+
+def _host_and_port(text: str, default_port: int) -> tuple[str, int]:
+    """Parse alert-relay. As in Postfix, any host may be in brackets. Raises errors.Failed."""
+    match = re.fullmatch(r"(?:\[(?:IPv6:)?(.+)\]|([^:]+))(?::([0-9]{1,5}))?", text, re.IGNORECASE)
+    host, port = (match[1] or match[2], int(match[3] or default_port)) if match \
+        else (text, default_port)
+    if not _is_host(host) or not 0 < port < 65536:
+        # The value is not shown: it may be a URL with a password.
+        raise _wrong("alert-relay is not HOST or HOST:PORT",
+                     "write it like smtp.example.net:587 or [2001:db8::25]:25")
+    return host, port
+
+
+def _is_host(text: str) -> bool:
+    """Return True for a host name or an IP address."""
+    try:
+        ipaddress.ip_address(text)
+    except ValueError:
+        return bool(_HOST_NAME.fullmatch(text))
+    return True
+
+
+def _endpoint(host: str, port: int) -> str:
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def _qualified_name(machine: Machine, node: str) -> str:
+    """Return the name of a node with its domain, or "". DNS may be down, so it is not asked."""
+    names = [node]
+    with contextlib.suppress(OSError):
+        hosts = re.sub("#.*", "", machine.files.read("/etc/hosts").decode(errors="replace"))
+        names += [name for name in hosts.split() if name.startswith(f"{node}.")]
+    return next((name.rstrip(".") for name in names
+                 if "." in name.rstrip(".") and _HOST_NAME.fullmatch(name)), "")
+
+
+def _base64(text: str) -> str:
+    return base64.b64encode(text.encode()).decode()
+
+
+def _quote(reply: bytes | str, secrets: list[str]) -> str:
+    """Return the reply of a server on one short line, without the secrets that it repeats."""
+    text = reply.decode(errors="replace") if isinstance(reply, bytes) else reply
+    for secret in sorted(filter(None, secrets), key=len, reverse=True):
+        text = text.replace(secret, "***")
+    text = errors.plain(text)
+    return text if len(text) <= LONGEST_QUOTE else f"{text[:LONGEST_QUOTE]}..."
+
+
+def _wrong(reason: str, remedy: str) -> errors.Failed:
+    return errors.Failed(f"{FILE}: {reason}", remedy=remedy)
+
+
+def _network_error(title: str, setting: str, error: OSError) -> errors.Failed:
+    """Return the error for a connection that failed. setting: the one that names the server."""
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return errors.Failed(f"the certificate of {title} is not trusted: "
+                             f"{error.verify_message.rstrip('.')}", remedy=_PRIVATE_CA)
+    if isinstance(error, ssl.SSLError):
+        return errors.Failed(f"TLS with {title} failed: {error.reason or error}",
+                             remedy=f"check the port in {setting}")
+    if isinstance(error, socket.gaierror):
+        return errors.Failed(f"cannot resolve the name of {title}: {error.strerror}",
+                             remedy=f"check {setting} and /etc/resolv.conf")
+    # smtplib replaces the timeout by an error of its own.
+    if isinstance(error, socket.timeout) or isinstance(error.__context__, socket.timeout):
+        return errors.Failed(f"{title} did not answer within {SILENCE:g} s",
+                             remedy=f"check {setting} and the firewall")
+    return errors.Failed(f"the connection to {title} failed: {error.strerror or error}",
+                         remedy=f"check {setting} and the firewall")
