@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 from fake_machine import FakeMachine
 
-from mailha import alert
+from mailha.alerts import events as alert
 from mailha.cluster.pacemaker import MONITOR
 
 FENCED = {"kind": "fencing", "node": "bob", "rc": "0", "task": "reboot", "desc":

@@ -7,7 +7,8 @@ import re
 import shlex
 from xml.etree.ElementTree import Element
 
-from mailha import alert, errors
+from mailha import errors
+from mailha.alerts import events as alert
 from mailha.site import model, render
 from mailha.site.model import Site
 from mailha.site.node import SiteNode
