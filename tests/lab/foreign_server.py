@@ -14,12 +14,12 @@ ADDRESS = LAN.address(OUTSIDE_NUMBER)
 
 
 class ForeignServer:
-    """It listens at port 25 of the machine outside. letters: those that have arrived."""
+    """It listens at a port of the machine outside. letters: those that have arrived."""
 
-    def __init__(self, lab):
+    def __init__(self, lab, port=25):
         self.letters = []
         with lab.network():
-            self._socket = socket.create_server((ADDRESS, 25))
+            self._socket = socket.create_server((ADDRESS, port))
         threading.Thread(target=self._accept, daemon=True).start()
 
     def close(self):
