@@ -1,0 +1,109 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The report as metrics for the textfile collector of node_exporter.
+
+A number that is not known has no series. Every user can read the file, so labels hold only names,
+and no texts of the report. docs/prometheus.md lists the metrics; their names are promises.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Iterator, Mapping, Sequence
+
+from mailha import errors
+from mailha.flow.result import STATES, UNKNOWN
+from mailha.status.report import ACTIVE, LOST, OFFLINE, STANDBY, StatusReport
+
+Series = Mapping[tuple[str, ...], "float | None"]
+"""The values of a metric by the values of its labels. None: unknown."""
+
+
+def render(report: StatusReport) -> str:
+    """Return the report in the text format of Prometheus."""
+    return "".join([*_states(report), *_times(report), *_disks(report), *_counts(report)])
+
+
+def _states(report: StatusReport) -> Iterator[str]:
+    parts = {"mail": report.mail, "flow": report.flow, "takeover": report.takeover,
+             "disk": report.disk, "copy": report.copy, "fencing": report.fencing,
+             "certificate": report.certificate, "alerts": report.alerts}
+    yield _gauge("state", "1 for the worst state of the pair that this node sees.", ["state"],
+                 {(state,): report.state == state for state in STATES})
+    yield _gauge("part_state", "1 for the state of a line of 'mailha status'.", ["part", "state"],
+                 {(name, state): part.state == state
+                  for name, part in parts.items() for state in STATES})
+    is_probed = report.flow.time is not None and report.flow.state != UNKNOWN
+    yield _single("mail_down", "1 if mail is refused or stuck, or the mail server runs nowhere.",
+                  report.is_mail_down if report.is_mail_down or is_probed else None)
+    is_located = report.mail.node is not None or report.mail.state != UNKNOWN
+    yield _single("active", "1 if the mail server runs on this node.",
+                  report.mail.node == report.node if is_located else None)
+    yield _gauge("node_role", "1 for the role of a node.", ["node", "role"],
+                 {(node.name, role): node.role == role
+                  for node in report.nodes if node.state != UNKNOWN
+                  for role in (ACTIVE, STANDBY, OFFLINE, LOST)})
+
+
+def _times(report: StatusReport) -> Iterator[str]:
+    flow = report.flow
+    oldest = None if flow.time is None or flow.queue_age is None else flow.time - flow.queue_age
+    for name, text, time in (
+            ("report", "When these metrics were made.", report.time),
+            ("probe", "When the last probe of the mail's path ended.", flow.time),
+            ("queue_oldest", "When the oldest local mail in the queue arrived; the time of the "
+             "probe if none waits.", oldest),
+            ("mail_start", "When the mail server started on the active node.", report.mail.since),
+            ("certificate_expiry", "When the first certificate expires.", report.certificate.time),
+            ("last_failover", "When the last failover happened.", report.last_failover.time),
+            ("last_drill", "When the last drill ran.", report.last_drill.time)):
+        yield _single(f"{name}_timestamp_seconds", text, time)
+
+
+def _disks(report: StatusReport) -> Iterator[str]:
+    spaces = report.disk.file_systems
+    yield _gauge("disk_used_bytes", "Used space of a file system of the mail.", ["path"],
+                 {(space.path,): space.used for space in spaces})
+    yield _gauge("disk_free_bytes", "Free space, without what is reserved for root.", ["path"],
+                 {(space.path,): space.free for space in spaces})
+    yield _gauge("disk_free_inodes", "Free inodes, where their number is fixed.", ["path"],
+                 {(space.path,): space.free_inodes for space in spaces if space.inodes})
+    yield _gauge("disk_used_ratio", "Used part of the space or of the inodes, whichever is fuller.",
+                 ["path"], {(space.path,): space.percent / 100 for space in spaces})
+
+
+def _counts(report: StatusReport) -> Iterator[str]:
+    yield _gauge("probe_tests", "Tests of the last probe.", ["kind", "state"],
+                 Counter((test.kind, test.state) for test in report.flow.tests))
+    yield _gauge("findings", "Findings, by the name that 'mailha check' shows in brackets.",
+                 ["check", "level"],
+                 Counter((finding.check, finding.level) for finding in report.findings))
+    yield _gauge("hardware_faults", "Bad readings of the BMC of a node.", ["node"],
+                 {(part.node,): len(part.faults)
+                  for part in report.hardware if part.state != UNKNOWN})
+
+
+def _single(name: str, text: str, value: float | None) -> str:
+    return _gauge(name, text, [], {(): value})
+
+
+def _gauge(name: str, text: str, labels: Sequence[str], series: Series) -> str:
+    """Return the lines of a metric, or "" if none of its values is known."""
+    lines = [f"mailha_{name}{_labels(labels, values)} {_number(value)}\n"
+             for values, value in series.items() if value is not None]
+    if not lines:
+        return ""
+    return f"# HELP mailha_{name} {text}\n# TYPE mailha_{name} gauge\n" + "".join(lines)
+
+
+def _labels(names: Sequence[str], values: Sequence[str]) -> str:
+    pairs = ",".join(f'{name}="{_escaped(value)}"' for name, value in zip(names, values))
+    return f"{{{pairs}}}" if pairs else ""
+
+
+def _escaped(value: str) -> str:
+    """Return the value of a label. One byte that is not UTF-8 would spoil the whole file."""
+    return errors.printable(value).replace("\\", "\\\\").replace('"', '\\"')
+
+
+def _number(value: float) -> str:
+    return str(int(value)) if value == int(value) else str(round(value, 3))
