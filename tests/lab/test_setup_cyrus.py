@@ -327,6 +327,8 @@ def test_a_drill_without_a_power_cut_moves_the_mail(lab):
 
 @pytest.mark.matrix
 def test_the_way_back_leads_to_one_machine_with_the_mail(lab):
+    for node in lab.plan.nodes:
+        runbooks.play(lab, node, "one-machine.timer")
     for block in ("one-machine.stop.pcs", "one-machine.stop.crm"):
         runbooks.play(lab, "bob", block, "mailha-cyrus")
     for node in lab.plan.nodes:

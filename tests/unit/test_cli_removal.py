@@ -7,6 +7,7 @@ import pytest
 from cli_machine import activate, call, guarded, kopano, node
 
 from mailha.cli import removal
+from mailha.site import watching
 
 FENCE = '<primitive id="fence_bob" class="stonith" type="fence_ipmi"/>'
 OTHER = '<primitive id="fence_bob" class="stonith" type="fence_ipmilan"/>'
@@ -62,3 +63,12 @@ def test_a_cluster_that_fences_with_our_agents_keeps_the_package() -> None:
     assert said.code == 1 and "fence_bob" in said.err and "could not fence" in said.err
     assert "crm cluster stop" in said.err and "pcs cluster stop" in said.err
     assert call(node(OTHER), "removal").code == 0
+
+
+@pytest.mark.parametrize("code, words", [(0, "is disabled"), (1, "warning: cannot disable")])
+def test_the_timer_is_disabled_before_its_command_goes(code: int, words: str) -> None:
+    where = node()
+    where.files.put(watching.LINK, b"")
+    where.children.answer(["systemctl", "disable", "--quiet", "--now", watching.TIMER], code=code)
+    said = call(where, "removal")
+    assert said.code == 0 and words in said.out + said.err

@@ -17,7 +17,7 @@ from mailha.node.machine import Machine
 from mailha.operations import move
 from mailha.site.model import Pair
 from mailha.site.node import SiteNode, Unreachable
-from mailha.steps import data
+from mailha.steps import cluster, data, watching
 
 PLAN = move.Plan(sample_sites.site("cyrus"), "192.0.2.12", "192.0.2.11", "AAAA", [])
 
@@ -61,6 +61,19 @@ def test_check_reports_that_the_mail_is_off_during_the_move():
     machine.files.put(move.STOPPED, b"")
     [found] = move.examine(machine)
     assert found.level == "critical" and "Cyrus is off" in found.found
+
+
+def test_the_timer_starts_on_both_nodes_when_the_cluster_runs_the_site():
+    """In the rehearsal a probe would find no mail, and send an alert."""
+    pair = scripted({"systemctl start": errors.Failed("the probe has failed")})
+    steps = move.steps(pair, PLAN)
+    kinds = [type(step) for step in steps]
+    assert kinds.index(data.Commit) < kinds.index(cluster.WaitForSite) \
+        < kinds.index(watching.StartTimer)
+    for step in steps[kinds.index(watching.StartTimer):]:
+        step.apply()
+    assert all("enable --quiet --now mailha-watch.timer" in node.log for node in pair.nodes)
+    assert ["start mailha-watch.service" in node.log for node in pair.nodes] == [True, False]
 
 
 def test_an_interruption_does_not_leave_a_plan_whose_unit_was_not_started():

@@ -21,12 +21,13 @@ from mailha.cluster import cib, devices, guard
 from mailha.loading import FENCE_AGENTS
 from mailha.node.machine import Machine
 from mailha.services import records
+from mailha.site import watching
 from mailha.sync import control, settings
 
 DESCRIPTION = """\
 Prepare this node for the removal of the package, which calls this by itself. It refuses while a
 resource of mailha runs here, or while the cluster here fences with mailha's agents. Then it removes
-all guards."""
+all guards, and disables mailha-watch.timer."""
 
 RECORDS = (records.DIRECTORY, guard.DIRECTORY, "/run/mailha/cyrus-storage")
 """Where the agents say that a resource runs on this node: one file a resource, of this boot."""
@@ -34,6 +35,8 @@ RECORDS = (records.DIRECTORY, guard.DIRECTORY, "/run/mailha/cyrus-storage")
 CIB_TIMEOUT = 5.0
 """Seconds for the cluster's configuration: what a removal waits where no cluster runs, too, because
 one that is starting gives no answer either."""
+
+SYSTEMCTL_TIMEOUT = 30.0
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
@@ -56,6 +59,20 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
         if finding is not None:
             terminal.warn(f"{finding.reason}; going on because of --force")
     guards.take_off_all(machine, terminal, force=options.force)
+    _disable_timer(machine, terminal)
+
+
+def _disable_timer(machine: Machine, terminal: Terminal) -> None:
+    """Disable the timer, whose command goes with the package. A failure keeps no package."""
+    if not machine.files.exists(watching.LINK):
+        return
+    try:
+        machine.children.run(["systemctl", "disable", "--quiet", "--now", watching.TIMER],
+                             timeout=SYSTEMCTL_TIMEOUT)
+    except errors.Failed as error:
+        terminal.warn(f"cannot disable {watching.TIMER}: {error.reason}; delete {watching.LINK}")
+    else:
+        terminal.say(f"{watching.TIMER} is disabled: this node sends no more alerts.")
 
 
 def _running(machine: Machine) -> errors.MailhaError | None:

@@ -34,8 +34,9 @@ def advice(pair: Pair) -> list[tuple[str, str]]:
                          realm=shlex.quote(pair.active.call(realm)) if "{realm}" in users else "")
     manual = f"mailha-{server.agent.name}" if server else "mailha"
     return [
-        ("Test it:", f"'mailha drill' on {pair.standby.name}. 'mailha check' says at any time "
-                     "whether the mail is safe."),
+        ("Status:", "'mailha status' shows at any time whether mail flows, and whether the other "
+                    "node can take over."),
+        ("Test it:", f"'mailha drill' on {pair.standby.name}."),
         ("DNS:", f"point the names of the mail server, the one in the MX record too, to {site.ip}."
                  + sender),
         ("Users:", users),

@@ -24,7 +24,7 @@ from mailha.site import model, programs, render, survey
 from mailha.site.model import Pair, Site
 from mailha.site.render import Patch
 from mailha.site.survey import Survey
-from mailha.steps import adoption, cluster, configuration, corosync, postfix
+from mailha.steps import adoption, cluster, configuration, corosync, postfix, watching
 from mailha.steps.adoption import Adoption
 from mailha.steps.step import Step
 
@@ -151,7 +151,8 @@ def steps(extension: Extension) -> list[Step]:
                    cluster.GuardProducts(pair.standby, [MARIADB.resource])]
     return [*result, *(configuration.RelayOwnMail(node, site.ip, rows) for node in pair.nodes),
             adoption.SyncWholeSite(pair), configuration.PushConfiguration(pair),
-            *([adoption.SwitchoverTest(pair)] if extension.converts else [])]
+            *([adoption.SwitchoverTest(pair)] if extension.converts else []),
+            *watching.timers(pair)]
 
 
 def _adoptions(extension: Extension) -> list[Adoption]:

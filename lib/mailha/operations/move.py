@@ -23,7 +23,8 @@ from mailha.services.contents import PARTS
 from mailha.site import programs
 from mailha.site.model import Pair, Site
 from mailha.site.node import DIRECTORY, SiteNode, Unreachable, in_time, local
-from mailha.steps import cluster, configuration, data, drbd, postfix, rehearsal, runner, units
+from mailha.steps import (cluster, configuration, data, drbd, postfix, rehearsal, runner, units,
+                          watching)
 from mailha.steps.interruptions import Uninterrupted
 from mailha.steps.runner import Say
 from mailha.steps.state import BEGUN, COMMITTED, PLAN, STOPPED
@@ -128,7 +129,8 @@ def steps(pair: Pair, plan: Plan) -> list[Step]:
         configuration.KeepReplaced(active),
         *(configuration.RelayOwnMail(node, site.ip, rows) for node in pair.nodes),
         cluster.GuardProducts(standby, products),
-        configuration.PushConfiguration(pair)]
+        configuration.PushConfiguration(pair),
+        *watching.timers(pair)]
 
 
 # The conversation, on either node

@@ -15,5 +15,6 @@ rehearsal           the site runs from the copy with clients locked out
 cluster             the cluster's configuration is patched, after a simulation
 adoption            a running pair takes in services and directories
 postfix             Postfix joins a running cluster
-alerts              who is told of a failover
+alerts              the address for alerts, and their test
+watching            the timer that probes the mail, and its settings
 """
