@@ -145,3 +145,57 @@ systemctl enable --quiet --now courier-authdaemon courier-imap courier-imap-ssl
 systemctl restart exim4
 """
 """Exim and Courier, for which mailha has no agents, with users of the system and mail in /home."""
+
+FOR_FIRM = Recipe("firm", ("sudo", "postfix", "dovecot-imapd", "dovecot-lmtpd", "rspamd",
+                           "postgrey"), before=_ARCHIVE, after=_AS_INSTALLED)
+
+FIRM = f"""
+echo 'postfix postfix/main_mailer_type select Internet Site' | debconf-set-selections
+{INSTALL} postfix dovecot-imapd dovecot-lmtpd rspamd postgrey
+useradd --uid 5000 --user-group --shell /usr/sbin/nologin vmail
+install -d -o vmail -g vmail /var/vmail
+for user in anna bert full probe; do
+    [ $user = full ] && limit=userdb_quota_rule=*:bytes=1 || limit=
+    echo "$user@firm.example:{{PLAIN}}{PASSWORD}:5000:5000::/var/vmail/$user::$limit" \\
+        >>/etc/dovecot/users
+    echo "$user@firm.example x" >>/etc/postfix/mailboxes
+done
+echo 'sales@firm.example anna@firm.example' >/etc/postfix/virtual
+echo 'spam.example REJECT' >/etc/postfix/senders
+postmap /etc/postfix/mailboxes /etc/postfix/virtual /etc/postfix/senders
+sed -i 's/^!include auth-system/#&/; s/^#\\(!include auth-passwdfile\\)/\\1/' \\
+    /etc/dovecot/conf.d/10-auth.conf
+cat >/etc/dovecot/local.conf <<'END'
+mail_location = maildir:~/Maildir
+mail_plugins = quota
+quota_full_tempfail = yes
+plugin {{
+  quota = maildir
+  quota_grace = 0
+}}
+service lmtp {{
+  unix_listener /var/spool/postfix/private/dovecot-lmtp {{
+    user = postfix
+  }}
+}}
+END
+
+# The laboratory has no DNS and no Internet, for which Rspamd would wait.
+echo 'filters = "chartable"; dns {{ timeout = 0.1s; retransmits = 1; }}' \\
+    >/etc/rspamd/local.d/options.inc
+for module in rbl asn spf dmarc arc phishing multimap whitelist mime_types mid rspamd_update; do
+    echo 'enabled = false;' >/etc/rspamd/local.d/$module.conf
+done
+echo 'count = 1;' >/etc/rspamd/local.d/worker-normal.inc
+echo 'disable_hyperscan = true;' >>/etc/rspamd/local.d/options.inc
+echo 'POSTGREY_OPTS="--inet=127.0.0.1:10023 --delay=60"' >/etc/default/postgrey
+
+postconf -e myhostname=mail.firm.example mydestination=localhost inet_protocols=ipv4 \\
+    mynetworks=127.0.0.0/8 virtual_mailbox_domains=firm.example \\
+    virtual_mailbox_maps=hash:/etc/postfix/mailboxes virtual_alias_maps=hash:/etc/postfix/virtual \\
+    virtual_transport=lmtp:unix:private/dovecot-lmtp smtpd_milters=inet:127.0.0.1:11332 \\
+    "smtpd_recipient_restrictions=permit_mynetworks, reject_unauth_destination, \\
+check_sender_access hash:/etc/postfix/senders, check_policy_service inet:127.0.0.1:10023"
+systemctl restart rspamd postgrey dovecot postfix@-
+"""
+"""Postfix and Dovecot behind Rspamd and greylisting, with quotas. The mailbox "full" is full."""
