@@ -4,6 +4,7 @@
 node        what one node says of itself: mounts, units, versions, files; the others send the same
 cluster     what Pacemaker and Corosync say: where resources run, what has failed, which links work
 fencing, disks, services, maintenance, nodes     the rules, each with the damage that it prevents
+flow, space, watching   the last probe of the mail's path; full disks; the settings of the timer
 outages     why a resource runs on no node
 faults      what the next fault would do, by mailha.prove
 

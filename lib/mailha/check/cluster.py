@@ -13,6 +13,8 @@ from mailha.cluster import quorum, stonith
 from mailha.cluster.cib import Cib, boolean, property_values
 from mailha.cluster.pacemaker import Status
 from mailha.node.machine import Machine
+from mailha.site import service
+from mailha.site.service import MailService
 
 LINKS = ("/usr/sbin/corosync-cfgtool", "-s")
 
@@ -39,6 +41,11 @@ class Situation:
     strangers: dict[str, str] = field(default_factory=dict)
     tried: str = ""
     power: Sequence[PowerReading] = ()
+
+    @property
+    def service(self) -> MailService | None:
+        """The mail service, None in a cluster without one."""
+        return service.find(self.cib)
 
     @property
     def votes(self) -> quorum.Quorum:

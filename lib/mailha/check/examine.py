@@ -9,13 +9,15 @@ from dataclasses import dataclass, field, replace
 
 import mailha
 from mailha import errors
-from mailha.check import (addresses, cluster, disks, faults, fencing, mailboxes, nodes, power,
-                          reboot, services)
+from mailha.check import (addresses, cluster, disks, faults, fencing, flow, mailboxes, nodes,
+                          power, reboot, services, space)
 from mailha.check.cluster import Situation
 from mailha.check.finding import CRITICAL, LEVELS, Finding
-from mailha.check.node import Facts, collect, content_of, parse
+from mailha.check.node import Facts, collect, collect_quickly, content_of, parse
+from mailha.cluster import cib as cibs
 from mailha.cluster import pacemaker, stonith
-from mailha.cluster.cib import CibUnreadable, read
+from mailha.cluster.cib import Cib, CibUnreadable, read
+from mailha.flow.result import UNKNOWN, duration
 from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
 from mailha.sync import link, peers, ssh
@@ -37,12 +39,19 @@ FAULTS = 20.0
 
 @dataclass
 class SafetyReport:
-    """All that was found, the worst first. unknown: what could not be found out."""
+    """All that was found, the worst first.
+
+    unknown: what could not be found out. has_mail: whether the cluster has a mail server. probe,
+    probe_state: the verdict of the last probe of the mail's path; "" and unknown without one.
+    """
 
     node: str
     findings: list[Finding] = field(default_factory=list)
     compared: list[str] = field(default_factory=list)
     unknown: list[str] = field(default_factory=list)
+    has_mail: bool = False
+    probe: str = ""
+    probe_state: str = UNKNOWN
 
     @property
     def safe(self) -> bool:
@@ -71,51 +80,116 @@ def examine(machine: Machine, given: list[Facts], *, login: bool, play: bool = F
     question = QUESTION if login else HURRY
     try:
         cib = read(machine, 2 * question)
-    except CibUnreadable as error:
-        unit = "pacemaker.service"
-        if machine.systemd.running() and machine.systemd.units([unit])[unit].active == "active":
+    except CibUnreadable:
+        if is_pacemaker_active(machine):
             raise
-        return _without_cluster(machine, given, error)
-    here = pacemaker.own_name(machine, question)
-    status = pacemaker.status(machine, question)
-    found = Situation(here, cib, status, {here: collect(machine, cib, here, mailha.__version__)},
-                      corosync=content_of(machine, stonith.COROSYNC),
-                      tried=content_of(machine, fencing.TRIED))
-    report = SafetyReport(here, unknown=list(found.facts[here].unknown))
-    try:
-        found.links = cluster.links(machine, question)
-        found.fencing = stonith.examine(machine, cib, here, "", question)
-    except errors.MailhaError as error:
-        report.unknown.append(str(error))
+        return _without_cluster(machine, given)
+    found = _situation(machine, cib, question, quick=False)
     found.facts.update((each.node, each) for each in given)
-    others = [each for each in status.online if each not in found.facts] if login else []
-    moments = {}
+    report = SafetyReport(found.here)
     with ThreadPoolExecutor(2) as executor:
-        readings = executor.submit(power.read, machine, cib, here, status,
+        readings = executor.submit(power.read, machine, cib, found.here, found.status,
                                    LOGIN if login else NAGIOS)
         strangers = executor.submit(addresses.ask, machine, replace(found, facts=dict(found.facts)))
-        for node, facts in _ask(machine, others).items():
-            if isinstance(facts, Facts):
-                found.facts[facts.node] = facts
-                moments[facts.node] = machine.clock.wall()
-            elif facts:
-                report.unknown.append(f"what {node} has: {facts}")
-                found.silent.append(node)
+        moments = _ask_others(machine, found, report) if login else {}
     found.strangers = strangers.result()
     found.power = readings.result()
-    report.compared = [each for each in found.facts if each != here]
-    report.unknown += [f"on {node}: {reason}" for node in report.compared
-                       for reason in found.facts[node].unknown]
-    report.findings = [*fencing.examine(found), *disks.examine(found), *services.examine(found),
-                       *nodes.examine(found, moments), *addresses.examine(found),
-                       *power.examine(found.power, here, status), *reboot.examine(found),
-                       *mailboxes.examine({node: facts.mailboxes
-                                           for node, facts in found.facts.items()})]
+    _judge(found, moments, report)
     if play:
         report.findings += faults.examine(machine, found, {each.check for each in report.findings},
                                           FAULTS)
     report.findings.sort(key=lambda each: LEVELS.index(each.level))
     return report
+
+
+def quickly(machine: Machine) -> Situation:
+    """Return what of_cluster() needs, within a fraction of a second. Raises errors.Failed."""
+    return _situation(machine, cibs.parse(pacemaker.ask(machine, cibs.QUERY, QUESTION)), QUESTION,
+                      quick=True)
+
+
+def of_cluster(found: Situation) -> list[Finding]:
+    """Return the findings that Pacemaker, Corosync, the disks and the last probe show."""
+    return [*flow.examine(found), *fencing.examine(found), *disks.examine(found),
+            *services.examine(found),
+            *space.of_mail({node: facts.space for node, facts in found.facts.items()})]
+
+
+def compare(machine: Machine) -> tuple[SafetyReport, Situation]:
+    """Return the findings that need all facts of the nodes: those that quickly() leaves out.
+
+    It asks no BMC and simulates no fault. Raises errors.Failed.
+    """
+    found = _situation(machine, read(machine, 2 * QUESTION), QUESTION, quick=False)
+    report = SafetyReport(found.here)
+    _judge(found, _ask_others(machine, found, report), report)
+    quick = of_cluster(replace(found, facts={node: facts.quick_part()
+                                             for node, facts in found.facts.items()}))
+    report.findings = [finding for finding in report.findings if finding not in quick]
+    return report, found
+
+
+def is_pacemaker_active(machine: Machine) -> bool:
+    """Return whether systemd runs Pacemaker."""
+    unit = "pacemaker.service"
+    return machine.systemd.running() and machine.systemd.units([unit])[unit].active == "active"
+
+
+def no_cluster(machine: Machine, node: str) -> Finding:
+    """Return the finding that Pacemaker does not run on this node."""
+    return Finding("no-cluster", CRITICAL, f"Pacemaker does not run on {node}",
+                   "Nothing watches the mail here, and nothing takes over.",
+                   "systemctl start corosync pacemaker" if machine.files.exists(stonith.COROSYNC)
+                   else "make a cluster of two machines: mailha setup", node)
+
+
+def _situation(machine: Machine, cib: Cib, question: float, *, quick: bool) -> Situation:
+    """Return what the cluster and this node say. question: seconds for each answer."""
+    here = pacemaker.own_name(machine, question)
+    status = pacemaker.status(machine, question)
+    facts = collect_quickly(machine, cib, here) if quick \
+        else collect(machine, cib, here, mailha.__version__)
+    found = Situation(here, cib, status, {here: facts},
+                      corosync=content_of(machine, stonith.COROSYNC),
+                      tried=content_of(machine, fencing.TRIED))
+    try:
+        found.links = cluster.links(machine, question)
+        found.fencing = stonith.examine(machine, cib, here, "", question)
+    except errors.MailhaError as error:
+        facts.unknown.append(str(error))
+    return found
+
+
+def _ask_others(machine: Machine, found: Situation, report: SafetyReport) -> dict[str, float]:
+    """Add the facts of the nodes that answer; return when each one did, by this node's clock."""
+    moments = {}
+    others = [node for node in found.status.online if node not in found.facts]
+    for node, facts in _ask(machine, others).items():
+        if isinstance(facts, Facts):
+            found.facts[facts.node] = facts
+            moments[facts.node] = machine.clock.wall()
+        elif facts:
+            report.unknown.append(f"what {node} has: {facts}")
+            found.silent.append(node)
+    return moments
+
+
+def _judge(found: Situation, moments: dict[str, float], report: SafetyReport) -> None:
+    """Apply all rules, and complete the report."""
+    report.compared = [node for node in found.facts if node != found.here]
+    report.unknown = [*found.facts[found.here].unknown, *report.unknown,
+                      *(f"on {node}: {reason}" for node in report.compared
+                        for reason in found.facts[node].unknown)]
+    report.findings = [*of_cluster(found), *nodes.examine(found, moments),
+                       *addresses.examine(found),
+                       *power.examine(found.power, found.here, found.status),
+                       *reboot.examine(found),
+                       *mailboxes.examine({node: facts.mailboxes
+                                           for node, facts in found.facts.items()})]
+    report.has_mail, probed = found.service is not None, flow.last_probe(found)
+    if probed:
+        report.probe_state, text = probed[0].verdict()
+        report.probe = f"{text} (probed {duration(probed[1])} ago)"
 
 
 def _ask(machine: Machine, others: list[str]) -> dict[str, Facts | str]:
@@ -146,16 +220,10 @@ def _facts_of(machine: Machine, node: str) -> Facts | str:
     return why if node in machine.files.names(peers.PEERS) else ""
 
 
-def _without_cluster(machine: Machine, given: list[Facts], error: errors.MailhaError
-                     ) -> SafetyReport:
+def _without_cluster(machine: Machine, given: list[Facts]) -> SafetyReport:
     """Return what can be said before there is a cluster, or while this node is out of it."""
     facts = own_facts(machine)
     everybody = {facts.node: facts, **{each.node: each for each in given}}
-    configured = machine.files.exists(stonith.COROSYNC)
-    finding = Finding(
-        "no-cluster", CRITICAL, f"Pacemaker does not run on {facts.node}",
-        "Nothing watches the mail here, and nothing takes over.",
-        "systemctl start corosync pacemaker" if configured
-        else "make a cluster of two machines: mailha setup", facts.node)
-    return SafetyReport(facts.node, [finding, *nodes.differences(everybody)], list(everybody)[1:],
+    return SafetyReport(facts.node, [no_cluster(machine, facts.node),
+                                     *nodes.differences(everybody)], list(everybody)[1:],
                         facts.unknown)

@@ -24,7 +24,8 @@ class Finding:
 
     check: the name of the rule, which does not change from release to release. found: one sentence
     with the names of what it is about. why: the damage. remedy: the command that mends it, or what
-    to do. node: where that is to be done, "" for any node of the cluster.
+    to do. node: where that is to be done, "" for any node of the cluster. resource: the one that
+    is degraded, else "".
     """
 
     check: str
@@ -33,3 +34,4 @@ class Finding:
     why: str
     remedy: str
     node: str = ""
+    resource: str = ""

@@ -15,19 +15,27 @@ from fnmatch import fnmatch
 from typing import Any, Callable, Iterable
 
 from mailha import errors
-from mailha.check import block_lists, certificates, logins, mailboxes, neighbours, settings, site
+from mailha.check import (block_lists, certificates, logins, mailboxes, neighbours, settings, site,
+                          watching)
 from mailha.check.logins import Logins
 from mailha.check.neighbours import Neighbour
 from mailha.check.site import SiteFacts
+from mailha.check.space import OWN_DIRECTORIES
+from mailha.check.watching import WatchFacts
 from mailha.cluster import boot, disks, mirrors, stonith
 from mailha.cluster.cib import Cib, Resource, every
-from mailha.node import drbd, systemd, typed
+from mailha.flow import result
+from mailha.flow.result import ProbeResult
+from mailha.node import documents, drbd, mounts, space, systemd, typed
 from mailha.node.commands import ChildMissing
 from mailha.node.disks import EXT4, name_of, text
 from mailha.node.machine import Machine
+from mailha.node.space import Space
 from mailha.product import MailboxState, ManagedResource, Product
 from mailha.products import PRODUCTS, in_cluster
 from mailha.services import guards, records
+from mailha.site import service
+from mailha.site.watching import LINK
 
 FORMAT = 1
 """Of the JSON document. Members are only added to it."""
@@ -91,8 +99,10 @@ class Facts:
     why another node could not take over a resource of DRBD, "" if it could. addresses: all that it
     has. neighbours: what runs beside the cluster's own, None where that is not known. one_node: the
     names of those that are to run on one node alone. dangers: as in mailha.check.settings.
-    certificates, block_lists, logins, mailboxes, site: see the modules with these names.
+    certificates, block_lists, logins, mailboxes, site, watch: see the modules with these names.
     boot_delay: whether Corosync waits after a boot; None from a release without that delay.
+    has_timer: whether mailha-watch.timer is enabled; None from a release without it. probe: the
+    last one. space: the mail's file systems that are mounted here. own_space: the node's own.
     """
 
     node: str
@@ -116,11 +126,21 @@ class Facts:
     logins: Logins = field(default_factory=Logins)
     site: SiteFacts = field(default_factory=SiteFacts)
     boot_delay: bool | None = None
+    has_timer: bool | None = None
+    probe: ProbeResult | None = None
+    space: list[Space] = field(default_factory=list)
+    own_space: list[Space] = field(default_factory=list)
+    watch: WatchFacts = field(default_factory=WatchFacts)
     unknown: list[str] = field(default_factory=list)
 
     def to_json(self) -> str:
         """Return the document that another node reads."""
         return json.dumps({"format": FORMAT, **asdict(self)}, sort_keys=True)
+
+    def quick_part(self) -> Facts:
+        """Return the members that collect_quickly() has, too."""
+        return Facts(self.node, self.time, mirrors=self.mirrors, has_timer=self.has_timer,
+                     probe=self.probe, space=self.space)
 
 
 def parse(document: str) -> Facts:
@@ -148,7 +168,12 @@ def parse(document: str) -> Facts:
                        for name, each in given.get("mailboxes", {}).items()},
             logins=Logins(**_known(Logins, given.get("logins", {}))),
             site=SiteFacts(**_known(SiteFacts, given.get("site", {}))),
-            boot_delay=given.get("boot_delay"), unknown=list(given["unknown"]))
+            boot_delay=given.get("boot_delay"), has_timer=given.get("has_timer"),
+            probe=documents.load(ProbeResult, given["probe"]) if given.get("probe") else None,
+            space=[documents.load(Space, members) for members in given.get("space", [])],
+            own_space=[documents.load(Space, members) for members in given.get("own_space", [])],
+            watch=documents.load(WatchFacts, given.get("watch", {})),
+            unknown=list(given["unknown"]))
     except (ValueError, TypeError, KeyError, AttributeError):
         raise errors.Failed("this is not what 'mailha check --facts' prints",
                             remedy="use the same release of mailha on all nodes") from None
@@ -165,7 +190,9 @@ def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts
     cib: None without a cluster: then all mail servers are looked for. name: of this node.
     release: of mailha.
     """
-    facts = Facts(name, machine.clock.wall(), release, boot_delay=machine.files.exists(boot.LINK))
+    facts = Facts(name, machine.clock.wall()) if cib is None \
+        else collect_quickly(machine, cib, name)
+    facts.release, facts.boot_delay = release, machine.files.exists(boot.LINK)
     used = list(dict.fromkeys(in_cluster(cib).values())) if cib else list(PRODUCTS)
     parts: list[Callable[[], None]] = [
         lambda: _versions(machine, used, facts), lambda: _users(machine, used, facts),
@@ -174,15 +201,28 @@ def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts
         lambda: facts.certificates.update(certificates.collect(machine, facts.files)),
         lambda: facts.block_lists.extend(block_lists.collect(machine)),
         lambda: facts.dangers.extend(settings.collect(machine, cib, used)),
-        lambda: _logins(machine, cib, used, facts)]
+        lambda: _logins(machine, cib, used, facts), lambda: _watch(machine, facts)]
     if cib is not None:
         known = cib
         parts += [lambda: _disks(machine, known, facts), lambda: _units(machine, known, facts),
                   lambda: (_site if site.has_site(known) else _neighbours)(machine, known, facts),
                   lambda: facts.mailboxes.update(
                       mailboxes.collect(machine, known, used, facts.unknown))]
-        if any(each.agent == mirrors.AGENT for each in every(cib)):
-            parts.append(lambda: _mirrors(machine, facts))
+    return _fill(facts, parts)
+
+
+def collect_quickly(machine: Machine, cib: Cib, name: str) -> Facts:
+    """Return the facts that change from minute to minute, and that take no time."""
+    facts = Facts(name, machine.clock.wall(), has_timer=machine.files.exists(LINK),
+                  probe=result.read(machine))
+    parts: list[Callable[[], None]] = [lambda: _space(machine, cib, facts)]
+    if any(each.agent == mirrors.AGENT for each in every(cib)):
+        parts.append(lambda: _mirrors(machine, facts))
+    return _fill(facts, parts)
+
+
+def _fill(facts: Facts, parts: Iterable[Callable[[], None]]) -> Facts:
+    """Return the facts after each part has added its members, or why it could not."""
     for part in parts:
         try:
             part()
@@ -191,7 +231,25 @@ def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts
     return facts
 
 
+def _watch(machine: Machine, facts: Facts) -> None:
+    """Find out whether the settings of the timer can work."""
+    facts.watch = watching.collect(machine)
+
+
 # Disks
+
+def _space(machine: Machine, cib: Cib, facts: Facts) -> None:
+    """Find out how full the disks are, in a cluster with a mail server."""
+    mail = service.find(cib)
+    if mail is None:
+        return
+    table = mounts.mounts(machine)
+    # Below a disk that is not mounted is the root file system.
+    mounted = [directory for directory in mail.directories if directory.startswith("/")
+               and table.find(directory).device != table.find("/").device]
+    for measured in space.measure(machine, [*mounted, *OWN_DIRECTORIES], TIMEOUT):
+        (facts.space if measured.path in mounted else facts.own_space).append(measured)
+
 
 def local_disks(cib: Cib) -> list[Resource]:
     """Return the Filesystem resources of block devices that one node at a time may mount."""

@@ -6,7 +6,8 @@ from __future__ import annotations
 import shlex
 from typing import Callable, Iterator, Mapping
 
-from mailha.check import block_lists, certificates, logins, neighbours, postfix, settings, site
+from mailha.check import (block_lists, certificates, flow, logins, neighbours, postfix, settings,
+                          site, space, watching)
 from mailha.check.cluster import Situation
 from mailha.check.finding import NOTE, WARNING, Finding
 from mailha.check.node import UNKNOWN, Facts
@@ -44,6 +45,11 @@ def examine(found: Situation, moments: Mapping[str, float]) -> Iterator[Finding]
                           f"{apart:.0f} s apart", "Logins by Kerberos fail after a failover, and "
                           "mail carries wrong times.", "synchronise both, with chrony for example")
     yield from settings.examine({node: each.dangers for node, each in found.facts.items()})
+    yield from space.of_nodes({node: facts.own_space for node, facts in found.facts.items()})
+    yield from watching.examine({node: facts.watch for node, facts in found.facts.items()})
+    if any(facts.has_timer for facts in found.facts.values()):
+        yield from (flow.not_probed(node) for node, facts in found.facts.items()
+                    if facts.has_timer is False and node not in homes(found))
     missing = [each for each in found.status.online if each not in found.facts]
     if missing:
         yield not_compared(missing[0], "it gave no answer" if missing[0] in found.silent

@@ -12,11 +12,11 @@ import shlex
 from mailha.check import maintenance
 from mailha.check.cluster import Situation, is_on
 from mailha.check.finding import CRITICAL, NOTE, Finding
-from mailha.cluster import constraints
+from mailha.cluster import constraints, mirrors
 from mailha.cluster.cib import Resource, every
 from mailha.cluster.pacemaker import DEGRADED
 from mailha.errors import listed
-from mailha.products import in_cluster
+from mailha.products import in_cluster, mail_servers
 
 HARD = ("2", "3", "4", "5")
 """Exit codes after one of which Pacemaker starts a resource on that node no more."""
@@ -35,7 +35,8 @@ def explain(found: Situation, resource: Resource) -> Finding:
     needed = [resource, *(each for each in every(found.cib) if each.identifier in before - {name})]
     disabled = [each for each in needed if each.is_stopped]
     # With the mail server disabled, no mail is what the administrator wants.
-    server = next((each for each in disabled if each.identifier in in_cluster(found.cib)), None)
+    server = next((each for each in disabled if each.identifier in in_cluster(found.cib)
+                   or each in mail_servers(found.cib)), None)
     if server is not None:
         text = "as the administrator wants it" if server is resource else \
             f"because the administrator has stopped '{server.identifier}'"
@@ -79,4 +80,8 @@ def _cause(found: Situation, needed: list[Resource], disabled: list[Resource]) -
             return ("; ".join(f"{what} has failed on {node}{reason and f': {reason}'}"
                               for node, reason in barring.items()),
                     f"when the cause is removed: crm_resource --cleanup -r {name}")
+    away = [node for node in status.nodes if node not in status.online]
+    if away and any(each.agent == mirrors.AGENT for each in needed):
+        return (f"DRBD's copy on {away[0]} may be newer than the one here",
+                f"switch {away[0]} on; if it is dead, see 'man mailha-drbd'")
     return "", "'crm_mon -1rf' shows what has failed, and 'crm_simulate -sL' what bars each node"

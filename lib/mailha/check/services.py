@@ -13,11 +13,13 @@ from mailha.check.cluster import Situation, broken_links, is_on
 from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.cluster.cib import Resource, every, property_values
 from mailha.cluster.pacemaker import DEGRADED, Failure
-from mailha.products import in_cluster
+from mailha.products import in_cluster, mail_servers
 
 BOUNCES = "It has no mailboxes there, and returns all mail that reaches it."
 
 NO_TAKEOVER = "When the active node dies, nothing takes over."
+
+START_ALONE = "corosync-cmapctl -s quorum.cancel_wait_for_all u8 1"
 
 LONG_START = 60.0
 """Seconds after which a start is worth a warning. A shorter one is part of an ordinary move."""
@@ -41,14 +43,20 @@ def examine(found: Situation) -> Iterator[Finding]:
 
 def _nodes(found: Situation) -> Iterator[Finding]:
     """Yield nodes that cannot take over."""
-    if not found.status.quorate:
+    away = [name for name in found.status.nodes if name not in found.status.online]
+    if not found.status.quorate and found.votes.two_node and len(away) == 1:
+        yield Finding("quorum", CRITICAL, f"{found.here} has started alone, and waits for "
+                      f"{away[0]}", "It starts nothing before it has seen the other node once.",
+                      f"switch {away[0]} on; if it is dead, this lets Pacemaker fence it and start "
+                      f"the mail: {START_ALONE}", found.here)
+    elif not found.status.quorate:
         yield Finding("quorum", CRITICAL, "this part of the cluster has no quorum",
                       "It starts nothing, and stops what runs.",
                       "see with 'corosync-quorumtool' which nodes are missing")
     for name in found.status.nodes:
         if name not in found.status.online:
             yield Finding("node-offline", WARNING, f"{name} is not online", NO_TAKEOVER,
-                          "systemctl start corosync pacemaker", name)
+                          "switch it on; if it is on: systemctl start corosync pacemaker", name)
         elif name in found.status.standby:
             yield Finding("node-standby", WARNING, f"{name} is in standby", NO_TAKEOVER,
                           outages.leave_standby(name))
@@ -75,7 +83,7 @@ def _nodes(found: Situation) -> Iterator[Finding]:
 
 def _resources(found: Situation) -> Iterator[Finding]:
     """Yield resources that do not run, run twice, or say that they are degraded."""
-    managed = in_cluster(found.cib)
+    managed = {*in_cluster(found.cib), *(server.identifier for server in mail_servers(found.cib))}
     for resource in every(found.cib):
         name = resource.identifier
         places = sorted(found.status.places.get(name, ()))
@@ -116,13 +124,14 @@ def _degraded(resource: Resource, failure: Failure) -> Finding:
     if not failure.is_monitored:
         return Finding("degraded", WARNING, f"{what} has no monitor result since it was "
                        f"degraded{said}", "After maintenance Pacemaker does not start such a "
-                       "monitor again, so a failure goes unnoticed.", cleanup)
+                       "monitor again, so a failure goes unnoticed.", cleanup,
+                       resource=failure.resource)
     why = "The next failover may go wrong." if resource.agent in _FOR_A_FAILOVER \
         else "Users may get no mail, and Pacemaker does nothing about it."
     if failure.since:       # Pacemaker keeps the first reason while the exit code stays
         why += f" The reason is that of {failure.since}; the journal has the latest."
     return Finding("degraded", WARNING, f"{what} says that it is degraded{said}", why,
-                   f"when the cause is removed: {cleanup}")
+                   f"when the cause is removed: {cleanup}", resource=failure.resource)
 
 
 def _units(found: Situation) -> Iterator[Finding]:

@@ -14,6 +14,7 @@ from mailha.check.examine import SafetyReport
 from mailha.check.finding import CRITICAL, LEVELS, NOTE, WARNING, Finding
 from mailha.check.node import Facts
 from mailha.cli.terminal import Terminal
+from mailha.flow.result import OK
 from mailha.node import typed
 from mailha.node.machine import Machine
 from mailha.operations import move
@@ -93,6 +94,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
         terminal.line(json.dumps({
             "format": FORMAT, "safe": report.safe, "node": report.node,
             "compared": report.compared, "unknown": report.unknown,
+            "flow": report.probe_state,
             "findings": [asdict(each) for each in report.findings]}, indent=2))
     else:
         if machine.files.exists(KEY):
@@ -123,8 +125,12 @@ def _print(terminal: Terminal, report: SafetyReport, ignored: Sequence[str]) -> 
     if report.safe and report.unknown:
         terminal.say("Not all could be looked at, so it is not known whether the mail is safe. "
                      f"The rest is in order on {nodes}{left_out}.")
+    elif report.safe and report.has_mail and report.probe_state != OK:
+        terminal.say(f"The cluster is in order on {nodes}{left_out}. It is not known whether mail "
+                     f"flows: {report.probe or 'there is no recent probe'}.")
     elif report.safe:
-        terminal.say(f"No danger to the mail was found on {nodes}{left_out}.")
+        terminal.say(f"No danger to the mail was found on {nodes}{left_out}"
+                     f"{report.probe and f': {report.probe}'}.")
     else:
         terminal.say(f"{_count(report.findings)} on {nodes}. 'mailha why' says what happened.")
 
@@ -138,7 +144,8 @@ def _answer_nagios(terminal: Terminal, report: SafetyReport) -> int:
     word = ("OK", "WARNING", "CRITICAL", "UNKNOWN")[code]
     bad = [each for each in report.findings if each.level != NOTE]
     first = bad[0].found if bad else report.unknown[0] if report.unknown \
-        else "nothing endangers the mail"
+        else "nothing endangers the mail" if report.probe_state == OK or not report.has_mail \
+        else "the cluster is in order; this node has no probe of the mail"
     counts = " ".join(f"{level}={sum(each.level == level for each in report.findings)}"
                       for level in (CRITICAL, WARNING))
     more = f" (and {len(bad) - 1} more)" if len(bad) > 1 else ""

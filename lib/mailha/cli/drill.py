@@ -24,6 +24,7 @@ from mailha.drill.report import DrillReport
 from mailha.flow.clients import REFUSED
 from mailha.node import typed
 from mailha.node.machine import Machine
+from mailha.site import history
 
 DESCRIPTION = """\
 Cut the power of the node with the mail, or move the mail away from it, while messages and letters
@@ -31,7 +32,6 @@ are delivered to an account of yours; say how long everything took, and whether 
 lost. Nobody gets mail meanwhile: choose a quiet hour. It says what it is going to do, and asks."""
 
 TROUBLE = 3
-DIRECTORY = "/var/lib/mailha/drill"
 
 NO_TAKEOVER = ("fence-device-failed", "node-offline", "node-standby", "move-left-behind",
                "not-installed", "masked", "failed-too-often", "disk-missing", "maintenance-mode",
@@ -221,7 +221,7 @@ def _tell(machine: Machine, terminal: Terminal, found: DrillReport) -> None:
     """Print the timeline and write the page."""
     for line in report.text(found):
         terminal.line(line)
-    path = f"{DIRECTORY}/{time.strftime('%Y-%m-%d-%H%M', time.localtime(found.begin))}.html"
+    path = f"{history.DRILLS}/{time.strftime(history.DRILL_PAGE, time.localtime(found.begin))}"
     machine.files.make_directory(os.path.dirname(path), 0o755)
     machine.files.write_atomic(path, report.page(found).encode("utf-8", "replace"))
     terminal.say(f"The same as a page with a drawing: {path}. 'mailha why' has the cluster's view.")

@@ -34,16 +34,20 @@ COMMANDS = {
     "prove": "simulate every failure of a Pacemaker cluster",
     "removal": "prepare this node for the removal of the package",
     "setup": "make a cluster of two machines with a mail server",
+    "status": "show if mail flows, and if the other node can take over",
     "storage": "show if each path of Cyrus is on suitable storage",
     "sync": "copy the configuration to the other node: pair, compare, restore",
+    "watch": "probe the mail's path and send alerts; for systemd",
     "why": "say what happened in this cluster, and what caused it"}
 """The purpose of each subcommand, which is the module of its name in this package."""
+
+DEFAULT = "status"
 
 SUCCESS, FAILED, WRONG_USAGE, INTERRUPTED = 0, 1, 2, 130
 
 DESCRIPTION = """\
 The administrator's tool of mailha, the Pacemaker agents for mail servers. It works on the node on
-which it is called."""
+which it is called. Without a command it shows the status."""
 
 
 # What argparse says of the two commonest slips, in English; of others its words are good enough.
@@ -165,6 +169,7 @@ def perform(argv: Sequence[str], machine: Machine, screen: Terminal, program: st
     trouble, code = FAILED, None
     screen.program = program or screen.program
     try:
+        argv = argv or [DEFAULT]
         top, _ = parser(argv, program)
         options = top.parse_args(argv)
         if options.run is None:

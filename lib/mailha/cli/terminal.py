@@ -80,6 +80,12 @@ class Terminal:
             if number < len(notes) and notes[number]:
                 self.say(notes[number], indent=4)
 
+    def paint(self, colour: str, text: str) -> str:
+        """Return a text in a colour, such as "1;31", if stdout is a terminal that wants colours."""
+        is_wanted = self._stdout is not None and self._stdout.isatty() \
+            and not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
+        return f"\x1b[{colour}m{text}\x1b[0m" if is_wanted else text
+
     def warn(self, text: str) -> None:
         """Print one line for what somebody should look at."""
         _write(self._stderr, f"{self.program}: warning: {errors.plain(text)}\n")

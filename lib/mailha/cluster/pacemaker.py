@@ -88,6 +88,11 @@ class Failure(NamedTuple):
     since: str = ""
     is_monitored: bool = True
 
+    @property
+    def time(self) -> float:
+        """When it began, in seconds since 1970; 0 if that is unknown."""
+        return _moment(self.since)
+
 
 class Status:
     """What crm_mon shows.

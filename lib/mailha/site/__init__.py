@@ -16,6 +16,7 @@ model               the pair, as the questions describe it and as it is read fro
 service             the mail service of any cluster: its address, disks and active node
 render              the cluster's configuration for it, as XML
 observation         what a running site shows; messages has the part about mail
+history             the last failover and the last drill
 watching            the settings of the timer that probes the mail's path and sends alerts
 node                commands on either node
 """

@@ -10,7 +10,7 @@ pairs it again.
 from __future__ import annotations
 
 import os
-from typing import Iterator
+from typing import Iterator, Sequence
 
 from mailha import errors
 from mailha.node.commands import ENVIRONMENT, ChildFailed, ChildTimedOut
@@ -78,14 +78,14 @@ def command(peer: Peer, shared: str = "") -> list[str]:
             "-p", str(peer.port), "-l", USER]
 
 
-def ask(machine: Machine, node: str, question: str, timeout: float, stdin: bytes = b""
-        ) -> Iterator[bytes]:
+def ask(machine: Machine, node: str, question: str, timeout: float, stdin: bytes = b"", *,
+        accept: Sequence[int] = (0,)) -> Iterator[bytes]:
     """Yield what a command of mailha prints on another node, for each way in by SSH.
 
     That is the key of config-sync, and a key of root's. After the last one it raises
     ChildTimedOut if that node was too slow, and ChildFailed if the key of config-sync did not lead
     to an answer, as with a release that does not know the question. Root need not have a key, so
-    the failure of that way is no error.
+    the failure of that way is no error. accept: the exit codes that come with an answer.
     """
     failure = None
     environment = {**ENVIRONMENT, **{name: os.environ[name] for name in ("HOME", "SSH_AUTH_SOCK")
@@ -98,7 +98,7 @@ def ask(machine: Machine, node: str, question: str, timeout: float, stdin: bytes
     for way in ways:
         problem = None
         try:
-            output = machine.children.run(way, timeout=timeout, stdin=stdin,
+            output = machine.children.run(way, timeout=timeout, stdin=stdin, accept=accept,
                                           environment=environment).stdout
         except ChildFailed as error:
             output, problem = error.stdout, error

@@ -1,0 +1,81 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What the timer remembers about alerts, and how the nodes share it.
+
+The node that sends the all-clear may be another one than the node that sent the alert. So the
+ledger is also a private node attribute, which Pacemaker passes on and never writes into the CIB.
+"""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import json
+import re
+from dataclasses import asdict, dataclass, field
+
+from mailha import errors
+from mailha.alerts.delivery import Alert
+from mailha.alerts.states import Ledger, Run
+from mailha.cluster import pacemaker
+from mailha.node import documents
+from mailha.node.machine import Machine
+from mailha.site.watching import RUN_DIRECTORY, STATE_DIRECTORY
+
+FILE = f"{RUN_DIRECTORY}/alerts.json"
+LEDGER = f"{STATE_DIRECTORY}/ledger.json"
+"""A copy of the ledger for the next boot. A full disk only makes it old."""
+
+ATTRIBUTE = ("/usr/sbin/attrd_updater", "--name", "mailha-alerts")
+TIMEOUT = 5.0
+
+
+@dataclass
+class AlertRecord:
+    """The state of the alerts on this node.
+
+    runs: see mailha.alerts.states. outbox: alerts that no path has accepted yet, the oldest first.
+    error: why not.
+    """
+
+    ledger: Ledger = field(default_factory=Ledger)
+    runs: list[Run] = field(default_factory=list)
+    outbox: list[Alert] = field(default_factory=list)
+    error: str = ""
+
+
+def read(machine: Machine) -> AlertRecord:
+    """Return the record of this node, without asking the other one."""
+    return documents.read(machine, FILE, AlertRecord) or AlertRecord()
+
+
+def load(machine: Machine) -> AlertRecord:
+    """Return the record of this node with the newest ledger of all nodes."""
+    record = read(machine)
+    ledgers = [record.ledger, documents.read(machine, LEDGER, Ledger) or Ledger(),
+               *_shared(machine)]
+    record.ledger = max(ledgers, key=lambda ledger: (ledger.serial, ledger.sent))
+    return record
+
+
+def save(machine: Machine, record: AlertRecord) -> None:
+    """Write the record, and pass the ledger on. Raises errors.Failed."""
+    documents.write(machine, FILE, record)
+    if not record.ledger.serial:
+        return
+    with contextlib.suppress(errors.Failed):
+        if documents.read(machine, LEDGER, Ledger) != record.ledger:
+            documents.write(machine, LEDGER, record.ledger)
+    with contextlib.suppress(errors.Failed):
+        if record.ledger not in _shared(machine):
+            value = base64.b64encode(json.dumps(asdict(record.ledger)).encode()).decode()
+            pacemaker.ask(machine, [*ATTRIBUTE, "--private", "--update", value], TIMEOUT)
+
+
+def _shared(machine: Machine) -> list[Ledger]:
+    """Return the ledgers in the attributes; none while Pacemaker does not answer."""
+    try:
+        said = pacemaker.ask(machine, [*ATTRIBUTE, "--query", "--all"], TIMEOUT)
+        return [documents.load(Ledger, json.loads(base64.b64decode(value)))
+                for value in re.findall(rb'value="([\w+/=]+)"', said)]
+    except (errors.Failed, ValueError, TypeError):
+        return []

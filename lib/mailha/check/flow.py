@@ -1,0 +1,62 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Rules about the last probe of the mail's path: is mail refused or stuck?
+
+They are silent about a single failure, which may be the restart of a service.
+"""
+
+from __future__ import annotations
+
+from typing import Iterator
+
+from mailha.check.cluster import Situation
+from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
+from mailha.flow import result
+from mailha.flow.result import ProbeResult
+from mailha.site.watching import TIMER
+
+MAIL_FLOW, NOT_PROBED, PROBE_OLD = "mail-flow", "not-probed", "probe-old"
+
+OVERDUE = 300.0
+"""Seconds after the start of the mail after which the timer must have probed it."""
+
+ENABLE = f"systemctl enable --now {TIMER}"
+
+
+def last_probe(found: Situation) -> tuple[ProbeResult, float] | None:
+    """Return the last probe and its age, if it is recent and of the mail as it runs now."""
+    service = found.service
+    facts = found.facts.get(service.node(found.status) or "") if service else None
+    if service is None or facts is None or facts.probe is None:
+        return None
+    age = facts.time - facts.probe.time
+    is_current = abs(age) <= result.VALID and facts.probe.time >= (service.since(found.status) or 0)
+    return (facts.probe, max(age, 0.0)) if is_current else None
+
+
+def examine(found: Situation) -> Iterator[Finding]:
+    """Yield each test that keeps failing, or why there is no probe."""
+    service = found.service
+    active = service.node(found.status) if service else None
+    if service is None or active is None or active not in found.facts:
+        return
+    facts, probed = found.facts[active], last_probe(found)
+    for test in probed[0].failed if probed else ():
+        is_outage = test.state == result.CRITICAL
+        yield Finding(MAIL_FLOW, CRITICAL if is_outage else WARNING, test.headline,
+                      "Pacemaker does not see this, and a failover may not help."
+                      if is_outage else "Mail may be disturbed.", test.remedy, active)
+    if facts.has_timer is False:
+        yield not_probed(active)
+    elif facts.has_timer and not probed and not service.is_changing(found.status) \
+            and facts.time - (service.since(found.status) or 0) > OVERDUE:
+        yield Finding(PROBE_OLD, WARNING, f"the timer on {active} has stopped probing the mail",
+                      "No alert is sent when mail stops.",
+                      f"systemctl restart {TIMER}; 'journalctl -u mailha-watch' shows its errors",
+                      active)
+
+
+def not_probed(node: str) -> Finding:
+    """Return the note that the timer is not enabled on a node."""
+    return Finding(NOT_PROBED, NOTE, f"the timer that probes the mail is not enabled on {node}",
+                   "A dead filter or a missing table stops the mail without any finding.", ENABLE,
+                   node)

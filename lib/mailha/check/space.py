@@ -1,0 +1,64 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Rules about free space and inodes. A full disk refuses all mail."""
+
+from __future__ import annotations
+
+from typing import Iterator, Mapping, Sequence
+
+from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
+from mailha.node.space import Space, size
+from mailha.services.data import LEAST_FREE
+
+MAIL_DISK, OWN_DISK = "disk-space", "own-disk-space"
+
+WARN = 90
+"""Percent."""
+
+NEAR = 88
+"""Percent from which on there is a note. An alert ends below it, so a disk that stays at about
+WARN does not send one each hour."""
+
+OWN_DIRECTORIES = ("/", "/var", "/var/log", "/var/lib/pacemaker", "/var/spool/postfix")
+
+OWN_ENOUGH = 2 << 30
+"""Bytes that are enough on a node's own disk, however large it is: no mail is stored there."""
+
+
+def describe(space: Space) -> str:
+    """Return how full a file system is."""
+    if space.lacks_inodes:
+        return f"{space.path} has used {space.percent} % of its inodes, {space.free_inodes} left"
+    return f"{space.path} is {space.percent} % full, {size(space.free)} left"
+
+
+def of_mail(spaces: Mapping[str, Sequence[Space]]) -> Iterator[Finding]:
+    """Yield the mail's file systems that are full or nearly so. spaces: by node."""
+    for node, space in _nearly_full(spaces):
+        is_full = space.free < LEAST_FREE or space.inodes and not space.free_inodes
+        yield Finding(MAIL_DISK, CRITICAL if is_full else _level(space),
+                      f"the mail's disk {describe(space)}", "Mail is refused, and waits at its "
+                      "senders." if is_full else "When it is full, mail is refused.",
+                      f"delete what is not needed, or enlarge the disk; {_largest(space)}", node)
+
+
+def of_nodes(spaces: Mapping[str, Sequence[Space]]) -> Iterator[Finding]:
+    """Yield the nodes' own file systems that are nearly full. spaces: by node."""
+    for node, space in _nearly_full(spaces):
+        if space.free < OWN_ENOUGH or space.lacks_inodes:
+            yield Finding(OWN_DISK, _level(space), f"on {node}, {describe(space)}",
+                          "When it is full, Pacemaker and the services cannot write their files.",
+                          f"delete what is not needed; {_largest(space)}", node)
+
+
+def _nearly_full(spaces: Mapping[str, Sequence[Space]]) -> list[tuple[str, Space]]:
+    return [(node, space) for node in spaces for space in spaces[node]
+            if space.percent >= NEAR or space.free < LEAST_FREE]
+
+
+def _level(space: Space) -> str:
+    return WARNING if space.percent >= WARN else NOTE
+
+
+def _largest(space: Space) -> str:
+    return f"'du -xh{' --inodes' * space.lacks_inodes} -d 3 {space.path} | sort -h' shows what " \
+        "takes the room"

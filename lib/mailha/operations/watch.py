@@ -1,0 +1,144 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""One run of the timer: probe the mail on the active node, send alerts, write the metrics.
+
+The active node sends the alerts. If the mail runs nowhere, the first node of the cluster sends
+them. A node that sees neither sends its own, so a split cluster may send two.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from typing import Callable
+
+from mailha import errors
+from mailha.alerts import delivery, records, states
+from mailha.alerts.delivery import Alert
+from mailha.alerts.records import AlertRecord
+from mailha.check.finding import Finding
+from mailha.cluster.pacemaker import DEGRADED
+from mailha.flow import result
+from mailha.node import documents
+from mailha.node.machine import Machine
+from mailha.site import history, watching
+from mailha.site.watching import WatchSettings
+from mailha.status import comparison, gather, parts, prometheus, text
+from mailha.status.gather import View
+from mailha.status.report import StatusReport
+from mailha.status.topics import GRACE, Topics
+
+FAULT_TO_START = 300.0
+"""Seconds from a fault on the other node to the start here, within which that is a failover."""
+
+MOST_WAITING = 20
+"""Alerts that are kept while no path accepts them; the latest ones."""
+
+Log = Callable[[str], None]
+
+
+def run(machine: Machine, log: Log) -> None:
+    """Do it all. A part that fails is logged, and does not stop the alerts. Raises errors.Failed.
+    """
+    settings, _ = watching.read(machine)
+    view = gather.look(machine)
+    if isinstance(view, View) and view.is_serving:
+        try:
+            _record_failover(machine, view)
+            gather.refresh(machine, view, settings, by_hand=False)
+        except errors.MailhaError as error:
+            log(str(error))
+        view = gather.look(machine)
+    report, topics = gather.report(machine, view, settings)
+    if settings.has_alerts:
+        _alert(machine, settings, view, report, topics, log)
+    else:
+        machine.files.remove(records.FILE)
+    if settings.prometheus_file:
+        machine.files.write_atomic(settings.prometheus_file, prometheus.render(report).encode())
+
+
+def _record_failover(machine: Machine, view: View) -> None:
+    """Record that the mail has come to this node after a fault of the other one."""
+    status, here = view.situation.status, view.situation.here
+    since, last = view.service.since(status), history.last_failover(machine)
+    if since is None or last and last.time >= since:
+        return
+    members = {member.identifier for member in view.service.members}
+    faults = [*view.fencings(), *((failure.time, failure.node) for failure in status.failures
+                                  if failure.resource in members and failure.code not in DEGRADED)]
+    for moment, node in faults:
+        if node != here and -5 <= since - moment <= FAULT_TO_START:
+            with contextlib.suppress(errors.Failed):        # the node's own disk may be full
+                documents.write(machine, history.FAILOVER, history.Failover(since, node, here))
+            return
+
+
+def _is_sender(view: View | Finding) -> bool:
+    if isinstance(view, Finding):
+        return True
+    here, online = view.situation.here, view.situation.status.online
+    return here == (view.active or min(online, default=here)) or not view.active \
+        and here not in online
+
+
+def _alert(machine: Machine, settings: WatchSettings, view: View | Finding, report: StatusReport,
+           topics: Topics, log: Log) -> None:
+    record = records.load(machine)
+    if _is_sender(view):
+        decision = states.decide(record.ledger, record.runs, _seen(machine, view, report, topics),
+                                 machine.clock.monotonic(), report.time)
+        if decision:
+            log(f"alert: {decision.subject}")
+            record.outbox = [*record.outbox[1 - MOST_WAITING:], _compose(decision, report)]
+    else:
+        record.runs.clear()
+    # Saved first: a run that is killed while it sends must not lose the alert.
+    records.save(machine, record)
+    if record.outbox:
+        _send(machine, settings, record, log)
+        records.save(machine, record)
+
+
+def _seen(machine: Machine, view: View | Finding, report: StatusReport, topics: Topics
+          ) -> states.Seen:
+    """Return a report as the decision about alerts needs it."""
+    problems = topics.problems([finding for finding in report.findings
+                                if finding.check != gather.ALERT_FAILED])
+    all_well = f"{report.mail.server} runs on {report.mail.node}" \
+        if report.flow.state != result.OK else f"mail flows on {report.mail.node}"
+    if report.takeover.state == result.OK:
+        all_well += f", and {report.takeover.text}"
+    if isinstance(view, Finding):
+        return states.Seen(problems, False, all_well)
+    compared = comparison.read(machine)
+    is_whole = view.is_serving and report.flow.time is not None \
+        and not any(test.has_failed and not test.is_confirmed for test in report.flow.tests) \
+        and compared is not None and compared.holds(report.time, view.layout)
+    fencing = next(((moment, f"{node} was fenced at {parts.when(moment, report.time)}; {all_well}")
+                    for moment, node in view.fencings() if report.time - moment < GRACE), None)
+    return states.Seen(problems, is_whole, all_well, fencing)
+
+
+def _compose(decision: states.Decision, report: StatusReport) -> Alert:
+    when = time.strftime("%Y-%m-%d %H:%M:%S %Z", time.localtime(report.time))
+    body = [*(f"Resolved: {headline}." for headline in decision.ended),
+            *[""] * bool(decision.ended), *text.lines(report, reasons=True), "",
+            f"Sent by {report.node} at {when}. On either node, as root:",
+            "    mailha status       the present state, and what to do",
+            "    mailha why          what happened, and what caused it"]
+    return Alert(decision.subject, "\n".join(body) + "\n", decision.state, report.node)
+
+
+def _send(machine: Machine, settings: WatchSettings, record: AlertRecord, log: Log) -> None:
+    """Send what waits, in order, until one alert is not accepted."""
+    while record.outbox:
+        try:
+            for failure in delivery.send(machine, settings, record.outbox[0]):
+                log(str(failure))
+        except errors.Failed as error:
+            if record.error != str(error):
+                log(f"an alert cannot be sent, and is tried again each minute: {error}")
+            record.error = str(error)
+            return
+        del record.outbox[0]
+        record.error = ""

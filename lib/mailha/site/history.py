@@ -1,0 +1,44 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The last failover and the last drill, as far as this node has seen them.
+
+Pacemaker forgets a fencing when both nodes have restarted, and `mailha why` takes too long.
+"""
+
+from __future__ import annotations
+
+import time
+from dataclasses import dataclass
+
+from mailha.node import documents
+from mailha.node.machine import Machine
+from mailha.site.watching import STATE_DIRECTORY
+
+DRILLS = "/var/lib/mailha/drill"
+DRILL_PAGE = "%Y-%m-%d-%H%M.html"
+"""Where each drill leaves a page, and its name for strftime(3)."""
+
+FAILOVER = f"{STATE_DIRECTORY}/failover.json"
+
+
+@dataclass
+class Failover:
+    """The mail came to the node "target" after a fault of the node "source"."""
+
+    time: float
+    source: str
+    target: str
+
+
+def last_drill(machine: Machine) -> float | None:
+    """Return when the last drill began that was called on this node."""
+    for name in reversed(machine.files.names(DRILLS)):
+        try:
+            return time.mktime(time.strptime(name, DRILL_PAGE))
+        except ValueError:
+            continue
+    return None
+
+
+def last_failover(machine: Machine) -> Failover | None:
+    """Return the last failover to this node."""
+    return documents.read(machine, FAILOVER, Failover)

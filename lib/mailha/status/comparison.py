@@ -1,0 +1,74 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The part of `mailha check` that compares the nodes. It takes seconds, so the timer does it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from mailha.check import examine
+from mailha.check.finding import NOTE, Finding
+from mailha.cluster.pacemaker import Status
+from mailha.node import documents
+from mailha.node.machine import Machine
+from mailha.site.history import Failover
+from mailha.site.service import MailService
+from mailha.site.watching import RUN_DIRECTORY
+
+FILE = f"{RUN_DIRECTORY}/comparison.json"
+
+INTERVAL = 600.0
+"""Seconds between two comparisons that find nothing. After a finding, each run compares."""
+
+VALID = INTERVAL + 180.0
+
+
+@dataclass
+class Comparison:
+    """What the active node has found out about both nodes.
+
+    layout: see layout(). findings: without those that `mailha status` finds by itself. nodes: those
+    that have answered. certificates: when each one ends, by path.
+    """
+
+    time: float
+    layout: str
+    findings: list[Finding] = field(default_factory=list)
+    unknown: list[str] = field(default_factory=list)
+    nodes: list[str] = field(default_factory=list)
+    certificates: dict[str, float] = field(default_factory=dict)
+    drill: float | None = None
+    failover: Failover | None = None
+
+    def holds(self, now: float, present_layout: str) -> bool:
+        """Return whether it is recent, and of the cluster as it is now."""
+        return self.layout == present_layout and abs(now - self.time) <= VALID
+
+    def is_due(self, now: float, present_layout: str, ignored: list[str]) -> bool:
+        """Return whether the timer compares again."""
+        return self.layout != present_layout or abs(now - self.time) >= INTERVAL \
+            or bool(self.unknown) or any(finding.level != NOTE and finding.check not in ignored
+                                         for finding in self.findings)
+
+
+def layout(service: MailService, status: Status) -> str:
+    """Return a text that changes when the mail moves, or a node comes or goes."""
+    return f"{service.node(status)} {service.since(status)} {sorted(status.online)}"
+
+
+def read(machine: Machine) -> Comparison | None:
+    """Return the last comparison on this node."""
+    return documents.read(machine, FILE, Comparison)
+
+
+def run(machine: Machine, service: MailService) -> Comparison:
+    """Compare the nodes, and record the result. Raises errors.Failed."""
+    report, situation = examine.compare(machine)
+    facts = situation.facts.values()
+    result = Comparison(
+        machine.clock.wall(), layout(service, situation.status), report.findings, report.unknown,
+        list(situation.facts), situation.facts[situation.here].certificates,
+        max(filter(None, (node.watch.drill for node in facts)), default=None),
+        max(filter(None, (node.watch.failover for node in facts)), default=None,
+            key=lambda failover: failover.time))
+    documents.write(machine, FILE, result)
+    return result

@@ -1,0 +1,141 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Make the report on this node, from Pacemaker's present state and the records of the timer.
+
+It connects to no mail server and logs in nowhere, so it takes a fraction of a second.
+"""
+
+from __future__ import annotations
+
+import os
+from typing import NamedTuple
+
+from mailha import errors
+from mailha.alerts import records
+from mailha.check import examine, flow, watching
+from mailha.check.cluster import Situation
+from mailha.check.finding import CRITICAL, WARNING, Finding
+from mailha.flow import probe
+from mailha.node.machine import Machine
+from mailha.site.service import MailService
+from mailha.site.watching import WatchSettings
+from mailha.status import comparison, hardware, parts
+from mailha.status.report import StatusReport
+from mailha.status.topics import GRACE, Topics
+from mailha.why.record import moment
+
+ALERT_FAILED = "alert-failed"
+
+
+class NoMailServer(errors.Failed):
+    """The cluster is not one for `mailha status`."""
+
+
+class View(NamedTuple):
+    """What this node sees of its cluster."""
+
+    situation: Situation
+    service: MailService
+
+    @property
+    def active(self) -> str | None:
+        """The node with the mail."""
+        return self.service.node(self.situation.status)
+
+    @property
+    def is_serving(self) -> bool:
+        """True if the mail runs on this node, and nothing of it is starting or stopping."""
+        return self.active == self.situation.here \
+            and not self.service.is_changing(self.situation.status)
+
+    @property
+    def layout(self) -> str:
+        """See comparison.layout()."""
+        return comparison.layout(self.service, self.situation.status)
+
+    def fencings(self) -> list[tuple[float, str]]:
+        """Return time and node of the last fencing of each node, the latest first."""
+        return sorted(((moment(when), node) for node, when in self.situation.status.fenced.items()),
+                      reverse=True)
+
+
+def look(machine: Machine) -> View | Finding:
+    """Return the view of this node, or why it has none. Raises NoMailServer."""
+    try:
+        situation = examine.quickly(machine)
+    except errors.MailhaError as error:
+        node = os.uname().nodename.partition(".")[0]
+        if not examine.is_pacemaker_active(machine):
+            return examine.no_cluster(machine, node)
+        return Finding("no-cluster", CRITICAL, f"Pacemaker does not answer on {node}: "
+                       f"{error.reason}", "Nothing watches the mail here, and nothing takes over.",
+                       "'journalctl -u pacemaker -u corosync' shows why", node)
+    if situation.service is None:
+        raise NoMailServer("this cluster runs no mail server", remedy="'mailha setup' adds one; "
+                           "'mailha check' works for every cluster")
+    return View(situation, situation.service)
+
+
+def refresh(machine: Machine, view: View, settings: WatchSettings, *, by_hand: bool) -> None:
+    """Probe the mail, and compare the nodes if that is due. Raises errors.Failed."""
+    probe.run(machine, view.service, settings, by_hand=by_hand)
+    last = comparison.read(machine)
+    if by_hand or last is None or last.is_due(machine.clock.wall(), view.layout, settings.ignored):
+        comparison.run(machine, view.service)
+
+
+def report(machine: Machine, view: View | Finding, settings: WatchSettings
+           ) -> tuple[StatusReport, Topics]:
+    """Return the report, and the meaning of its findings."""
+    now = machine.clock.wall()
+    if isinstance(view, Finding):
+        made, topics = StatusReport(view.node, now, findings=[view]), Topics({})
+    else:
+        made, topics = _of_cluster(machine, view, settings, now)
+    waiting = records.read(machine)
+    if waiting.outbox and waiting.error:
+        made.findings.append(Finding(
+            ALERT_FAILED, WARNING, f"an alert cannot be sent: {waiting.error}",
+            "The timer tries again each minute.", "mailha alert test", made.node))
+    made.alerts = parts.alerts(made.findings, settings,
+                               None if isinstance(view, Finding) else view.situation)
+    parts.conclude(made, topics)
+    return made, topics
+
+
+def add_hardware(machine: Machine, view: View, made: StatusReport, settings: WatchSettings) -> None:
+    """Add to a report what the BMCs say."""
+    topics = _topics(view, machine.clock.wall())
+    made.hardware = hardware.read(machine, view.situation.cib, view.situation.status.nodes)
+    made.findings += [finding for finding in hardware.findings(made.hardware)
+                      if finding.check not in settings.ignored]
+    parts.conclude(made, topics)
+
+
+def _topics(view: View, now: float) -> Topics:
+    return Topics.of(view.situation.cib, bool(view.situation.status.lost) or any(
+        now - time < GRACE for time, _ in view.fencings()))
+
+
+def _of_cluster(machine: Machine, view: View, settings: WatchSettings, now: float
+                ) -> tuple[StatusReport, Topics]:
+    situation, service = view
+    facts, topics = situation.facts[situation.here], _topics(view, now)
+    last = comparison.read(machine)
+    compared = last if last and last.holds(now, view.layout) else None
+    own = watching.collect(machine)
+    findings = [finding for finding in dict.fromkeys([
+        *examine.of_cluster(situation), *watching.examine({situation.here: own}),
+        *(compared.findings if compared else ())]) if finding.check not in settings.ignored]
+    findings.sort(key=topics.order)
+    made = StatusReport(
+        situation.here, now, findings=findings,
+        unknown=[*facts.unknown, *(compared.unknown if compared else ())],
+        mail=parts.mail(situation, service, findings, topics, now),
+        flow=parts.flow(situation, service, flow.last_probe(situation)),
+        takeover=parts.takeover(situation, service, findings, topics, compared),
+        nodes=parts.nodes(situation, service), disk=parts.disk(facts.space, findings),
+        copy=parts.copy(situation), fencing=parts.fencing(situation, findings, topics),
+        certificate=parts.certificate(last, findings),
+        last_failover=parts.last_failover([own.failover, last and last.failover], now),
+        last_drill=parts.last_drill([own.drill, last and last.drill], now))
+    return made, topics

@@ -1,0 +1,231 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The lines of the report: each one's state and text, from the cluster and the findings."""
+
+from __future__ import annotations
+
+import time
+from typing import Iterable, Sequence
+
+from mailha.alerts import delivery
+from mailha.check import finding as levels
+from mailha.check import space
+from mailha.check.cluster import Situation
+from mailha.check.finding import Finding
+from mailha.check.flow import ENABLE
+from mailha.check.watching import SETTINGS
+from mailha.cluster import mirrors
+from mailha.cluster.cib import every
+from mailha.cluster.devices import devices
+from mailha.flow.result import CRITICAL, OK, STATES, UNKNOWN, WARNING, ProbeResult, duration
+from mailha.node.space import Space
+from mailha.site.history import Failover
+from mailha.site.render import ALERT_PROGRAM
+from mailha.site.service import MailService
+from mailha.site.watching import WatchSettings
+from mailha.status.comparison import Comparison
+from mailha.status.report import (ACTIVE, LOST, OFFLINE, STANDBY, CopyPart, DiskPart, FlowPart,
+                                  MailPart, NodePart, Part, StatusReport, TimedPart)
+from mailha.status.topics import FENCING, Topics
+
+_STATE = {levels.CRITICAL: CRITICAL, levels.WARNING: WARNING, levels.NOTE: OK}
+
+
+def when(moment: float, now: float) -> str:
+    """Return a moment as "07:12 today" or "2026-12-24 07:12"."""
+    is_today = time.localtime(moment)[:3] == time.localtime(now)[:3]
+    return time.strftime("%H:%M today" if is_today else "%Y-%m-%d %H:%M", time.localtime(moment))
+
+
+def _first(findings: Iterable[Finding], *checks: str) -> Finding | None:
+    """Return the worst finding of some checks that is more than advice."""
+    return next((finding for finding in findings
+                 if finding.check in checks and finding.level != levels.NOTE), None)
+
+
+def mail(situation: Situation, service: MailService, findings: Sequence[Finding], topics: Topics,
+         now: float) -> MailPart:
+    """Return where the mail is, and since when."""
+    node, since = service.node(situation.status), service.since(situation.status)
+    part = MailPart(server=service.title, node=node, address=service.address, since=since)
+    if service.is_changing(situation.status):
+        part.text = f"{service.title} is starting, stopping or moving"
+    elif node:
+        part.state = OK
+        part.text = f"{service.title} runs on {node}" + (
+            service.address and f" at {service.address}") + (
+            f", since {when(since, now)}" if since else "")
+    elif any(map(topics.is_outage, findings)):
+        part.state, part.text = CRITICAL, f"{service.title} runs on no node"
+    else:
+        part.text = f"Pacemaker does not see {service.title} on any node"
+    return part
+
+
+def flow(situation: Situation, service: MailService, probed: tuple[ProbeResult, float] | None
+         ) -> FlowPart:
+    """Return the last probe, or why there is none."""
+    node = service.node(situation.status)
+    if probed:
+        result, age = probed
+        state, text = result.verdict()
+        return FlowPart(state, f"{text} (probed {duration(age)} ago)", result.time, result.tests,
+                        result.queue_age)
+    if node is None:
+        return FlowPart(text="not probed while the mail server does not run")
+    if node != situation.here:
+        return FlowPart(text=f"only {node} knows: call 'mailha status' there")
+    if not situation.facts[node].has_timer:
+        return FlowPart(text=f"not probed; on both nodes: {ENABLE}")
+    return FlowPart(text="no recent probe; 'mailha status --probe' makes one")
+
+
+def takeover(situation: Situation, service: MailService, findings: Sequence[Finding],
+             topics: Topics, compared: Comparison | None) -> Part:
+    """Return whether another node could take over, and if not, why."""
+    active = service.node(situation.status)
+    blocking = next(filter(topics.blocks_takeover, findings), None)
+    doubt = next(filter(topics.endangers_takeover, findings), None)
+    others = [node for node in situation.status.online if node != active]
+    if blocking:
+        return Part(_STATE[blocking.level], f"not possible: {blocking.found}")
+    if not others:
+        return Part(WARNING, "not possible: the cluster has no other node")
+    if doubt:
+        return Part(CRITICAL if doubt.level == levels.CRITICAL else WARNING,
+                    f"in doubt: {doubt.found}")
+    if active is None:
+        return Part(text="unknown while the mail server does not run")
+    names = " or ".join(others)
+    if compared is None or compared.unknown:
+        return Part(text=f"Pacemaker would start the mail on {names}; the nodes are not compared "
+                    "yet")
+    return Part(OK, f"{names} can take over" + ("" if set(others) <= set(compared.nodes) else
+                                                ", as far as Pacemaker shows"))
+
+
+def nodes(situation: Situation, service: MailService) -> list[NodePart]:
+    """Return each node with its role."""
+    status = situation.status
+
+    def of(name: str) -> NodePart:
+        if name in status.lost:
+            return NodePart(CRITICAL, "does not answer, and is not fenced", name, LOST)
+        if name not in status.online:
+            return NodePart(WARNING, "off, or its cluster is stopped", name, OFFLINE)
+        role = ACTIVE if name == service.node(status) else STANDBY
+        if name in status.standby:
+            return NodePart(WARNING, "may run nothing (Pacemaker's standby)", name, role)
+        if name not in status.watched:
+            return NodePart(WARNING, "in maintenance", name, role)
+        return NodePart(OK, "has the mail" if role == ACTIVE else "online", name, role)
+
+    return [of(name) for name in status.nodes]
+
+
+def disk(spaces: Sequence[Space], findings: Sequence[Finding]) -> DiskPart:
+    """Return how full the mail's disks are, and whether they are damaged or in danger."""
+    if not spaces:
+        return DiskPart(text="not mounted on this node")
+    worst = _first(findings, space.MAIL_DISK, "disk-errors", "disk-mounted")
+    text = worst.found if worst and worst.check != space.MAIL_DISK \
+        else "; ".join(map(space.describe, spaces))
+    return DiskPart(_STATE[worst.level] if worst else OK, text, list(spaces))
+
+
+def copy(situation: Situation) -> CopyPart:
+    """Return whether DRBD has a second copy."""
+    if not any(resource.agent == mirrors.AGENT for resource in every(situation.cib)):
+        return CopyPart(OK, "none is needed: the nodes share the disk")
+    states = situation.facts[situation.here].mirrors
+    trouble = next(filter(None, states.values()), "")
+    if trouble:
+        return CopyPart(WARNING, f"DRBD: {trouble}", is_mirrored=True)
+    return CopyPart(OK, "DRBD: both copies are up to date", is_mirrored=True) if states \
+        else CopyPart(text="DRBD does not run on this node", is_mirrored=True)
+
+
+def fencing(situation: Situation, findings: Sequence[Finding], topics: Topics) -> Part:
+    """Return whether each node can be fenced, as far as Pacemaker's monitors show it."""
+    worst = next((finding for finding in findings
+                  if topics.topic(finding) == FENCING and finding.level != levels.NOTE), None)
+    if worst:
+        return Part(_STATE[worst.level], worst.found)
+    if situation.fencing.reason:
+        return Part(WARNING, situation.fencing.reason)
+    if not situation.fencing.nodes and situation.facts[situation.here].unknown:
+        return Part()
+    agents = sorted({device.agent for device in devices(situation.cib).values()})
+    return Part(OK, f"ready: {', '.join(agents) or 'watchdog'}")
+
+
+def certificate(compared: Comparison | None, findings: Sequence[Finding]) -> TimedPart:
+    """Return when the first certificate ends."""
+    if compared is None:
+        return TimedPart(text="not read yet")
+    if not compared.certificates:
+        return TimedPart(OK, "the configuration names none")
+    end, worst = min(compared.certificates.values()), _first(findings, "certificate")
+    if worst:
+        return TimedPart(_STATE[worst.level], worst.found, end)
+    return TimedPart(OK, f"valid until {time.strftime('%Y-%m-%d', time.gmtime(end))}", end)
+
+
+def alerts(findings: Sequence[Finding], settings: WatchSettings, situation: Situation | None
+           ) -> Part:
+    """Return where alerts go. Without any it is unknown: a monitoring system may send them."""
+    worst = _first(findings, "alert-failed", SETTINGS, "watch-differs")
+    if worst:
+        return Part(WARNING, worst.found)
+    if settings.has_alerts and (situation is None or situation.facts[situation.here].has_timer):
+        return Part(OK, delivery.describe(settings))
+    if settings.has_alerts:
+        return Part(text=f"none are sent; on both nodes: {ENABLE}")
+    if situation and any(alert.get("path") == ALERT_PROGRAM
+                         for alert in situation.cib.section("alerts")):
+        return Part(text="only of Pacemaker's events, through the mail's own queue; 'mailha setup' "
+                    "adds a path of their own")
+    return Part(text="none are sent; 'mailha setup' offers them")
+
+
+def last_failover(known: Iterable[Failover | None], now: float) -> TimedPart:
+    """Return the latest of the failovers that the nodes have recorded."""
+    last = max(filter(None, known), default=None, key=lambda failover: failover.time)
+    if last is None:
+        return TimedPart(OK, "none is recorded")
+    return TimedPart(OK, f"{when(last.time, now)}, from {last.source} to {last.target}", last.time)
+
+
+def last_drill(known: Iterable[float | None], now: float) -> TimedPart:
+    """Return the latest of the drills that the nodes have recorded."""
+    last = max(filter(None, known), default=None)
+    return TimedPart(OK, when(last, now), last) if last \
+        else TimedPart(OK, "none is recorded; 'mailha drill' tests a failover")
+
+
+def conclude(report: StatusReport, topics: Topics) -> None:
+    """Set the state and the summary of a report from its findings and parts."""
+    report.findings.sort(key=topics.order)
+    serious = [finding for finding in report.findings if topics.severity(finding)]
+    needed = [report.mail, report.flow, report.takeover, *report.hardware]
+    report.is_mail_down = any(map(topics.is_outage, serious))
+    report.state = min((*(_STATE[finding.level] for finding in serious),
+                        *(part.state for part in needed),
+                        *[CRITICAL] * report.is_mail_down, *[UNKNOWN] * bool(report.unknown)),
+                       key=STATES.index)
+    if serious:
+        text = topics.headline(serious[0])
+    elif report.state == OK:
+        text = f"mail flows, and {report.takeover.text}"
+    elif report.mail.state != OK:
+        text = report.mail.text
+    elif report.flow.state == UNKNOWN:
+        text = "it is not known whether mail flows"
+    elif report.flow.state != OK:
+        text = report.flow.text
+    elif report.takeover.state == WARNING:
+        text = f"a failover is {report.takeover.text}"
+    else:
+        text = "mail flows; not everything else is known"
+    # The name of a node keeps its spelling.
+    is_name = text.partition(" ")[0] in (report.node, *(node.name for node in report.nodes))
+    report.summary = f"{text if is_name else text[0].upper() + text[1:]}."

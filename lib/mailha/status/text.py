@@ -1,0 +1,70 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The report as lines of text, for the screen and for the body of an alert."""
+
+from __future__ import annotations
+
+import textwrap
+from typing import Callable, Iterator
+
+from mailha.check.finding import NOTE
+from mailha.errors import plain
+from mailha.flow.result import CRITICAL, OK, UNKNOWN, WARNING
+from mailha.status.report import Part, StatusReport
+
+WIDTH = 79
+
+MOST_FINDINGS = 3
+"""On the screen, which has 24 lines."""
+
+MARKS = {OK: "ok", UNKNOWN: "?", WARNING: "WARN", CRITICAL: "CRIT"}
+
+Paint = Callable[[str, str], str]
+"""Returns a text in the colour of a state."""
+
+
+def lines(report: StatusReport, paint: Paint = lambda state, text: text, *,
+          tests: bool = False, reasons: bool = False) -> Iterator[str]:
+    """Yield the lines. tests: with each test of the probe. reasons: every finding, and why."""
+    yield from (paint(report.state, line) for line in _wrap(report.summary))
+    if report.nodes:
+        yield ""
+        for title, part in _rows(report, tests):
+            first, *rest = _wrap(part.text, f"{title:<13} ", 5)
+            yield paint(part.state, f"{MARKS[part.state]:<4}") + first[4:]
+            yield from rest
+    findings = [finding for finding in report.findings
+                if finding.level != NOTE or finding.check == "stopped"]
+    shown = findings if reasons else findings[:MOST_FINDINGS]
+    for finding in shown:
+        yield ""
+        yield from _wrap(f"{finding.found} [{finding.check}]")
+        if reasons:
+            yield from _wrap(finding.why, indent=4)
+        # A command is not wrapped, so that it can be copied.
+        yield "    " + plain((finding.node and f"on {finding.node}: ") + finding.remedy)
+    if len(shown) < len(findings):
+        yield ""
+        yield f"'mailha status --all' shows {len(findings) - len(shown)} more."
+    for reason in report.unknown:
+        yield ""
+        yield from _wrap(f"Not found out: {reason}")
+
+
+def _rows(report: StatusReport, tests: bool) -> Iterator[tuple[str, Part]]:
+    yield from (("Mail", report.mail), ("Flow", report.flow))
+    for test in report.flow.tests if tests else ():
+        yield f"  {test.kind}", Part(test.state, test.text)
+    yield from (("Takeover", report.takeover), ("Disk", report.disk), ("Second copy", report.copy),
+                ("Fencing", report.fencing), ("Certificate", report.certificate),
+                ("Alerts", report.alerts), ("Last failover", report.last_failover),
+                ("Last drill", report.last_drill))
+    for bmc in report.hardware:
+        yield "Hardware", Part(bmc.state, f"{bmc.node}: {bmc.text}")
+        yield from (("  logged", event) for event in bmc.events)
+
+
+def _wrap(text: str, title: str = "", indent: int = 0) -> list[str]:
+    margin = " " * indent
+    return textwrap.wrap(plain(text), WIDTH, initial_indent=margin + title,
+                         subsequent_indent=margin + " " * len(title), break_long_words=False,
+                         break_on_hyphens=False) or [margin + title]

@@ -1,0 +1,120 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What each finding means for the pair: its topic, its headline, and whether it may be planned.
+
+One cause often has several findings, which come and go at different times: a node that is off also
+takes Corosync's link, DRBD's copy and config-sync along. They share a topic, and so one alert.
+"""
+
+from __future__ import annotations
+
+from typing import Collection, NamedTuple
+
+from mailha.alerts.states import AWAY, DANGER, WARN, Problem
+from mailha.check.disks import GUARD
+from mailha.check.finding import CRITICAL, NOTE, Finding
+from mailha.check.flow import MAIL_FLOW
+from mailha.check.space import MAIL_DISK, OWN_DISK
+from mailha.cluster.cib import Cib, every
+from mailha.site.model import SYNC
+
+MAIL, STANDBY, FENCING = "mail", "standby", "fencing"
+"""Any other finding is a topic of its own."""
+
+GRACE = 15 * 60.0
+"""Seconds for planned work, such as a reboot and the resync after it."""
+
+NO_FAILOVER = "no failover is possible"
+
+_AWAY = ("node-offline", "node-standby", "no-cluster")
+_MAINTENANCE = ("maintenance-mode", "unmanaged", "not-seen", "stop-all-resources")
+_DOWN = ("not-running", "stopped", "quorum")
+
+_BLOCKING = (*_AWAY, *_MAINTENANCE, "quorum", "not-installed", "masked", "failed-too-often",
+             "disk-missing", "mirror-behind", "fence-device-name")
+_DOUBTFUL = ("fence", "fencing", "site-", "move-left-behind", "manual-changeover", "two-node",
+             "passwords", "postfix", "neighbour")
+
+
+class Topics(NamedTuple):
+    """The meaning of findings in one cluster.
+
+    agents: by resource. was_fault: whether a node is lost, or was fenced a short time ago.
+    """
+
+    agents: dict[str, str]
+    was_fault: bool = False
+
+    @classmethod
+    def of(cls, cib: Cib, was_fault: bool) -> Topics:
+        """Return the topics of a cluster."""
+        return cls({resource.identifier: resource.agent for resource in every(cib)}, was_fault)
+
+    def topic(self, finding: Finding) -> str:
+        """Return the topic of a finding."""
+        name, agent = finding.check, self.agents.get(finding.resource)
+        if name in (*_AWAY, *_MAINTENANCE, "link-down", "mirror-behind", "move-left-behind") \
+                or agent == SYNC:
+            return STANDBY
+        if name.startswith(("fence", "fencing")) or agent == GUARD:
+            return FENCING
+        return MAIL if name in (*_DOWN, MAIL_FLOW, "degraded", "starting") else name
+
+    def is_outage(self, finding: Finding) -> bool:
+        """Return whether users get no mail."""
+        return finding.check == "stopped" or self.topic(finding) == MAIL \
+            and finding.level == CRITICAL
+
+    def blocks_takeover(self, finding: Finding) -> bool:
+        """Return whether the standby could certainly not take over."""
+        return finding.check in _BLOCKING or finding.check == "fencing" \
+            and finding.level == CRITICAL
+
+    def endangers_takeover(self, finding: Finding) -> bool:
+        """Return whether a failover may fail, or serve only a part of the site."""
+        return (finding.level != NOTE or finding.check == "manual-changeover") and (
+            finding.check.startswith(_DOUBTFUL)
+            or finding.check.endswith("-differs") and finding.check != "watch-differs"
+            or self.agents.get(finding.resource) in (SYNC, GUARD))
+
+    def headline(self, finding: Finding) -> str:
+        """Return a finding as the subject of an alert."""
+        if finding.check == "node-offline":
+            return f"{finding.node} is off: {NO_FAILOVER}"
+        if finding.check in _DOWN:
+            return f"mail is down: {finding.found}"
+        if finding.check in ("node-standby", "mirror-behind"):
+            return f"{finding.found}: {NO_FAILOVER}"
+        if self.blocks_takeover(finding) and finding.check != "no-cluster":
+            return f"{NO_FAILOVER}: {finding.found}"
+        return finding.found
+
+    def severity(self, finding: Finding) -> int:
+        """Return how bad a finding is; 0 for advice."""
+        if finding.check in _AWAY:
+            return AWAY
+        if finding.level == CRITICAL or finding.check == "stopped":
+            return DANGER
+        return 0 if finding.level == NOTE else WARN
+
+    def order(self, finding: Finding) -> tuple[bool, int, bool]:
+        """Return a key that sorts the finding first which explains most."""
+        return not self.is_outage(finding), -self.severity(finding), finding.check != "quorum"
+
+    def problems(self, findings: Collection[Finding]) -> list[Problem]:
+        """Return the worst finding of each topic, as alerts need it."""
+        problems: dict[str, Problem] = {}
+        for finding in sorted(findings, key=self.order):
+            topic, severity = self.topic(finding), self.severity(finding)
+            if severity or finding.check in (MAIL_DISK, OWN_DISK):
+                problems.setdefault(topic, Problem(
+                    topic, severity or WARN, self.headline(finding), self._grace(finding),
+                    is_confirmed=finding.check == MAIL_FLOW, is_fading=not severity,
+                    is_outage=self.is_outage(finding)))
+        return list(problems.values())
+
+    def _grace(self, finding: Finding) -> float:
+        topic = self.topic(finding)
+        is_planned = topic == STANDBY and not self.was_fault \
+            or finding.check in ("stopped", "starting")
+        # Pacemaker shows the failure of a BMC for minutes after it has answered again.
+        return GRACE if is_planned or topic == FENCING and finding.level != CRITICAL else 0.0
