@@ -259,7 +259,7 @@ def test_the_drill_shows_that_nothing_is_lost(lab):
 def test_somebody_outside_is_told_of_the_failover(elsewhere):
     wait_for("the letter", lambda: "cyrus_imapd runs on bob" in str(elsewhere.subjects()))
     told = elsewhere.subjects()
-    for words in ("letters about this cluster arrive here",
+    for words in ("alerts about this cluster arrive here",
                   "alice was switched off by the cluster (fencing)"):
         assert any(words in each for each in told), told
     assert len(told) <= 5, told

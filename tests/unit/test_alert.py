@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The letters about events of the cluster, with environments as Pacemaker sets them."""
+"""The messages about events of the cluster, with environments as Pacemaker sets them."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 from fake_machine import FakeMachine
 
-from mailha.alerts import events as alert
+from mailha.alerts import events
 from mailha.cluster.pacemaker import MONITOR
 
 FENCED = {"kind": "fencing", "node": "bob", "rc": "0", "task": "reboot", "desc":
@@ -31,8 +31,8 @@ CRM_MON = """<pacemaker-result><resources>
 def alice(monkeypatch):
     """The node on which Pacemaker reports events."""
     machine = FakeMachine()
-    monkeypatch.setattr(alert, "Machine", lambda: machine)
-    monkeypatch.setattr(alert.os, "uname", lambda: SimpleNamespace(nodename="alice.example.com"))
+    monkeypatch.setattr(events, "Machine", lambda: machine)
+    monkeypatch.setattr(events.os, "uname", lambda: SimpleNamespace(nodename="alice.example.com"))
     serve(machine, "alice")
     return machine
 
@@ -44,18 +44,18 @@ def serve(machine, node, pending="Monitoring"):
 
 @pytest.fixture
 def report(monkeypatch, alice):
-    """Return a function that lets Pacemaker report an event; it returns the letters."""
+    """Return a function that lets Pacemaker report an event; it returns the messages."""
     def report(event, recipient="admin@example.com", after=1.0, fails=False):
         alice.clock.sleep(after)
-        alice.children.answer([alert.SENDMAIL], code=75 if fails else 0)
-        monkeypatch.setattr(alert.os, "environ", {"service": "cyrus_imapd", **{
+        alice.children.answer([events.SENDMAIL], code=75 if fails else 0)
+        monkeypatch.setattr(events.os, "environ", {"service": "cyrus_imapd", **{
             f"CRM_alert_{name}": value for name, value in {
                 "recipient": recipient, "version": "2.1.5", "node_sequence": "7",
                 "timestamp": "2026-12-24 08:30:00.123456 +01:00", **event}.items()}})
         before = len(alice.children.ran)
-        assert alert.main() == int(fails)
+        assert events.main() == int(fails)
         return [each.stdin.decode() for each in alice.children.ran[before:]
-                if each.argv[0] == alert.SENDMAIL and not fails]
+                if each.argv[0] == events.SENDMAIL and not fails]
 
     return report
 
@@ -68,10 +68,10 @@ def report(monkeypatch, alice):
     ({**MONITORED, "rc": "1", "desc": "error"}, "cyrus_imapd has failed on alice (monitor: error)"),
     ({**MONITORED, "rsc": "fence_bob", "rc": "1", "status": "2", "desc": "Timed Out"},
      "fence_bob has failed on alice (monitor: Timed Out)"),
-    ({"kind": "test"}, "test: letters about this cluster arrive here")])
-def test_an_administrator_is_told(report, event, subject):
-    [letter] = report(event)
-    head, _, body = letter.partition("\n\n")
+    ({"kind": "test"}, "test: alerts about this cluster arrive here")])
+def test_event_is_reported(report, event, subject):
+    [message] = report(event)
+    head, _, body = message.partition("\n\n")
     assert "To: admin@example.com\n" in head
     assert f"Subject: mail cluster: {subject}" in head.replace("\n ", " ")
     assert "mailha check" in body
@@ -87,47 +87,47 @@ def test_an_administrator_is_told(report, event, subject):
     {**MONITORED, "status": "1", "rc": "1", "desc": "Cancelled"},
     {"kind": "node", "node": "bob", "desc": "lost"},
     {"kind": "attribute", "node": "bob", "attribute_name": "pingd", "attribute_value": "0"}])
-def test_ordinary_events_are_nobodys_business(report, event):
+def test_ordinary_events_send_nothing(report, event):
     assert report(event) == []
 
 
-def test_a_monitor_that_flaps_sends_one_letter_an_hour(report):
+def test_a_monitor_that_flaps_sends_one_message_an_hour(report):
     degraded = {**MONITORED, "rc": "190"}
     assert len(report(degraded)) == 1
     assert [report(each, after=20.0) for each in (MONITORED, degraded) * 50] == [[]] * 100
     assert len(report(degraded, recipient="other@example.com")) == 1
     assert len(report({**degraded, "rsc": "cyrus_guard"})) == 1
-    assert len(report(degraded, after=alert.QUIET)) == 1
+    assert len(report(degraded, after=events.QUIET)) == 1
 
 
-def test_a_letter_that_could_not_be_sent_is_sent_the_next_time(report):
+def test_a_message_that_could_not_be_sent_is_sent_the_next_time(report):
     assert report(FENCED, fails=True) == []
     assert len(report(FENCED)) == 1
 
 
-def test_a_node_that_cannot_remember_letters_sends_them(report, alice):
+def test_a_node_that_cannot_remember_messages_sends_them(report, alice):
     alice.files.failing["/run"] = errno.ENOSPC
     assert len(report(FENCED)) == 1
 
 
-def test_one_letter_tells_of_a_failover(report, alice):
+def test_one_message_reports_a_failover(report, alice):
     """It waits for the mail server, whose start is an event of its own."""
     started = []
     serve(alice, "alice", pending="Starting")
     alice.clock.after(6.0, lambda: (serve(alice, "alice"), started.extend(report(STARTED))))
-    [letter] = report(FENCED)
+    [message] = report(FENCED)
     assert "bob was switched off by the cluster (fencing); cyrus_imapd runs on alice" \
-        in " ".join(letter.split())
+        in " ".join(message.split())
     assert started == []
 
 
-def test_a_failover_that_takes_long_is_told_before_it_is_over(report, alice):
+def test_a_failover_that_takes_long_is_reported_before_it_is_over(report, alice):
     serve(alice, "bob")
     assert "cyrus_imapd does not run yet" in " ".join(report(FENCED)[0].split())
     assert "cyrus_imapd runs on alice now" in report(STARTED)[0]
 
 
-def test_the_letter_has_the_reason(report):
+def test_the_message_has_the_reason(report):
     assert "nobody can log in: saslauthd does not start" in report({**MONITORED, "rc": "190"})[0]
 
 

@@ -1,13 +1,15 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Send a letter when the cluster fails over, or when something about it needs an administrator.
+"""The alert agent mailha-alert: an email for a failover, and for a resource that has failed.
 
-Pacemaker calls it as an alert agent, as user hacluster, once for each event and recipient: what
-happened is in the environment. The configuration of the alert names the resource that is the mail
-server as the attribute "service".
+Clusters of earlier releases use it. It reports events through the local sendmail; `mailha watch`
+reports states, by a path that does not depend on the cluster.
 
-Both nodes report what concerns the cluster, and each its own resources. So that there is one letter
-for one failover, a node says nothing of its own fencing, and the letter about that of the other one
-waits until the mail server runs.
+Pacemaker calls the agent as user hacluster, once for each event and recipient, with the event in
+the environment. The attribute "service" of the alert names the resource of the mail server.
+
+Both nodes report events of the cluster, and each node reports its own resources. One failover
+causes one message: a node does not report its own fencing, and the message about the fencing of
+the other node waits until the mail server runs.
 """
 
 from __future__ import annotations
@@ -19,53 +21,54 @@ import sys
 from email.message import EmailMessage
 from typing import Mapping
 
+from mailha.alerts.delivery import header
 from mailha.cluster import pacemaker
 from mailha.errors import DEGRADED, MailhaError, plain
 from mailha.node.machine import Machine
 
 VARIABLE = "CRM_alert_"
-"""What the name of each variable about the event begins with."""
+"""The prefix of the variables that describe the event."""
 
 SENDMAIL = "/usr/sbin/sendmail"
 
 FAILOVER = 20.0
-"""Seconds that the letter about a fenced node waits for the mail server. Pacemaker gives an alert
-agent 30; where the start takes longer, a letter of its own says that it runs."""
+"""Seconds that the message about a fenced node waits for the mail server. Pacemaker gives an alert
+agent 30. If the start takes longer, a second message reports it."""
 
 SEND = 5.0
-"""Seconds for sendmail, which puts the letter into the queue."""
+"""Seconds for sendmail, which queues the message."""
 
 ANSWER = 2.0
 """Seconds for an answer of Pacemaker."""
 
 SENT = "/run/crm/mailha-alert"
-"""A file for each letter since the boot. Pacemaker makes /run/crm for its own user."""
+"""Has a file for each message since the boot. Pacemaker makes /run/crm for its own user."""
 
 QUIET = 3600.0
-"""Seconds for which the same letter is not sent again: a monitor that flaps fills no mailbox."""
+"""Seconds for which a message is not repeated, so that a flapping monitor fills no mailbox."""
 
 QUIET_START = 600.0
-"""The same for a start, as the last letter about that says where the mail server runs."""
+"""The same for a start. It is shorter, because that message says where the mail server runs."""
 
 PROBE, CANCELLED = "0", "1"
 """The interval of a probe, and the status of an operation that was cancelled."""
 
 RUNS = "the mail server runs"
-"""What each letter counts as that says where it does."""
+"""The key in the history for all messages that say where the mail server runs."""
 
 TEST = "test"
-"""The kind of event that `mailha setup` makes up."""
+"""The kind of event for a test message. Pacemaker has no such event."""
 
 
-class Letters:
-    """The letters to one recipient that this node has sent."""
+class History:
+    """The messages that this node has sent to one recipient."""
 
     def __init__(self, machine: Machine, recipient: str) -> None:
         self._machine = machine
         self._recipient = recipient
 
     def is_new(self, what: str, quiet: float) -> bool:
-        """Tell whether a letter was not sent for some seconds, and note that it is now."""
+        """Return True, and record the message, unless it was sent in the last `quiet` seconds."""
         path = self._path(what)
         try:
             last = self._machine.files.modified(path)
@@ -78,7 +81,7 @@ class Letters:
         return True
 
     def forget(self, what: str) -> None:
-        """Note that a letter was not sent after all."""
+        """Remove the record of a message that was not sent."""
         try:
             self._machine.files.remove(self._path(what))
         except MailhaError:
@@ -88,29 +91,29 @@ class Letters:
         return f"{SENT}/{hashlib.sha256(f'{self._recipient} {what}'.encode()).hexdigest()}"
 
 
-def words(event: Mapping[str, str], here: str) -> str:
-    """Return what has happened, "" for an event that nobody has to know of. here: this node."""
+def describe(event: Mapping[str, str], here: str) -> str:
+    """Return what has happened, or "" for an event that needs no alert. here: this node."""
     kind, node = event.get("kind", ""), event.get("node", "")
     if kind == TEST:
-        return "test: letters about this cluster arrive here"
+        return "test: alerts about this cluster arrive here"
     if kind == "fencing":
         return "" if _short(node) == _short(here) else _fencing(event, node)
     return _resource(event, node) if kind == "resource" else ""
 
 
 def _fencing(event: Mapping[str, str], node: str) -> str:
-    """Return whether a node was switched off, "" if it was switched on."""
+    """Describe the result of a fencing; return "" if the node was switched on."""
     # "Operation reboot of bob by alice for pacemaker-controld.812@alice: OK (ref=...)"
-    found = re.search(r"Operation (\w+) of .*?: (.*?)(?: \(ref=.*)?$", event.get("desc", ""))
-    if found is None or found[1] == "on":
+    match = re.search(r"Operation (\w+) of .*?: (.*?)(?: \(ref=.*)?$", event.get("desc", ""))
+    if match is None or match[1] == "on":
         return ""
     if event.get("rc") == "0":
         return f"{node} was switched off by the cluster (fencing)"
-    return f"{node} cannot be switched off, so what ran there starts nowhere else: {found[2]}"
+    return f"{node} cannot be switched off, so what ran there starts nowhere else: {match[2]}"
 
 
 def _resource(event: Mapping[str, str], node: str) -> str:
-    """Return what the operation of a resource has found out."""
+    """Describe the result of a resource's operation; return "" if it needs no alert."""
     task, resource, code = event.get("task", ""), event.get("rsc", ""), event.get("rc", "")
     if task == "monitor" and event.get("interval") == PROBE or event.get("status") == CANCELLED:
         return ""
@@ -122,7 +125,7 @@ def _resource(event: Mapping[str, str], node: str) -> str:
 
 
 def has_started(event: Mapping[str, str]) -> bool:
-    """Tell whether an event is the start of the mail server."""
+    """Return True if an event is the start of the mail server."""
     return event.get("task") == "start" and event.get("rc") == event.get("target_rc") \
         and event.get("rsc") == event.get("service")
 
@@ -132,26 +135,21 @@ def _short(name: str) -> str:
     return name.partition(".")[0].lower()
 
 
-def letter(recipient: str, moment: str, what: str, reason: str) -> EmailMessage:
-    """Return the letter that says what has happened. reason: "" if none is known."""
-    made = EmailMessage()
-    made["To"] = _header(recipient)
-    made["Subject"] = _header(f"mail cluster: {what}")
-    made["Auto-Submitted"] = "auto-generated"
-    made.set_content(f"{moment} {what}.\n\n".lstrip() + (f"{reason}\n\n" if reason else "") +
-                     "On one of the nodes, as root:\n"
-                     "    mailha check        is the mail safe now, and what is to be done\n"
-                     "    crm_mon -1rf        what runs where, and what has failed\n")
-    return made
-
-
-def _header(text: str) -> str:
-    """Return a text for one header. Python would decode an encoded word, also to a line break."""
-    return plain(text).replace("=?", "= ?")
+def compose(recipient: str, moment: str, what: str, reason: str) -> EmailMessage:
+    """Return the message for an event. reason: "" if none is known."""
+    message = EmailMessage()
+    message["To"] = header(recipient)
+    message["Subject"] = header(f"mail cluster: {what}")
+    message["Auto-Submitted"] = "auto-generated"
+    message.set_content(f"{moment} {what}.\n\n".lstrip() + (f"{reason}\n\n" if reason else "") +
+                        "On one of the nodes, as root:\n"
+                        "    mailha check        is the mail safe now, and what is to be done\n"
+                        "    crm_mon -1rf        what runs where, and what has failed\n")
+    return message
 
 
 def mail_server(machine: Machine, service: str, lost: str) -> str:
-    """Return where the mail server runs, as soon as all runs that moves with it, "" if nowhere.
+    """Wait until all resources have started; return the node of the mail server, or "".
 
     lost: the node that was switched off.
     """
@@ -159,12 +157,12 @@ def mail_server(machine: Machine, service: str, lost: str) -> str:
     while True:
         is_late = machine.clock.monotonic() > deadline
         try:
-            seen = pacemaker.status(machine, ANSWER)
+            status = pacemaker.status(machine, ANSWER)
         except MailhaError:
             pass
         else:
-            places = seen.places.get(service, set()) - {lost}
-            if places and service not in seen.changing and (is_late or not seen.changing):
+            places = status.places.get(service, set()) - {lost}
+            if places and service not in status.changing and (is_late or not status.changing):
                 return min(places)
         if is_late:
             return ""
@@ -172,53 +170,54 @@ def mail_server(machine: Machine, service: str, lost: str) -> str:
 
 
 def reason_of(machine: Machine, event: Mapping[str, str]) -> str:
-    """Return what an agent has said of a failure, "" if nothing."""
+    """Return the exit reason of a failed operation, or ""."""
     machine.clock.sleep(1.0)        # the event comes before its reason
     try:
         failures = pacemaker.status(machine, ANSWER).failures
     except MailhaError:
         return ""
-    return next((each.reason for each in failures if (each.resource, each.node, each.action) == (
-        event.get("rsc"), event.get("node"), event.get("task"))), "")
+    operation = event.get("rsc"), event.get("node"), event.get("task")
+    return next((failure.reason for failure in failures
+                 if (failure.resource, failure.node, failure.action) == operation), "")
 
 
-def failover(machine: Machine, letters: Letters, service: str, lost: str) -> str:
-    """Return what has become of the mail server when a node was switched off.
+def failover(machine: Machine, history: History, service: str, lost: str) -> str:
+    """Describe the state of the mail server after a node was fenced.
 
-    Its start is an event of its own, which comes meanwhile and needs no letter then.
+    The start of the mail server is a second event, whose message is suppressed meanwhile.
     """
-    letters.forget(RUNS)
-    letters.is_new(RUNS, QUIET_START)
+    history.forget(RUNS)
+    history.is_new(RUNS, QUIET_START)
     place = mail_server(machine, service, lost)
     if place:
         return f"{service} runs on {place}"
-    letters.forget(RUNS)
+    history.forget(RUNS)
     return f"{service} does not run yet"
 
 
 def main() -> int:
-    """Send the letter about the event in the environment; return the exit code."""
+    """Send the message about the event in the environment; return the exit code."""
     event = {name[len(VARIABLE):]: plain(value) for name, value in os.environ.items()
              if name.startswith(VARIABLE)}
     event["service"] = os.environ.get("service", "")
-    what, recipient = words(event, os.uname().nodename), event.get("recipient", "")
+    what, recipient = describe(event, os.uname().nodename), event.get("recipient", "")
     if not what or not recipient:
         return 0
     machine = Machine()
-    letters = Letters(machine, recipient)
+    history = History(machine, recipient)
     key, quiet = (RUNS, QUIET_START) if has_started(event) else (what, QUIET)
-    if event["kind"] != TEST and not letters.is_new(key, quiet):
+    if event["kind"] != TEST and not history.is_new(key, quiet):
         return 0
     reason = ""
     if event["kind"] == "fencing" and event.get("rc") == "0" and event["service"]:
-        what += f"; {failover(machine, letters, event['service'], event.get('node', ''))}"
+        what += f"; {failover(machine, history, event['service'], event.get('node', ''))}"
     elif event["kind"] == "resource" and not has_started(event):
         reason = reason_of(machine, event)
     try:
         machine.children.run([SENDMAIL, "-i", "-t"], timeout=SEND, stdin=bytes(
-            letter(recipient, event.get("timestamp", ""), what, reason)))
+            compose(recipient, event.get("timestamp", ""), what, reason)))
     except MailhaError as error:
         print(f"mailha-alert: {error}", file=sys.stderr)
-        letters.forget(key)
+        history.forget(key)
         return 1
     return 0
