@@ -25,6 +25,7 @@ from mailha.node.machine import Machine
 
 COMMANDS = {
     "accept-version": "allow a new release to upgrade the data",
+    "alert": "send a test alert from both nodes",
     "boot-delay": "keep Corosync from starting too soon after a boot; for systemd",
     "check": "say if this cluster is safe now, and how to repair it",
     "drill": "test a failover: cut the power of the node with the mail",
@@ -146,7 +147,7 @@ def parser(argv: Sequence[str], program: str = "") -> tuple[_Parser, dict[str, _
     help_parser = commands.add_parser("help", help="show how a command, or a verb of it, is used",
                                       usage="mailha help [-h] [COMMAND [VERB]]")
     help_parser.add_argument("topic", nargs="*", metavar="COMMAND [VERB]",
-                             help=f"one of {', '.join(COMMANDS)}, and of guards or sync a verb")
+                             help=f"one of {', '.join(COMMANDS)}, and a verb if it has verbs")
     help_parser.set_defaults(run=None)
     return top, parsers
 

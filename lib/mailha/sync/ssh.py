@@ -30,7 +30,10 @@ RECORD = "mailha why --record"
 STATUS, PROBE = "mailha status --json --here", "mailha status --json --here --probe"
 """And for the state of the mail, with the last probe or a new one, for `mailha status` there."""
 
-QUESTIONS = (FACTS, VISIT, RECORD, STATUS, PROBE)
+ALERT = "mailha alert test --for-peer"
+"""And to send a test alert, for `mailha alert test` there."""
+
+QUESTIONS = (FACTS, VISIT, RECORD, STATUS, PROBE, ALERT)
 """All commands that the key of config-sync may run."""
 
 PROGRAM = "/usr/bin/ssh"

@@ -1,0 +1,76 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""``mailha alert test``: prove that an alert from each node is accepted."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+
+from mailha import errors
+from mailha.alerts import trial
+from mailha.alerts.trial import Trial
+from mailha.cli.terminal import Terminal
+from mailha.node.machine import Machine
+from mailha.site import watching
+
+DESCRIPTION = f"""\
+Test the path of alerts, which {watching.FILE} sets: an outside mail relay, a webhook, or both."""
+
+TEST = """\
+Send a test alert from this node and from the other node, by each path. It prints one line for each
+node and path, and also works while Pacemaker does not run. The exit code is 0 if every path has
+accepted the alert and the nodes have the same settings, else 1."""
+
+
+def declare(parser: argparse.ArgumentParser) -> None:
+    """Give the parser its arguments."""
+    verbs = parser.add_subparsers(metavar="VERB", dest="verb", required=True)
+    test = verbs.add_parser("test", help="send a test alert from both nodes", description=TEST)
+    where = test.add_mutually_exclusive_group()
+    where.add_argument("--here", action="store_true", help="send it from this node alone")
+    where.add_argument("--for-peer", action="store_true", help=argparse.SUPPRESS)
+
+
+def needs_root(options: argparse.Namespace) -> bool:
+    """Return True: only root can read the settings."""
+    return True
+
+
+def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> int:
+    """Send the test alerts, and return the exit code."""
+    if options.for_peer:
+        terminal.line(trial.answer(machine, sys.stdin.read()))
+        return 0
+    works = _show(terminal, trial.own_name(), trial.run(machine), options.here)
+    if options.here:
+        return 0 if works else 1
+    others = trial.other_nodes(machine)
+    if not others:
+        raise errors.Failed("this node knows no other node", remedy="run 'mailha setup' first; "
+                            "'mailha alert test --here' tests this node alone")
+    for node in others:
+        try:
+            result = trial.ask(machine, node)
+        except errors.Failed as error:
+            terminal.line(f"{node}: NOT TESTED: {errors.plain(str(error))}")
+            works = False
+        else:
+            works &= _show(terminal, node, result, options.here)
+    return 0 if works else 1
+
+
+def _show(terminal: Terminal, node: str, result: Trial, here: bool) -> bool:
+    """Print the result of one node, and return True if nothing has failed."""
+    lines = [*(f"sent {path}" for path in result.sent),
+             *(f"FAILED: {failure}" for failure in result.failures),
+             *(f"warning: {warning}" for warning in result.warnings)]
+    if result.different:
+        lines.append(f"DIFFERENT from {trial.own_name()}: {', '.join(result.different)}; copy the "
+                     f"right {watching.FILE} to the other node")
+    # Setup tests a node before it enables the timer.
+    if result.sent and not result.has_timer and not here:
+        lines.append("warning: no real alert is sent, because the timer is off; run 'systemctl "
+                     f"enable --now {watching.TIMER}' on {node}")
+    for line in lines:
+        terminal.line(errors.plain(f"{node}: {line}"))
+    return not result.failures and not result.different
