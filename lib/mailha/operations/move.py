@@ -127,7 +127,7 @@ def steps(pair: Pair, plan: Plan) -> list[Step]:
         cluster.LoadSite(pair),
         cluster.WaitForSite(pair),
         configuration.KeepReplaced(active),
-        *(configuration.RelayOwnMail(node, site.ip, rows) for node in pair.nodes),
+        *(configuration.RelayOwnMail(node, pair, rows) for node in pair.nodes),
         cluster.GuardProducts(standby, products),
         configuration.PushConfiguration(pair),
         *watching.timers(pair)]

@@ -3,7 +3,8 @@
 
 Most programs need no row: databases, directories, filters and web servers run from the mail disk as
 they are. The scripts are for sh, and may run several times. They get the floating address in
-$address, and the fixed addresses of both nodes in $nodes.
+$address, the fixed addresses of both nodes in $nodes, and for the standby the domain that the
+active node's Postfix appends to "root" in $origin.
 """
 
 from __future__ import annotations
@@ -50,6 +51,23 @@ done
     queues=[f"/var/spool/postfix*/{part}"
             for part in ("maildrop", "incoming", "active", "deferred", "hold")])
 
+STANDBY_POSTFIX = "/etc/mailha/postfix"
+
+READ_ORIGIN = """\
+origin=$(postconf -xh myorigin)
+# In Debian it may be the name of a file.
+case $origin in /*) head -n 1 "$origin" ;; *) echo "$origin" ;; esac"""
+"""Prints $origin."""
+
+SET_ORIGIN = f"""\
+# The active node has no mailbox or alias for root at the name of this node. Some programs, such as
+# GNU mail, append that name themselves.
+own=$(printf 'root@%s=root\\n' $(uname -n) $(uname -n | cut -d . -f 1) $(hostname -f 2>/dev/null) |
+    sort -u | xargs)
+postconf -c {STANDBY_POSTFIX} -e "myorigin = $origin" "recipient_canonical_maps = inline:{{$own}}"
+"""
+"""Lets the standby address mail for "root" as the active node does."""
+
 POSTFIX = Program(
     agent="postfix", files=(*POSTFIX_FILES, "/etc/postfix/mailha-nodes.cidr"),
     configure="""\
@@ -79,8 +97,8 @@ if [ -z "$(postconf -n mynetworks)" ]; then
 fi
 case $networks in *$table*) ;; *) postconf -e "mynetworks = $networks cidr:$table" ;; esac
 """,
-    standby="""\
-mkdir -p /etc/mailha/postfix; cd /etc/mailha/postfix
+    standby=f"""\
+mkdir -p {STANDBY_POSTFIX}; cd {STANDBY_POSTFIX}
 cat >main.cf <<END
 # Made by 'mailha setup': Postfix for the mail of this node's own programs while it is the standby.
 # It accepts no mail from outside, and relays everything to the floating address.
@@ -105,7 +123,7 @@ showq    unix n - n -     - showq
 error    unix - - n -     - error
 retry    unix - - n -     - error
 END
-systemctl enable --quiet --now --no-block mailha-postfix.service
+{SET_ORIGIN}systemctl enable --quiet --now --no-block mailha-postfix.service
 """)
 
 
@@ -260,6 +278,7 @@ def of_site(site: Contents) -> list[Program]:
         fnmatch(unit.name, pattern) for unit in site.units for pattern in row.units)]
 
 
-def script(text: str, address: str, nodes: Iterable[str]) -> str:
+def script(text: str, address: str, nodes: Iterable[str], origin: str = "") -> str:
     """Return a script of the table with its variables. nodes: their fixed addresses."""
-    return f"address={shlex.quote(address)}; nodes={shlex.quote(' '.join(nodes))}\n{text}"
+    return f"address={shlex.quote(address)}; nodes={shlex.quote(' '.join(nodes))}; " \
+        f"origin={shlex.quote(origin)}\n{text}"

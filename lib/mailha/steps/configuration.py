@@ -313,9 +313,9 @@ class RelayOwnMail(Step):
 
     title = "relay the mail of the node's own programs through the floating address"
 
-    def __init__(self, node: SiteNode, address: str, rows: Sequence[Program]) -> None:
+    def __init__(self, node: SiteNode, pair: Pair, rows: Sequence[Program]) -> None:
         super().__init__(node)
-        self._address = address
+        self._pair = pair
         self._rows = [row for row in rows if row.standby]
 
     def done(self) -> bool:
@@ -326,7 +326,35 @@ class RelayOwnMail(Step):
     def apply(self) -> None:
         """Configure and enable the null client."""
         for row in self._rows:
-            self.node.run(programs.script(row.standby, self._address, []))
+            self.node.run(programs.script(row.standby, self._pair.site.ip, [], _origin(self._pair)))
+
+
+class AddressOwnMail(Step):
+    """Give the standby's Postfix the myorigin of the active node, in a pair that runs.
+
+    Earlier releases did not set it, and the administrator may have changed it since.
+    """
+
+    title = "send root's mail from the standby to the address that the active node uses"
+
+    def __init__(self, node: SiteNode, pair: Pair) -> None:
+        super().__init__(node)
+        self._pair = pair
+
+    def done(self) -> bool:
+        """Return True if the node has no Postfix for its own mail, or that has this myorigin."""
+        return not self.node.exists(f"{programs.STANDBY_POSTFIX}/main.cf") or self.node.ask(
+            f"postconf -c {programs.STANDBY_POSTFIX} -nh myorigin") == _origin(self._pair)
+
+    def apply(self) -> None:
+        """Change the settings. The unit does not run on the active node."""
+        self.node.run(programs.script(f"{programs.SET_ORIGIN}systemctl try-restart mailha-postfix",
+                                      self._pair.site.ip, [], _origin(self._pair)))
+
+
+def _origin(pair: Pair) -> str:
+    """Return the domain that Postfix on the active node appends to "root", or Postfix's default."""
+    return pair.active.ask(programs.READ_ORIGIN) or "$myhostname"
 
 
 class PushConfiguration(Step):

@@ -178,7 +178,7 @@ class AddPostfix(Step):
             configuration.configure(pair, rows)
             rehearsal.call_agent(self.node, self._resource, "start")
             for node in pair.nodes:
-                configuration.RelayOwnMail(node, pair.site.ip, rows).apply()
+                configuration.RelayOwnMail(node, pair, rows).apply()
         except errors.Failed:
             self._take_back()
             raise
