@@ -272,7 +272,8 @@ server = http.server.ThreadingHTTPServer(("127.0.0.1", 8443), Service)
 context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
 context.load_cert_chain("/bmc/pem")
 server.socket = context.wrap_socket(server.socket, server_side=True)
-if os.fork() == 0:
+child = os.fork()
+if child == 0:
     server.serve_forever()
 """
 """A stand-in for a controller that speaks Redfish: it has two systems and a log."""

@@ -121,7 +121,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
     events: list[BmcEvent] = []
     if options.bmc:
         try:
-            events = bmc.events(machine, series[-1], options.bmc)
+            events = bmc.events(machine, series[-1].cib, options.bmc)
         except errors.MailhaError as error:
             terminal.warn(f"the event log of the BMC of {options.bmc} cannot be read: {error}")
             options.bmc = ""

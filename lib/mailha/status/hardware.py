@@ -1,0 +1,70 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""`mailha status --hardware`: failed power supplies, other bad readings, and logged errors.
+
+A fault is a warning while it lasts. A logged error is a warning for a day, because the log does not
+say when a part was replaced.
+"""
+
+from __future__ import annotations
+
+from typing import Sequence
+
+from mailha import errors
+from mailha.check.finding import WARNING, Finding
+from mailha.cluster.cib import Cib
+from mailha.flow.result import OK, UNKNOWN
+from mailha.node.machine import Machine
+from mailha.status.report import HardwarePart, TimedPart
+from mailha.why import bmc
+
+DAY = 86400.0
+
+LISTED_DAYS = 30
+MOST_EVENTS = 5
+
+
+def read(machine: Machine, cib: Cib, nodes: Sequence[str]) -> list[HardwarePart]:
+    """Return what the BMC of each node reports. It forks, so do not call it from a thread."""
+    parts = []
+    for node in nodes:
+        try:
+            parts.append(_judge(node, bmc.read(machine, cib, node), machine.clock.wall()))
+        except errors.Failed as error:
+            parts.append(HardwarePart(
+                UNKNOWN, errors.plain(f"the BMC of {node} cannot be read: {error}"), node))
+    return parts
+
+
+def findings(parts: Sequence[HardwarePart]) -> list[Finding]:
+    """Return a warning for each node with a fault or a new logged error."""
+    return [Finding("hardware", WARNING, part.text,
+                    f"The next fault may stop {part.node}. Mail then fails over, or has no "
+                    "standby.",
+                    "look up the part on the web page of the BMC; check its cable, or replace it",
+                    part.node)
+            for part in parts if part.state == WARNING]
+
+
+def _judge(node: str, reading: bmc.BmcReading, now: float) -> HardwarePart:
+    # A time far in the future is as useless as none, and would be "new" for years.
+    dated = sorted(event for event in reading.logged_errors if 0 < event.when < now + DAY)
+    # One failing memory module repeats its entry, which must not hide the others.
+    latest = {errors.plain(event.text): event.when for event in dated
+              if now - event.when < LISTED_DAYS * DAY}
+    events = [TimedPart(WARNING if now - latest[text] < DAY else OK, text, latest[text])
+              for text in sorted(latest, key=latest.__getitem__, reverse=True)[:MOST_EVENTS]]
+    faults = [errors.plain(fault) for fault in reading.faults]
+    if faults:
+        state, text = WARNING, f"the BMC of {node} reports {errors.listed(faults)}"
+    elif events and events[0].state == WARNING:
+        state, text = WARNING, f"the BMC of {node} has logged within a day: {events[0].text}"
+    elif reading.unread:
+        state, text = UNKNOWN, f"the BMC of {node} answers"
+    else:
+        state, text = OK, f"the BMC of {node} reports no fault"
+    if len(dated) < len(reading.logged_errors):
+        text += f"; logged errors without a valid date: {len(reading.logged_errors) - len(dated)}"
+    if reading.unread:
+        text += (f"; its sensors cannot be read ({errors.plain(reading.unread)}); "
+                 "read them on the web page of the BMC")
+    return HardwarePart(state, text, node, faults, events)
