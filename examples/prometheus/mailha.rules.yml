@@ -33,7 +33,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: No failover is possible.
+          summary: A failover is not possible, or in doubt.
           description: Run 'mailha status' on the active node. It says why, and what to type.
 
       - alert: MailhaDisk
@@ -60,11 +60,11 @@ groups:
           summary: A certificate of the mail server expires soon, or has expired.
           description: Run 'mailha check' to see the file, and renew the certificate.
 
-      # Without the findings that the rules above report.
+      # Without the findings that the rules above report, and without a standby that boots.
       - alert: MailhaCriticalFinding
         expr: |
           max by (job, cluster, check) (
-            mailha_findings{level="critical", check!~"certificate|disk-full"}
+            mailha_findings{level="critical", check!~"certificate|disk-space|no-cluster"}
             and on (job, instance) instance:mailha_report_age:seconds < 300)
           unless on (job, cluster) (
             mailha_mail_down == 1

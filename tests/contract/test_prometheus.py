@@ -131,7 +131,7 @@ def failover(minute, bob, alice):
 
 
 def disk_fills(minute, bob, alice):
-    bob.disk.state, bob.findings = "critical", [finding("disk-full")]
+    bob.disk.state, bob.findings = "critical", [finding("disk-space")]
     return bob, alice
 
 

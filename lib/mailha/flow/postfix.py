@@ -131,7 +131,8 @@ def tests(machine: Machine, instance: Instance) -> list[Callable[[], Outcome]]:
 
 def dependencies(instance: Instance) -> list[Dependency]:
     """Return each service once. It is optional only if it is so wherever it is named."""
-    named = [dependency for overrides in ({}, *instance.overrides.values())
+    variants: list[Mapping[str, str]] = [{}, *instance.overrides.values()]
+    named = [dependency for overrides in variants
              for dependency in _dependencies(instance, {**instance.settings, **overrides})]
     named.sort(key=lambda dependency: not dependency.is_optional)
     return list({dependency.address: dependency for dependency in named}.values())

@@ -20,7 +20,7 @@ DRILL_PAGE = "%Y-%m-%d-%H%M.html"
 FAILOVER = f"{STATE_DIRECTORY}/failover.json"
 
 
-@dataclass
+@dataclass(order=True)
 class Failover:
     """The mail came to the node "target" after a fault of the node "source"."""
 

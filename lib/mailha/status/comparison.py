@@ -68,7 +68,6 @@ def run(machine: Machine, service: MailService) -> Comparison:
         machine.clock.wall(), layout(service, situation.status), report.findings, report.unknown,
         list(situation.facts), situation.facts[situation.here].certificates,
         max(filter(None, (node.watch.drill for node in facts)), default=None),
-        max(filter(None, (node.watch.failover for node in facts)), default=None,
-            key=lambda failover: failover.time))
+        max(filter(None, (node.watch.failover for node in facts)), default=None))
     documents.write(machine, FILE, result)
     return result

@@ -136,6 +136,6 @@ def _of_cluster(machine: Machine, view: View, settings: WatchSettings, now: floa
         nodes=parts.nodes(situation, service), disk=parts.disk(facts.space, findings),
         copy=parts.copy(situation), fencing=parts.fencing(situation, findings, topics),
         certificate=parts.certificate(last, findings),
-        last_failover=parts.last_failover([own.failover, last and last.failover], now),
-        last_drill=parts.last_drill([own.drill, last and last.drill], now))
+        last_failover=parts.last_failover([own.failover, last.failover if last else None], now),
+        last_drill=parts.last_drill([own.drill, last.drill if last else None], now))
     return made, topics

@@ -189,7 +189,7 @@ def alerts(findings: Sequence[Finding], settings: WatchSettings, situation: Situ
 
 def last_failover(known: Iterable[Failover | None], now: float) -> TimedPart:
     """Return the latest of the failovers that the nodes have recorded."""
-    last = max(filter(None, known), default=None, key=lambda failover: failover.time)
+    last = max(filter(None, known), default=None)
     if last is None:
         return TimedPart(OK, "none is recorded")
     return TimedPart(OK, f"{when(last.time, now)}, from {last.source} to {last.target}", last.time)
