@@ -4,9 +4,11 @@
 from __future__ import annotations
 
 import hashlib
+import os
 from dataclasses import dataclass, field
 from typing import Iterator, Mapping
 
+from mailha import errors
 from mailha.alerts import delivery
 from mailha.check.finding import WARNING, Finding
 from mailha.node.machine import Machine
@@ -34,6 +36,11 @@ class WatchFacts:
 def collect(machine: Machine) -> WatchFacts:
     """Return what this node says."""
     settings, faults = watching.read(machine)
+    directory = os.path.dirname(settings.prometheus_file)
+    if settings.prometheus_file and not (os.path.isabs(directory)
+                                         and machine.files.exists(directory)):
+        faults.append(errors.Failed(f"prometheus-file in {watching.FILE} is in no directory that "
+                                    "exists", remedy="name the one that node_exporter reads"))
     public = f"{delivery.describe(settings)} {settings.test_mailbox} {sorted(settings.ignored)}"
     return WatchFacts([[fault.reason, fault.remedy]
                        for fault in (*faults, *delivery.problems(settings))],
@@ -45,7 +52,7 @@ def examine(facts: Mapping[str, WatchFacts]) -> Iterator[Finding]:
     """Yield settings that cannot work, or that differ. facts: by node."""
     for node, said in facts.items():
         for reason, remedy in said.faults:
-            yield Finding(SETTINGS, WARNING, reason, "An alert may not be sent.",
+            yield Finding(SETTINGS, WARNING, reason, "The timer cannot use this setting.",
                           remedy or f"correct {watching.FILE}", node)
     if len({said.digest for said in facts.values() if said.digest}) > 1:
         yield Finding("watch-differs", WARNING, f"{watching.FILE} differs between "

@@ -104,8 +104,7 @@ def _seen(machine: Machine, view: View | Finding, report: StatusReport, topics: 
     """Return a report as the decision about alerts needs it."""
     problems = topics.problems([finding for finding in report.findings
                                 if finding.check != gather.ALERT_FAILED])
-    all_well = f"{report.mail.server} runs on {report.mail.node}" \
-        if report.flow.state != result.OK else f"mail flows on {report.mail.node}"
+    all_well = f"{parts.how_mail_flows(report)} on {report.mail.node}"
     if report.takeover.state == result.OK:
         all_well += f", and {report.takeover.text}"
     if isinstance(view, Finding):

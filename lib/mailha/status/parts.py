@@ -16,7 +16,8 @@ from mailha.check.watching import SETTINGS
 from mailha.cluster import mirrors
 from mailha.cluster.cib import every
 from mailha.cluster.devices import devices
-from mailha.flow.result import CRITICAL, OK, STATES, UNKNOWN, WARNING, ProbeResult, duration
+from mailha.flow.result import (CRITICAL, MESSAGE, OK, STATES, UNKNOWN, WARNING, ProbeResult,
+                                duration)
 from mailha.node.space import Space
 from mailha.site.history import Failover
 from mailha.site.render import ALERT_PROGRAM
@@ -202,6 +203,14 @@ def last_drill(known: Iterable[float | None], now: float) -> TimedPart:
         else TimedPart(OK, "none is recorded; 'mailha drill' tests a failover")
 
 
+def how_mail_flows(report: StatusReport) -> str:
+    """Return what is known to work. Without a test message the probe has seen no delivery."""
+    if report.flow.state != OK:
+        return f"{report.mail.server} runs"
+    return "mail flows" if any(test.kind == MESSAGE and test.state == OK
+                               for test in report.flow.tests) else "mail is accepted"
+
+
 def conclude(report: StatusReport, topics: Topics) -> None:
     """Set the state and the summary of a report from its findings and parts."""
     report.findings.sort(key=topics.order)
@@ -215,7 +224,7 @@ def conclude(report: StatusReport, topics: Topics) -> None:
     if serious:
         text = topics.headline(serious[0])
     elif report.state == OK:
-        text = f"mail flows, and {report.takeover.text}"
+        text = f"{how_mail_flows(report)}, and {report.takeover.text}"
     elif report.mail.state != OK:
         text = report.mail.text
     elif report.flow.state == UNKNOWN:
@@ -225,7 +234,7 @@ def conclude(report: StatusReport, topics: Topics) -> None:
     elif report.takeover.state == WARNING:
         text = f"a failover is {report.takeover.text}"
     else:
-        text = "mail flows; not everything else is known"
+        text = f"{how_mail_flows(report)}; not everything else is known"
     # The name of a node keeps its spelling.
     is_name = text.partition(" ")[0] in (report.node, *(node.name for node in report.nodes))
     report.summary = f"{text if is_name else text[0].upper() + text[1:]}."

@@ -1,0 +1,54 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What stops or endangers the mail of the site FIRM while Pacemaker shows every resource started.
+
+The tests of `mailha status` and bench/alerts share this table. The scripts run on the active node.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from mailserver.sites import PASSWORD
+
+DISK = "/var/lib/mailha-disk"
+
+SETTINGS = f"""\
+alert-to: admin@elsewhere.example
+alert-relay: {{relay}}
+test-mailbox: probe@firm.example
+test-password: {PASSWORD}
+"""
+"""/etc/mailha/watch.conf."""
+
+
+class Outage(NamedTuple):
+    """A fault and its repair. words: what the alert's subject has. code: of `mailha status`."""
+
+    name: str
+    fault: str
+    repair: str
+    words: str
+    code: int = 4
+
+
+_FILL = f"read size free < <(df --output=size,avail -B1 {DISK} | tail -n 1)\n" \
+    f"used=$(df --output=used -B1 {DISK} | tail -n 1)\n" \
+    f"fallocate -l $((free - (used + free) * {{left}} / 100)) {DISK}/ballast"
+
+_SCANNER = "/etc/rspamd/override.d/worker-normal.inc"
+
+OUTAGES = (
+    Outage("Rspamd is stopped", "systemctl stop rspamd", "systemctl start rspamd",
+           "answers '451 4.7.1 Service unavailable"),
+    Outage("Rspamd's milter runs without its scanner",
+           f"echo 'enabled = false;' >{_SCANNER}; systemctl restart rspamd",
+           f"rm {_SCANNER}; systemctl restart rspamd", "a test message gets '451 4.7.1"),
+    Outage("a lookup table is missing", "mv /etc/postfix/senders.db /root; postfix reload",
+           "mv /root/senders.db /etc/postfix; postfix reload",
+           "the table hash:/etc/postfix/senders cannot be read"),
+    Outage("the policy service is dead", "systemctl stop postgrey", "systemctl start postgrey",
+           "the policy service at 127.0.0.1:10023 does not answer"),
+    Outage("the disk is 96 % full", _FILL.format(left=4), f"rm {DISK}/ballast",
+           f"the mail's disk {DISK} is 9", code=1),
+    Outage("the disk is full", _FILL.format(left=0), f"rm {DISK}/ballast", "452 4.3.1"),
+)

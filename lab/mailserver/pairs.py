@@ -1,0 +1,53 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""For benchmarks: a site on alice and an empty bob, ready for `mailha setup`."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+from twonode.lab import Lab
+from twonode.layer import Recipe
+from twonode.plan import BMC_OPERATOR, BMC_PASSWORD
+
+ADDRESS = "198.51.100.100"
+
+SETUP = "mailha setup --answers /root/answers"
+
+_ANSWERS = f"""\
+other: bob
+bmc-user: {BMC_OPERATOR}
+bmc-password: {BMC_PASSWORD}
+disk: /dev/san-mail
+address: {ADDRESS}
+reset.alice: no
+reset.bob: no
+"""
+
+
+def machines(name: str, archive: Recipe, mebibytes: int) -> Lab:
+    """Return a laboratory that is not up yet. mebibytes: of the shared disk."""
+    return Lab(name, disks={"mail": mebibytes}, layers=(archive,), provision=[_without_cluster])
+
+
+def build(lab: Lab, site: str) -> None:
+    """Build a site on alice, and let SETUP there log in on bob. The laboratory is booting."""
+    for node in lab.plan.nodes:
+        sh(lab, node, "until systemctl start basic.target; do sleep 1; done; ssh-keygen -A; "
+           "systemctl enable --now ssh")
+    sh(lab, "alice", site)
+    lab.copy_in("alice", "/root/answers", _ANSWERS.encode(), 0o600)
+    sh(lab, "bob", re.findall(r"mailha setup --join '.*'", sh(lab, "alice", SETUP, check=False))[0])
+
+
+def sh(lab: Lab, node: str, script: str, check: bool = True) -> str:
+    """Return what a script prints on both of its outputs."""
+    done = lab.execute(node, ["bash", "-euc", script], timeout=7200, check=check)
+    return f"{done.stdout}{done.stderr}"
+
+
+def _without_cluster(node: str, disk: Path) -> None:
+    """Leave Corosync as its package does."""
+    for file in ("etc/corosync/corosync.conf", "etc/corosync/authkey",
+                 "var/lib/pacemaker/cib/cib.xml"):
+        (disk / file).unlink()

@@ -1,0 +1,233 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""`mailha status`, `check` and the alerts, on a site with Rspamd, greylisting and quotas.
+
+The tests start the timer's service themselves, in place of waiting a minute for each run.
+bench/alerts measures the real times.
+"""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from alert_relay import AlertRelay
+from bare_machines import set_up_unattended
+from mailserver.outages import DISK, OUTAGES, SETTINGS
+from mailserver.sites import FIRM, FOR_FIRM, PASSWORD
+from waiting import wait_for
+from whole_sites import (check, sh, site, subjects, succeeds, switchover, wait_for_pair,
+                         wait_for_site, words)
+
+pytestmark = pytest.mark.matrix     # test_site_town has a dead filter
+
+CONF = "/etc/mailha/watch.conf"
+
+
+@pytest.fixture(scope="module")
+def lab(image):
+    with site("f", FOR_FIRM, FIRM, mebibytes=1024) as made:
+        assert set_up_unattended(made).returncode == 0
+        yield made
+
+
+@pytest.fixture(scope="module")
+def outside(lab):
+    with AlertRelay(lab) as relay:
+        for node in lab.plan.nodes:
+            lab.copy_in(node, CONF, SETTINGS.format(relay=relay.address).encode(), 0o600)
+        yield relay
+
+
+@pytest.fixture
+def relay(lab, outside):
+    """Return the relay without any message, while all is well."""
+    wait_for("a healthy pair", lambda: run_timer(lab) and status(lab).returncode == 0)
+    run_timer(lab)
+    outside.messages.clear()
+    return outside
+
+
+def run_timer(lab):
+    for node in lab.plan.nodes:
+        succeeds(lab, node, "systemctl start mailha-watch.service")
+    return True
+
+
+def status(lab, *options, node="alice"):
+    return lab.execute(node, ["mailha", "status", *options], timeout=240, check=False)
+
+
+def report(lab, *options, node="alice"):
+    return json.loads(status(lab, "--json", *options, node=node).stdout)
+
+
+def alert(lab, relay):
+    """Return the subject of the first alert; two more runs send no other."""
+    wait_for("the alert", lambda: run_timer(lab) and relay.messages)
+    run_timer(lab)
+    run_timer(lab)
+    [subject] = relay.subjects()
+    return subject
+
+
+def all_clear(lab, relay):
+    wait_for("the all-clear", lambda: run_timer(lab) and len(relay.messages) > 1, timeout=400)
+    assert len(relay.messages) == 2 and "all clear" in relay.subjects()[1], relay.subjects()
+
+
+def test_both_nodes_show_the_same_healthy_screen(lab, relay):
+    for node in lab.plan.nodes:
+        said = lab.execute(node, ["mailha"], timeout=60)
+        assert said.stdout.startswith("Mail flows, and bob can take over.\n")
+        assert "Dovecot runs on alice" in said.stdout and len(said.stdout.splitlines()) < 24
+        assert "\x1b" not in said.stdout
+    assert "\x1b[32m" in sh(lab, "bob", "TERM=xterm script -qc mailha /dev/null")
+    assert "No danger" in check(lab, "bob").stdout
+    assert subjects(lab, "probe@firm.example") is not None and not relay.messages
+
+
+def test_test_messages_do_not_pile_up_and_other_mail_in_that_mailbox_stays(lab, relay):
+    sh(lab, "alice", "printf 'Subject: mine\\n\\nx\\n' | doveadm save -u probe@firm.example")
+    status(lab, "--probe", node="bob")
+    wait_for("the mailbox", lambda: subjects(lab, "probe@firm.example") == ["mine"])
+    assert subjects(lab, "anna@firm.example") == []
+
+
+@pytest.mark.parametrize("outage", OUTAGES, ids=[outage.name for outage in OUTAGES])
+def test_a_fault_that_pacemaker_does_not_repair_sends_one_alert(lab, relay, outage):
+    sh(lab, "alice", outage.fault)
+    try:
+        assert outage.words in alert(lab, relay)
+        for node in lab.plan.nodes:
+            said = status(lab, node=node)
+            assert said.returncode == outage.code and outage.words in words(said)
+        checked = words(check(lab, "bob"))
+        assert outage.words in checked and ("CRITICAL" in checked) == (outage.code == 4)
+    finally:
+        sh(lab, "alice", outage.repair)
+    all_clear(lab, relay)
+
+
+def test_a_disk_without_inodes_is_full(lab, relay):
+    sh(lab, "alice", f"mkdir {DISK}/many; cd {DISK}/many; seq 999999 | xargs touch 2>&- || :")
+    try:
+        alert(lab, relay)
+        assert "100 % of its inodes" in words(status(lab))
+    finally:
+        sh(lab, "alice", f"rm -r {DISK}/many")
+    all_clear(lab, relay)
+
+
+def test_mail_that_waits_for_a_full_mailbox_or_a_foreign_server_is_no_outage(lab, relay):
+    sh(lab, "alice", "for to in full@firm.example a@elsewhere.example b@elsewhere.example; do "
+       "printf 'Subject: x\\n\\nx\\n' | sendmail $to; done")
+    wait_for("the deferred mail", lambda: succeeds(lab, "alice", "postqueue -j | grep -ci quota"))
+    flow = report(lab, "--probe")["flow"]
+    assert flow["state"] == "ok" and flow["queue_age"] == 0
+
+
+def test_local_mail_that_is_stuck_is_found_without_a_test_mailbox(lab, relay):
+    before = sh(lab, "alice", f"cat {CONF}")
+    for node in lab.plan.nodes:
+        sh(lab, node, f"sed -i /^test-/d {CONF}")
+    sh(lab, "alice", "chmod 0 /var/vmail; postconf -e minimal_backoff_time=5s queue_run_delay=5s; "
+       "postfix reload; printf 'Subject: x\\n\\nx\\n' | sendmail anna@firm.example bert@firm.example")
+    try:
+        assert "mail is stuck: mail for " in alert(lab, relay)
+        assert "451 4.2.0" in words(status(lab))
+    finally:
+        sh(lab, "alice", "chmod 755 /var/vmail; "
+           "postconf -e minimal_backoff_time=30s queue_run_delay=30s; postfix reload; postqueue -f")
+    all_clear(lab, relay)
+    assert "not probed: filtering, logins" in words(status(lab))
+    for node in lab.plan.nodes:
+        lab.copy_in(node, CONF, f"{before}\n".encode(), 0o600)
+
+
+def test_a_refused_password_is_tried_once(lab, relay):
+    failures = "journalctl --quiet --identifier=dovecot | grep -c 'auth failed.*probe@' || :"
+    before = int(sh(lab, "alice", failures))
+    sh(lab, "alice", f"sed -i 's/{PASSWORD}/wrong/' {CONF}")
+    assert "the password of probe@firm.example is refused" in alert(lab, relay)
+    assert status(lab).returncode == 1 and int(sh(lab, "alice", failures)) == before + 1
+    sh(lab, "alice", f"sed -i 's/wrong/{PASSWORD}/' {CONF}")
+    all_clear(lab, relay)
+
+
+def test_an_alert_waits_until_the_relay_takes_it(lab, relay):
+    for node in lab.plan.nodes:
+        sh(lab, node, f"sed -i 's/:2525/:2526/' {CONF}")
+    sh(lab, "alice", "systemctl stop postgrey")
+    wait_for("the finding", lambda: run_timer(lab) and "[alert-failed]" in words(
+        status(lab, "--all")))
+    for node in lab.plan.nodes:
+        sh(lab, node, f"sed -i 's/:2526/:2525/' {CONF}")
+    assert "policy service" in alert(lab, relay)
+    sh(lab, "alice", "systemctl start postgrey")
+    all_clear(lab, relay)
+
+
+def test_the_all_clear_comes_from_the_node_that_has_the_mail_by_then(lab, relay):
+    sh(lab, "alice", "systemctl stop postgrey")
+    alert(lab, relay)
+    switchover(lab, "dovecot", "bob")
+    all_clear(lab, relay)
+    assert "Sent by bob" in relay.messages[1].get_content()
+    switchover(lab, "dovecot", "alice")
+    assert report(lab, "--probe")["last_failover"]["time"] is None
+
+
+def test_a_reboot_of_the_standby_shows_in_the_status_and_sends_no_alert(lab, relay):
+    lab.shutdown("bob")
+    for _ in range(3):
+        run_timer(lab)
+    said = status(lab)
+    assert said.returncode == 1 and said.stdout.startswith("bob is off: no failover is possible.")
+    lab.poweron("bob")
+    wait_for("a healthy pair", lambda: run_timer(lab) and status(lab).returncode == 0)
+    assert not relay.messages
+
+
+def test_both_nodes_in_standby_send_one_alert(lab, relay):
+    sh(lab, "alice", "crm_standby -N bob -v on; crm_standby -N alice -v on; crm_resource --wait")
+    assert "mail is down" in alert(lab, relay)
+    assert status(lab, node="bob").returncode == 4
+    sh(lab, "alice", "crm_standby -N alice -D; crm_resource --wait; crm_standby -N bob -D")
+    all_clear(lab, relay)
+
+
+def test_a_standby_that_has_lost_power_is_reported_at_once(lab, relay):
+    sh(lab, "alice", "crm_attribute --name stonith-action --update off")
+    lab.poweroff("bob")
+    assert alert(lab, relay).endswith("bob is off: no failover is possible")
+    assert status(lab).returncode == 1
+    lab.poweron("bob")
+    all_clear(lab, relay)
+
+
+def test_the_survivor_reports_that_it_cannot_fence_and_then_the_failover(lab, relay):
+    lab.pull_plug("alice")
+    assert "has not been fenced" in alert(lab, relay)
+    assert status(lab, node="bob").returncode == 4
+    sh(lab, "bob", "stonith_admin --confirm alice")
+    wait_for_site(lab, "bob")
+    wait_for("the second alert", lambda: run_timer(lab) and len(relay.messages) > 1)
+    assert "resolved: mail is down" in relay.subjects()[1] and "alice is off" in relay.subjects()[1]
+    assert "from alice to bob" in report(lab, node="bob")["last_failover"]["text"]
+    lab.plug_in("alice")
+    lab.poweron("alice")
+    wait_for_pair(lab)
+    wait_for("the all-clear", lambda: run_timer(lab) and "all clear" in relay.subjects()[-1],
+             timeout=900)
+
+
+def test_a_node_that_boots_alone_says_so(lab, outside):
+    for node in lab.plan.nodes:
+        lab.shutdown(node)
+    outside.messages.clear()
+    lab.poweron("alice")
+    assert "alice has started alone, and waits for bob" in alert(lab, outside)
+    said = report(lab)
+    sh(lab, "alice", said["findings"][0]["remedy"].rpartition(": ")[2])
+    wait_for_site(lab, "alice")
