@@ -15,9 +15,13 @@ from test_check import COROSYNC, DEVICES, MAIL
 
 from mailha.cluster import boot, pacemaker, stonith
 from mailha.cluster.cib import QUERY
+from mailha.flow import result
+from mailha.flow.result import MESSAGE, SMTP, Outcome, ProbeResult
+from mailha.node import documents, space
 from mailha.node.commands import Children, ChildTimedOut, Finished
 from mailha.prove import proof
 from mailha.prove.proof import Proof, ProofFinding
+from mailha.site import watching
 from mailha.site.node import KEY
 from mailha.sync import peers, ssh
 from mailha.sync.peers import Peer
@@ -39,6 +43,7 @@ def node(monkeypatch, played):
     """Return alice, on which the mail runs; bob lets root in by SSH."""
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     monkeypatch.setattr(proof, "prove", lambda cib, votes, limit: played)
+    fill(monkeypatch, 400 << 20)
     made = FakeMachine()
     made.children.answer(["cibadmin", "--query"], stdout=b"<cib><configuration/></cib>")
     made.children.answer(["cibadmin", "--empty"], stdout=b"<cib crm_feature_set='3.16.2'/>")
@@ -63,8 +68,17 @@ def node(monkeypatch, played):
     made.files.put("/etc/systemd/system/cyrus-imapd.service.d/needs-mount.conf",
                    b"[Unit]\nAssertPathIsMountPoint=/var/lib/cyrus\n")
     made.systemd.add("cyrus-imapd.service", FakeUnit(active="active"))
+    made.files.put(watching.LINK, b"")
+    probed(made, Outcome(MESSAGE, "probe@example.com", "ok", "a test message arrives"))
     answer_for_bob(made)
     return made
+
+
+def probed(node, *tests):
+    """Let the timer have probed the mail just now."""
+    done = ProbeResult(node.clock.wall(), list(tests))
+    done.count_failures(result.read(node) or ProbeResult(0.0))
+    documents.write(node, result.FILE, done)
 
 
 def answer_for_bob(node, **different):
@@ -83,7 +97,67 @@ def mount_twice(node):
 def test_a_healthy_cluster_for_people(node):
     said = call(node, "check")
     assert (said.code, said.err) == (0, "")
-    assert said.out == "No danger to the mail was found on alice and bob.\n"
+    assert said.out.startswith("No danger to the mail was found on alice and bob: a test message")
+
+
+REFUSED = Outcome(SMTP, "192.0.2.50:25", "critical", "192.0.2.50:25 answers '451 4.7.1 Service "
+                  "unavailable'", "see the log")
+
+
+@pytest.mark.parametrize("option", [[], ["--nagios"], ["--json"]])
+def test_refused_mail_was_no_danger(node, option):
+    probed(node, REFUSED)
+    probed(node, REFUSED)
+    said = call(node, "check", *option)
+    assert said.code and "critical" in said.out.lower() and "451 4.7.1" in said.out
+
+
+def test_the_standby_reports_the_probe_of_the_active_node(node):
+    probed(node, REFUSED)
+    probed(node, REFUSED)
+    facts = json.loads(call(node, "check", "--facts").out)
+    node.files.remove(result.FILE)
+    node.children.answer(pacemaker.OWN_NAME, stdout=b"bob\n")
+    node.children.answer(["ssh"], stdout=json.dumps(facts).encode())
+    assert "CRITICAL  mail is refused" in call(node, "check").out
+
+
+def test_one_failed_probe_is_no_outage_and_no_all_clear(node):
+    probed(node, REFUSED)
+    said = call(node, "check")
+    assert said.code == 0 and "No danger" not in said.out and "one probe has failed" in " ".join(
+        said.out.split())
+
+
+def test_a_pair_without_the_timer_keeps_its_exit_code_and_is_not_called_safe(node):
+    node.files.remove(watching.LINK)
+    node.files.remove(result.FILE)
+    said = call(node, "check")
+    assert said.code == 0 and "No danger" not in said.out
+    assert "systemctl enable --now mailha-watch.timer" in said.out
+
+
+def test_a_timer_that_has_stopped_is_a_warning(node):
+    node.clock.sleep(400)
+    answer_for_bob(node)
+    said = call(node, "check")
+    assert said.code == 1 and "[probe-old]" in said.out
+
+
+@pytest.mark.parametrize("free, inodes, words", [
+    (20 << 20, 900, "WARNING  the mail's disk /var/lib/cyrus is 96 % full, 20 MiB left"),
+    (1 << 20, 900, "CRITICAL  the mail's disk /var/lib/cyrus is 100 % full"),
+    (400 << 20, 0, "CRITICAL  the mail's disk /var/lib/cyrus has used 100 % of its inodes"),
+    (60 << 20, 900, "No danger")])
+def test_a_nearly_full_disk_was_ok(node, monkeypatch, free, inodes, words):
+    fill(monkeypatch, free, inodes)
+    assert words in call(node, "check").out
+
+
+def fill(monkeypatch, free, inodes=900):
+    """Let the mail's disk of 500 MiB and 1000 inodes have so much left."""
+    numbers = os.statvfs_result((1, 1, 500 << 20, free, free, 1000, inodes, inodes, 0, 255))
+    monkeypatch.setattr(space, "measure", lambda *_: [space._of("/var/lib/cyrus", numbers)])
 
 
 @pytest.mark.parametrize("option, words", [
@@ -275,7 +349,7 @@ def test_what_the_other_node_could_not_find_out_was_no_danger(node):
 def test_a_key_of_root_is_enough_where_that_of_the_pairing_fails(node):
     peers.write(node, Peer("bob", "192.0.2.12"))
     node.children.answer([ssh.PROGRAM], code=255, stderr=b"Permission denied (publickey).")
-    assert call(node, "check").out == "No danger to the mail was found on alice and bob.\n"
+    assert call(node, "check").out.startswith("No danger to the mail was found on alice and bob")
 
 
 @pytest.mark.parametrize("words", [b"Connection refused", b"Connection timed out"])

@@ -101,8 +101,6 @@ class _Parser(argparse.ArgumentParser):
             wrong = [word for word in self._given if word.startswith("-") and word.strip("-")
                      and word.partition("=")[0] not in self._option_string_actions]
             said = f"'{wrong[0]}' means nothing here" if wrong else f"{missing[1]} is missing"
-            if not wrong and missing[1] == "COMMAND":
-                said += f": one of {', '.join(self.below)}"
         raise _WrongUsage(f"{said}; '{self.prog} --help' shows how it is used")
 
     def named(self, words: Sequence[str]) -> _Parser:

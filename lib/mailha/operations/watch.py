@@ -25,7 +25,7 @@ from mailha.site.watching import WatchSettings
 from mailha.status import comparison, gather, parts, prometheus, text
 from mailha.status.gather import View
 from mailha.status.report import StatusReport
-from mailha.status.topics import GRACE, Topics
+from mailha.status.topics import GRACE, OF_THE_ACTIVE_NODE, Topics
 
 FAULT_TO_START = 300.0
 """Seconds from a fault on the other node to the start here, within which that is a failover."""
@@ -85,8 +85,9 @@ def _alert(machine: Machine, settings: WatchSettings, view: View | Finding, repo
            topics: Topics, log: Log) -> None:
     record = records.load(machine)
     if _is_sender(view):
-        decision = states.decide(record.ledger, record.runs, _seen(machine, view, report, topics),
-                                 machine.clock.monotonic(), report.time)
+        seen = _seen(machine, view, report, topics, record.ledger)
+        decision = states.decide(record.ledger, record.runs, seen, machine.clock.monotonic(),
+                                 report.time)
         if decision:
             log(f"alert: {decision.subject}")
             record.outbox = [*record.outbox[1 - MOST_WAITING:], _compose(decision, report)]
@@ -99,8 +100,8 @@ def _alert(machine: Machine, settings: WatchSettings, view: View | Finding, repo
         records.save(machine, record)
 
 
-def _seen(machine: Machine, view: View | Finding, report: StatusReport, topics: Topics
-          ) -> states.Seen:
+def _seen(machine: Machine, view: View | Finding, report: StatusReport, topics: Topics,
+          ledger: states.Ledger) -> states.Seen:
     """Return a report as the decision about alerts needs it."""
     problems = topics.problems([finding for finding in report.findings
                                 if finding.check != gather.ALERT_FAILED])
@@ -113,6 +114,13 @@ def _seen(machine: Machine, view: View | Finding, report: StatusReport, topics: 
     is_whole = view.is_serving and report.flow.time is not None \
         and not any(test.has_failed and not test.is_confirmed for test in report.flow.tests) \
         and compared is not None and compared.holds(report.time, view.layout)
+    status = view.situation.status
+    if report.unknown or set(status.nodes) != set(status.online):
+        # What was found on a node has not ended because that node does not answer.
+        present = {problem.topic for problem in problems}
+        problems += [states.Problem(topic, known.severity, known.headline, is_fading=True)
+                     for topic, known in ledger.reported.items()
+                     if topic not in (*present, *OF_THE_ACTIVE_NODE)]
     fencing = next(((moment, f"{node} was fenced at {parts.when(moment, report.time)}; {all_well}")
                     for moment, node in view.fencings() if report.time - moment < GRACE), None)
     return states.Seen(problems, is_whole, all_well, fencing)

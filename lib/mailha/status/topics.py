@@ -20,6 +20,9 @@ from mailha.site.model import SYNC
 MAIL, STANDBY, FENCING = "mail", "standby", "fencing"
 """Any other finding is a topic of its own."""
 
+OF_THE_ACTIVE_NODE = (MAIL, STANDBY, FENCING, MAIL_DISK)
+"""The topics that the active node can judge without an answer of the standby."""
+
 GRACE = 15 * 60.0
 """Seconds for planned work, such as a reboot and the resync after it."""
 

@@ -1,0 +1,293 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""`mailha status` and the timer on a node in memory: the screen, exit codes, and days of alerts."""
+
+from __future__ import annotations
+
+import json
+import time
+
+import pytest
+from cli_machine import call, widest
+from fake_machine import FakeUnit
+from test_cli_check import REFUSED, answer_for_bob, fill, node, played, probed  # noqa: F401
+
+from mailha import errors
+from mailha.alerts import delivery, records
+from mailha.cluster import pacemaker
+from mailha.cluster.cib import QUERY
+from mailha.flow import probe
+from mailha.flow.result import MESSAGE, SMTP, Outcome
+from mailha.site import watching
+
+ARRIVES = Outcome(MESSAGE, "probe@example.com", "ok", "a test message arrives")
+
+SETTINGS = b"alert-to: admin@example.net\nalert-relay: relay.example.net\n"
+
+
+class Pair:
+    """alice with the mail, and the alerts that she has sent. tests: what each probe finds."""
+
+    def __init__(self, machine, monkeypatch):
+        self.machine, self.sent, self.tests, self.refusal = machine, [], [ARRIVES], ""
+        self.since = machine.clock.wall() - 3600
+        self.bob_has = {}
+        machine.files.put(watching.FILE, SETTINGS)
+        machine.children.answer(records.ATTRIBUTE)
+        monkeypatch.setattr(probe, "run", lambda *_, **__: probed(machine, *self.tests))
+        monkeypatch.setattr(delivery, "send", self._send)
+        self.show()
+        self.minutes(2)
+
+    def _send(self, machine, settings, alert):
+        if self.refusal:
+            raise errors.Failed(self.refusal)
+        self.sent.append(alert)
+        return []
+
+    def show(self, bob='online="true"', active="alice", fenced=None, quorum="true"):
+        """Let crm_mon show this."""
+        places = "".join(f'<resource id="{name}"><node name="{active}"/></resource>'
+                         for name in ("guard", "lib", "imapd", "ip") if active)
+        fencing = "" if fenced is None else '<fence_event target="bob" action="reboot" ' \
+            f'status="success" completed="{time.strftime("%F %TZ", time.gmtime(fenced))}"/>'
+        self.machine.children.answer(pacemaker.MONITOR, stdout=f"""<r>
+<summary><current_dc with_quorum="{quorum}"/></summary>
+<nodes><node name="alice" online="true"/><node name="bob" {bob}/></nodes>
+<resources>{places}</resources><fence_history>{fencing}</fence_history>
+<node_history><node name="{active}"><resource_history id="lib"><operation_history task="start"
+ rc="0" last-rc-change="{time.ctime(self.since)}"/></resource_history></node></node_history>
+</r>""".encode())
+
+    def minutes(self, count, step=60):
+        """Let the timer run; return the subjects of the new alerts."""
+        before = len(self.sent)
+        for _ in range(count):
+            self.machine.clock.sleep(step)
+            answer_for_bob(self.machine, addresses=[], **self.bob_has)
+            assert call(self.machine, "watch").code == 0
+        return [alert.subject for alert in self.sent[before:]]
+
+    def status(self, *options):
+        return call(self.machine, "status", *options)
+
+
+@pytest.fixture
+def pair(node, monkeypatch):  # noqa: F811
+    return Pair(node, monkeypatch)
+
+
+ALL_CLEAR = "all clear: mail flows on alice, and bob can take over"
+OFF = "bob is off: no failover is possible"
+
+
+def test_a_healthy_pair_fits_on_one_screen_and_sends_nothing(pair):
+    said = call(pair.machine)
+    assert (said.code, said.err) == (0, "") and said.out == pair.status().out
+    assert said.out.startswith("Mail flows, and bob can take over.\n")
+    assert widest(said.out) < 80 and said.out.count("\n") < 24 and not pair.minutes(12)
+
+
+def test_without_a_test_mailbox_it_does_not_say_that_mail_flows(pair):
+    pair.tests = [Outcome(SMTP, "192.0.2.50:25", "ok", "accepts mail")]
+    pair.minutes(1)
+    said = pair.status()
+    assert said.out.startswith("Mail is accepted, and") and "not probed: filtering" in said.out
+
+
+def test_the_keys_of_the_json_document_stay(pair):
+    document = json.loads(pair.status("--json").out)
+    assert set(document) >= {
+        "format", "node", "time", "state", "summary", "is_mail_down", "mail", "flow", "takeover",
+        "nodes", "disk", "copy", "fencing", "certificate", "alerts", "last_failover", "last_drill",
+        "hardware", "findings", "unknown"}
+    assert (document["mail"]["node"], document["mail"]["since"]) == ("alice", int(pair.since))
+    assert [(part["name"], part["role"]) for part in document["nodes"]] == [
+        ("alice", "active"), ("bob", "standby")]
+    assert document["disk"]["file_systems"][0]["percent"] == 20
+
+
+def test_an_old_probe_is_unknown(pair):
+    pair.machine.clock.sleep(200)
+    said = pair.status()
+    assert said.code != 0 and "Mail flows" not in said.out and "no recent probe" in said.out
+
+
+def test_a_probe_from_before_the_mail_came_back_does_not_count(pair):
+    pair.since = pair.machine.clock.wall() + 5
+    pair.machine.clock.sleep(10)
+    pair.show()
+    assert pair.status().code == 3
+
+
+def test_the_standby_shows_the_report_of_the_active_node(pair):
+    active = pair.status("--json").out
+    pair.machine.children.answer(pacemaker.OWN_NAME, stdout=b"bob\n")
+    pair.machine.children.answer(["ssh"], stdout=active.replace(
+        '"format": 1', '"format": 1, "of_a_later_release": []').encode())
+    assert pair.status("--json").out == active
+    pair.machine.children.answer(["ssh"], code=255)
+    said = pair.status()
+    assert said.code == 3 and "only alice knows" in said.out
+
+
+def test_a_node_without_pacemaker_says_what_to_do(pair):
+    pair.machine.children.answer(QUERY, code=102)
+    pair.machine.systemd.add("pacemaker.service", FakeUnit())
+    said = pair.status()
+    assert said.code == 1 and "systemctl start corosync pacemaker" in said.out
+    assert not pair.minutes(15) and pair.minutes(2) == ["Pacemaker does not run on " + json.loads(
+        pair.status("--json").out)["node"]]
+
+
+def test_text_from_a_server_cannot_control_the_terminal(pair):
+    pair.tests = [Outcome(SMTP, "x", "critical", "answers '451 \x1b[2J'", "see \x1b[2J")]
+    pair.minutes(2)
+    assert "\x1b" not in pair.status("--all").out
+
+
+def test_refused_mail_sends_one_alert_a_daily_reminder_and_one_all_clear(pair):
+    pair.tests = [REFUSED]
+    assert not pair.minutes(1) and pair.status().code == 3
+    [subject] = pair.minutes(1)
+    assert subject.startswith("mail is refused") and "451 4.7.1" in subject
+    assert pair.status().code == 4 and "on alice: see the log" in pair.sent[0].body
+    assert not pair.minutes(5)
+    pair.machine.clock.wall_offset += 86400
+    assert pair.minutes(5) == [f"reminder: {subject}"]
+    pair.tests = [ARRIVES]
+    assert pair.minutes(5) == [ALL_CLEAR] and pair.sent[-1].state == "ok"
+
+
+def test_single_failures_send_nothing(pair):
+    for _ in range(3):
+        pair.tests = [REFUSED]
+        pair.minutes(1)
+        pair.tests = [ARRIVES]
+        pair.minutes(1)
+    assert not pair.sent
+
+
+def test_a_clean_shutdown_has_15_minutes(pair):
+    pair.show(bob='online="false"')
+    assert not pair.minutes(14)
+    said = pair.status()
+    assert said.code == 1 and said.out.startswith(OFF) and "on bob: switch it on" in said.out
+    assert pair.minutes(5) == [OFF]
+    pair.show()
+    assert pair.minutes(3) == [ALL_CLEAR]
+
+
+def test_a_forgotten_standby_mode_is_reported(pair):
+    pair.show(bob='online="true" standby="true"')
+    assert pair.minutes(17) == ["bob is in standby: no failover is possible"]
+
+
+def test_a_power_cut_has_no_grace(pair):
+    cut = pair.machine.clock.wall()
+    pair.show(bob='online="false"', fenced=cut)
+    assert pair.minutes(2) == [OFF]
+    pair.show(fenced=cut)
+    assert pair.minutes(5) == [ALL_CLEAR]
+
+
+def test_a_fenced_node_that_is_back_at_once_is_still_reported(pair):
+    pair.show(fenced=pair.machine.clock.wall())
+    [subject] = pair.minutes(5)
+    assert subject.startswith("bob was fenced at ")
+
+
+def test_a_known_warning_hides_neither_a_new_problem_nor_its_end(pair, monkeypatch):
+    fill(monkeypatch, 30 << 20)
+    assert "94 % full" in pair.minutes(3)[0]
+    pair.show(bob='online="false" unclean="true"')
+    assert pair.minutes(3) == [OFF]
+    pair.show()
+    [subject] = pair.minutes(3)
+    assert subject.startswith(f"resolved: {OFF}; still open: the mail's disk")
+
+
+def test_a_disk_that_stays_at_about_90_percent_sends_one_alert(pair, monkeypatch):
+    for free in (49, 56, 49, 56):
+        fill(monkeypatch, free << 20)
+        pair.minutes(3)
+    assert len(pair.sent) == 1
+    fill(monkeypatch, 100 << 20)
+    assert pair.minutes(3) == [ALL_CLEAR]
+
+
+def test_what_only_the_comparison_finds_is_in_the_status_until_it_is_repaired(pair):
+    pair.bob_has = {"versions": {"Cyrus": "3.8"}}
+    [subject] = pair.minutes(12)
+    said = pair.status()
+    assert "Cyrus is" in subject and said.code == 1 and "in doubt: Cyrus is" in said.out
+    pair.bob_has = {}
+    assert pair.minutes(2) == [ALL_CLEAR]
+
+
+def test_a_finding_about_the_standby_does_not_end_because_the_standby_reboots(pair):
+    pair.bob_has = {"versions": {"Cyrus": "3.8"}}
+    pair.minutes(12)
+    pair.show(bob='online="false"')
+    assert not pair.minutes(5)
+    pair.show()
+    assert not pair.minutes(5)
+
+
+def test_an_ignored_finding_sends_nothing(pair):
+    pair.machine.files.put(watching.FILE, SETTINGS + b"ignore: version-differs\n")
+    pair.bob_has = {"versions": {"Cyrus": "3.8"}}
+    assert not pair.minutes(13) and pair.status().code == 0
+
+
+def test_alerts_wait_for_the_relay_in_order(pair):
+    pair.refusal, pair.tests = "the relay does not answer", [REFUSED]
+    pair.minutes(3)
+    pair.tests = [ARRIVES]
+    pair.minutes(3)
+    said = pair.status()
+    assert said.code == 1 and "the relay does not answer" in said.out
+    pair.refusal = ""
+    first, second = pair.minutes(2)
+    assert first.startswith("mail is refused") and second == ALL_CLEAR and not pair.status().code
+
+
+def test_the_standby_sends_nothing_while_it_sees_the_active_node(pair):
+    pair.machine.children.answer(pacemaker.OWN_NAME, stdout=b"bob\n")
+    pair.show(bob='online="true" standby="true"')
+    assert not pair.minutes(18)
+
+
+@pytest.mark.parametrize("name, count", [("alice", 1), ("bob", 0)])
+def test_only_one_node_reports_mail_that_runs_nowhere(pair, name, count):
+    pair.machine.children.answer(pacemaker.OWN_NAME, stdout=name.encode())
+    pair.show(active="")
+    assert len(pair.minutes(3)) == count and pair.status().code == 4
+
+
+def test_a_node_that_has_booted_alone_says_so(pair):
+    pair.show(bob='online="false"', active="", quorum="false")
+    assert pair.minutes(3) == ["mail is down: alice has started alone, and waits for bob"]
+    assert "quorum.cancel_wait_for_all" in pair.status().out
+
+
+def test_a_boot_does_not_repeat_an_alert_nor_forget_the_all_clear(pair):
+    pair.tests = [REFUSED]
+    pair.minutes(2)
+    pair.machine.files.remove(records.FILE)
+    assert not pair.minutes(3)
+    pair.tests = [ARRIVES]
+    assert pair.minutes(3) == [ALL_CLEAR]
+
+
+def test_a_misspelt_setting_is_reported_and_stops_no_alert(pair):
+    pair.machine.files.put(watching.FILE, SETTINGS + b"test-mailbx: a@example.com\n")
+    [subject] = pair.minutes(3)
+    assert "'test-mailbx'" in subject and "'test-mailbox' is the nearest" in pair.status().out
+
+
+def test_the_timer_writes_the_metrics(pair):
+    pair.machine.files.make_directory("/metrics")
+    pair.machine.files.put(watching.FILE, SETTINGS + b"prometheus-file: /metrics/mailha.prom\n")
+    pair.minutes(1)
+    assert b"\nmailha_mail_down 0" in pair.machine.files.read("/metrics/mailha.prom")
+    assert "\nmailha_mail_down 0" in pair.status("--prometheus").out

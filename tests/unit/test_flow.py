@@ -1,0 +1,169 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The rules of the probe: what Postfix depends on, which replies are an outage, what is stuck."""
+
+from __future__ import annotations
+
+import socket
+import threading
+
+import pytest
+from fake_machine import FakeMachine
+
+from mailha.flow import postfix, queue, smtp
+from mailha.flow.postfix import Dependency
+from mailha.flow.queue import Waiting
+from mailha.node.commands import Finished
+
+DEFAULTS = """\
+command_directory = /usr/sbin
+queue_directory = /var/spool/postfix
+alias_maps = hash:/etc/aliases, nis:mail.aliases
+milter_default_action = tempfail
+lmtp_tcp_port = 24
+smtp_tcp_port = smtp
+minimal_backoff_time = 30s
+queue_run_delay = 30s
+mydestination = localhost
+virtual_mailbox_domains = example.com
+"""
+
+MASTER = "".join(f"{name} unix - - y - - {program}\n" for name, program in (
+    ("lmtp", "lmtp"), ("amavis", "smtp"), ("spamassassin", "pipe")))
+
+
+def instance(main="", options=""):
+    return postfix.parse("/etc/postfix", f"{DEFAULTS}{main}\n", main, options, MASTER)
+
+
+@pytest.mark.parametrize("main, dependencies", [
+    ("smtpd_milters = inet:localhost:11332, local:opendkim/socket",
+     [Dependency("filter", "localhost:11332"), Dependency("filter", "opendkim/socket")]),
+    ("smtpd_milters = { inet:[::1]:8891, connect_timeout=10s, default_action=accept }",
+     [Dependency("filter", "[::1]:8891", is_optional=True)]),
+    ("content_filter = amavis:[127.0.0.1]:10024",
+     [Dependency("filter", "[127.0.0.1]:10024", has_banner=True)]),
+    ("content_filter = spamassassin", []),
+    ("content_filter = amavis:filters.example.com", []),
+    ("smtpd_proxy_filter = 127.0.0.1:10025", [Dependency("filter", "127.0.0.1:10025", True)]),
+    ("smtpd_recipient_restrictions = permit_mynetworks check_policy_service unix:private/quota",
+     [Dependency("policy", "private/quota")]),
+    ("smtpd_restriction_classes = grey\ngrey = check_policy_service { inet:127.0.0.1:10023, "
+     "default_action=DUNNO }", [Dependency("policy", "127.0.0.1:10023", is_optional=True)]),
+    ("virtual_transport = lmtp:unix:private/dovecot-lmtp",
+     [Dependency("delivery", "private/dovecot-lmtp", True)]),
+    ("mailbox_transport = lmtp:inet:localhost", [Dependency("delivery", "localhost:24", True)]),
+    ("virtual_mailbox_domains =\nvirtual_transport = lmtp:127.0.0.1:2003", []),
+    ("sender_canonical_maps = socketmap:unix:srs:forward", [Dependency("table", "srs")])])
+def test_each_service_that_main_cf_names_is_probed(main, dependencies):
+    assert postfix.dependencies(instance(main)) == dependencies
+
+
+def test_a_milter_that_only_submission_needs_is_not_optional():
+    assert postfix.dependencies(instance(
+        "smtpd_milters = inet:a:1\nmilter_default_action = accept",
+        "submission/inet/milter_default_action = tempfail")) == [Dependency("filter", "a:1")]
+
+
+@pytest.mark.parametrize("main, tables", [
+    ("", []),
+    ("mynetworks = 127.0.0.0/8 [::1]/128 fd00::/8 !cidr:/etc/x", ["cidr:/etc/x"]),
+    ("virtual_alias_maps = proxy:mysql:/etc/a.cf,static:x unionmap:{hash:/a, hash:/b}",
+     ["proxy:mysql:/etc/a.cf", "unionmap:{hash:/a, hash:/b}"]),
+    ("smtpd_sender_restrictions = check_sender_access pcre:/a check_policy_service unix:private/p",
+     ["pcre:/a"]),
+    ("smtp_tls_session_cache_database = btree:/c\naddress_verify_map = btree:/v\n"
+     "proxy_read_maps = btree:/v\nproxysql = proxy:mysql:/etc/postfix/sql/", [])])
+def test_only_tables_that_postfix_reads_are_opened(main, tables):
+    assert postfix.tables(instance(main)) == tables
+
+
+@pytest.mark.parametrize("stderr, state", [
+    (b"", "ok"),
+    (b"postmap: warning: database /a.db is older than source file /a\n", "ok"),
+    (b"postmap: fatal: open database /a.db: No such file or directory\n", "critical")])
+def test_not_found_is_no_failed_lookup(stderr, state):
+    machine = FakeMachine()
+    machine.children.answer(["/usr/sbin/postmap"], function=lambda _: Finished(1, b"", stderr))
+    [test] = postfix.tests(machine, instance("transport_maps = hash:/a"))
+    assert test().state == state
+
+
+def test_a_dead_filter_that_postfix_skips_is_a_warning(tmp_path):
+    [test] = postfix.tests(FakeMachine(), instance(
+        f"smtpd_milters = unix:{tmp_path}/none\nmilter_default_action = accept"))
+    assert test().state == "warning" and "mail passes without it" in test().text
+
+
+def test_the_socket_of_a_chrooted_service_is_found_in_the_queue(tmp_path):
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(str(tmp_path / "m"))
+        listener.listen()
+        [test] = postfix.tests(FakeMachine(), instance(
+            f"queue_directory = {tmp_path}\nsmtpd_milters = unix:/m"))
+        assert test().state == "ok"
+
+
+def serve(monkeypatch, replies):
+    """Answer one SMTP session on loopback; return the commands that it gets."""
+    listener, commands = socket.create_server(("127.0.0.1", 0)), []
+    monkeypatch.setattr(smtp, "SMTP_PORT", listener.getsockname()[1])
+
+    def talk():
+        with listener, listener.accept()[0] as client, client.makefile("rwb", 0) as stream:
+            stream.write(replies.get("", "220 mail").encode() + b"\r\n")
+            for line in stream:
+                commands.append(line.decode().split()[0].upper())
+                stream.write(replies.get(commands[-1], "250 ok").encode() + b"\r\n")
+
+    threading.Thread(target=talk, daemon=True).start()
+    return commands
+
+
+@pytest.mark.parametrize("command, reply, state", [
+    ("RCPT", "250 2.1.5 Ok", "ok"),
+    ("", "421 4.3.2 All server ports are busy", "critical"),
+    ("MAIL", "451 4.7.1 Service unavailable - try again later", "critical"),
+    ("MAIL", "452 4.3.1 Insufficient system storage", "critical"),
+    ("MAIL", "452 Space shortage, please try later", "critical"),
+    ("RCPT", "451 4.3.0 <a@example.com>: Temporary lookup failure", "critical"),
+    ("RCPT", "450 4.2.0 <a@example.com>: Recipient address rejected: Greylisted", "unknown"),
+    ("RCPT", "451 4.7.1 Greylisting in action, please come back later", "unknown"),
+    ("RCPT", "451 4.7.1 Try again later", "unknown"),
+    ("RCPT", "452 4.2.2 Mailbox is full", "unknown"),
+    ("RCPT", "552 5.2.2 Quota exceeded", "unknown"),
+    ("RCPT", "550 5.1.1 User unknown", "unknown"),
+    ("EHLO", "250-mail\r\n250 STARTTLS", "warning")])
+def test_only_a_reply_that_every_sender_gets_is_an_outage(monkeypatch, command, reply, state):
+    commands = serve(monkeypatch, {command: reply, "STARTTLS": "454 4.7.0 TLS not available"})
+    session = smtp.Session("127.0.0.1")
+    outcome = session.offer("a@example.com")
+    session.close()
+    assert outcome.state == state and (state != "critical" or reply in outcome.text)
+    assert commands[-1] == "QUIT" and "DATA" not in commands
+    assert session.is_recipient_unknown == reply.startswith("550")
+
+
+REFUSED = "connect to localhost[127.0.0.1]:2003: Connection refused"
+
+
+def waiting(recipient, age=100, reason=REFUSED, place="deferred"):
+    return Waiting("A1", place, 1000 - age, "x@example.net", recipient, reason)
+
+
+@pytest.mark.parametrize("other, state", [
+    (waiting("b@example.com"), "critical"),
+    (waiting("b@localhost", 1000, "", "active"), "critical"),
+    (waiting("b@in-a-table.example"), "critical"),
+    (waiting("a+list@example.com"), "ok"),
+    (waiting("b@example.com", 40), "ok"),
+    (waiting("b@example.com", 600, "", "active"), "ok"),
+    (waiting("b@example.com", place="hold"), "ok"),
+    (waiting("b@example.com", reason="452 4.2.2 Quota exceeded (mailbox for user is full)"), "ok"),
+    (waiting("b@elsewhere.example"), "ok")])
+def test_mail_is_stuck_if_two_local_mailboxes_have_waited_past_their_retry(other, state):
+    machine, site = FakeMachine(), instance("virtual_mailbox_domains = example.com hash:/domains")
+    machine.children.answer(["/usr/sbin/postmap"], function=lambda ran: Finished(
+        int("in-a-table.example" not in ran.argv)))
+    outcome = queue.judge(site.settings, queue.local(machine, site, [waiting("a@example.com"),
+                                                                     other]), 1000)
+    assert outcome.state == state and (state == "ok" or REFUSED in outcome.text)
