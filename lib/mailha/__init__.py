@@ -13,7 +13,10 @@ prove       the faults of any Pacemaker cluster, played before they happen
 why         what happened in any Pacemaker cluster, and what caused it
 product     what the administrator's commands know of a product; products: one line for each
 site        the model of a pair, the inventory of its site, and the two agents that run a site
+flow        whether mail flows: one probe of its whole path
+alerts      when an alert is sent, and how it leaves the cluster
 check       whether a cluster is safe now: what its nodes and Pacemaker say, and the rules
+status      the state of the pair on one screen, as JSON and as metrics
 drill       a failover on purpose, with messages all the while
 steps       what can be done to a node, each with done() and apply(); the runner
 operations  setup, the move of a site, its extension: a list of steps each

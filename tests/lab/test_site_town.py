@@ -164,6 +164,14 @@ def test_a_dead_service_is_restarted_alone(lab):
     assert sh(lab, "alice", mail) == before
 
 
+def test_a_dead_filter_was_no_danger(lab):
+    assert "Mail is accepted, and bob can take over" in sh(lab, "alice", "mailha status --probe")
+    sh(lab, "alice", "systemctl stop opendkim; for run in 1 2; do mailha watch; done")
+    said = lab.execute("bob", ["mailha"], timeout=60, check=False)
+    sh(lab, "alice", "systemctl start opendkim; mailha watch")
+    assert said.returncode == 4 and "answers '451 4.7.1 Service unavailable" in words(said)
+
+
 def test_all_of_the_site_is_on_the_other_node_after_a_power_cut(lab):
     sh(lab, "alice", "echo mbox >/var/mail/carl; touch /var/mail/carl.lock")
     sh(lab, "alice", "redis-cli set learnt yes; "

@@ -7,6 +7,7 @@ A later release may add members, so those that a class does not have are ignored
 from __future__ import annotations
 
 import dataclasses
+import functools
 import json
 import os
 import sys
@@ -58,6 +59,7 @@ def _convert(kind: Any, value: Any) -> Any:
     raise TypeError(f"{value!r} is no {kind}")
 
 
+@functools.lru_cache(maxsize=None)
 def _type_of(kind: type[Any], name: str) -> Any:
     """Return the type of a member. typing.get_type_hints() fails for "X | None" in Python 3.9."""
     owner = next(base for base in kind.__mro__ if name in getattr(base, "__annotations__", {}))

@@ -7,6 +7,7 @@ move        the site moves into that cluster: one transaction, in a systemd unit
 extend      a running pair takes in new services and data, or converts to the whole site
 undo        the way back from all that comes before the move
 afterwards  what the administrator does next
+watch       one run of the timer: the probe, alerts, metrics
 
 The questions are in mailha.cli, in the modules whose names begin with setup.
 """
