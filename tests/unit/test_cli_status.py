@@ -44,16 +44,18 @@ class Pair:
         self.sent.append(alert)
         return []
 
-    def show(self, bob='online="true"', active="alice", fenced=None, quorum="true"):
+    def show(self, bob='online="true"', active="alice", fenced=None, quorum="true", degraded=False):
         """Let crm_mon show this."""
         places = "".join(f'<resource id="{name}"><node name="{active}"/></resource>'
                          for name in ("guard", "lib", "imapd", "ip") if active)
         fencing = "" if fenced is None else '<fence_event target="bob" action="reboot" ' \
             f'status="success" completed="{time.strftime("%F %TZ", time.gmtime(fenced))}"/>'
+        failure = '<failures><failure op_key="imapd_monitor_120000" node="alice" exitcode="190" ' \
+            'exitreason="the disk is full"/></failures>' * degraded
         self.machine.children.answer(pacemaker.MONITOR, stdout=f"""<r>
 <summary><current_dc with_quorum="{quorum}"/></summary>
 <nodes><node name="alice" online="true"/><node name="bob" {bob}/></nodes>
-<resources>{places}</resources><fence_history>{fencing}</fence_history>
+<resources>{places}</resources>{failure}<fence_history>{fencing}</fence_history>
 <node_history><node name="{active}"><resource_history id="lib"><operation_history task="start"
  rc="0" last-rc-change="{time.ctime(self.since)}"/></resource_history></node></node_history>
 </r>""".encode())
@@ -204,6 +206,19 @@ def test_a_known_warning_hides_neither_a_new_problem_nor_its_end(pair, monkeypat
     pair.show()
     [subject] = pair.minutes(3)
     assert subject.startswith(f"resolved: {OFF}; still open: the mail's disk")
+
+
+def test_a_monitor_that_notices_the_repair_late_causes_no_third_alert(pair, monkeypatch):
+    fill(monkeypatch, 0)
+    pair.tests = [REFUSED]
+    pair.minutes(2)
+    pair.show(degraded=True)
+    pair.minutes(2)
+    fill(monkeypatch, 400 << 20)
+    pair.tests = [ARRIVES]
+    pair.minutes(3)
+    pair.show()
+    assert pair.minutes(3) == [ALL_CLEAR] and len(pair.sent) == 2
 
 
 def test_a_disk_that_stays_at_about_90_percent_sends_one_alert(pair, monkeypatch):

@@ -7,6 +7,7 @@ end. A problem that gets worse is a new one.
 
 from __future__ import annotations
 
+import textwrap
 from dataclasses import dataclass, field
 from typing import NamedTuple, Sequence
 
@@ -27,7 +28,8 @@ class Problem(NamedTuple):
     """What is wrong about one topic.
 
     grace: seconds before it is reported. is_confirmed: it was already seen twice. is_fading: it
-    keeps an alert open, and starts none. is_outage: users get no mail.
+    keeps an alert open, and starts none. is_outage: users get no mail. lags: it is
+    seen for minutes after its repair.
     """
 
     topic: str
@@ -37,6 +39,7 @@ class Problem(NamedTuple):
     is_confirmed: bool = False
     is_fading: bool = False
     is_outage: bool = False
+    lags: bool = False
 
 
 @dataclass
@@ -102,9 +105,13 @@ def decide(ledger: Ledger, runs: list[Run], seen: Seen, monotonic: float, now: f
         if not problem.is_fading or problem.topic in ledger.reported}, seen.is_whole)]
     present = {problem.topic: problem for problem in seen.problems}
     before = dict(ledger.reported)
+    is_lagging = any(problem.lags for problem in seen.problems)
+    # Problems with one cause end at different times, and get one all-clear.
+    patience = EASED if is_lagging or len(runs) > 1 and set(runs[-2].severities) - set(present) \
+        else 0.0
     ended = [ledger.reported.pop(topic).headline for topic in before
              if len(runs) > 1 and all(run.is_whole and topic not in run.severities
-                                      for run in runs[-2:])]
+                                      for run in runs[-2:]) and _age(runs, topic, 0, 0) >= patience]
     for topic, known in list(ledger.reported.items()):
         if topic in present and _age(runs, topic, 1, known.severity - 1) >= EASED:
             ended += [known.headline] * (known.severity > WARN)
@@ -132,7 +139,7 @@ def _without_news(ledger: Ledger, runs: Sequence[Run], seen: Seen, ended: Sequen
     lasting = [problem.headline for problem in seen.problems if problem.topic in ledger.reported]
     if ended:
         left = [problem.headline for problem in seen.problems if not problem.is_fading]
-        return f"resolved: {ended[0]}; still open: {left[0]}" if left \
+        return f"resolved: {_short(ended[0])}; still open: {_short(left[0])}" if left \
             else f"all clear: {seen.all_well}"
     if lasting and abs(now - ledger.sent) >= REMINDER:
         return f"reminder: {lasting[0]}"
@@ -141,6 +148,10 @@ def _without_news(ledger: Ledger, runs: Sequence[Run], seen: Seen, ended: Sequen
             run.is_whole and set(run.severities) <= set(ledger.reported) for run in runs[-2:]):
         return seen.fencing[1]
     return ""
+
+
+def _short(headline: str) -> str:
+    return textwrap.shorten(headline, 80, placeholder=" ...")
 
 
 def _is_new(problem: Problem, ledger: Ledger, runs: Sequence[Run]) -> bool:

@@ -112,7 +112,7 @@ class Topics(NamedTuple):
                 problems.setdefault(topic, Problem(
                     topic, severity or WARN, self.headline(finding), self._grace(finding),
                     is_confirmed=finding.check == MAIL_FLOW, is_fading=not severity,
-                    is_outage=self.is_outage(finding)))
+                    is_outage=self.is_outage(finding), lags=finding.check == "degraded"))
         return list(problems.values())
 
     def _grace(self, finding: Finding) -> float:
