@@ -17,6 +17,7 @@ from mailha.cluster import pacemaker
 from mailha.cluster.cib import QUERY
 from mailha.flow import probe
 from mailha.flow.result import MESSAGE, SMTP, Outcome
+from mailha.operations import watch
 from mailha.site import watching
 
 ARRIVES = Outcome(MESSAGE, "probe@example.com", "ok", "a test message arrives")
@@ -32,11 +33,12 @@ class Pair:
         self.since = machine.clock.wall() - 3600
         self.bob_has = {}
         machine.files.put(watching.FILE, SETTINGS)
+        self._bob = json.loads(answer_for_bob(machine, addresses=[]))
         machine.children.answer(records.ATTRIBUTE)
         monkeypatch.setattr(probe, "run", lambda *_, **__: probed(machine, *self.tests))
         monkeypatch.setattr(delivery, "send", self._send)
         self.show()
-        self.minutes(2)
+        assert call(machine, "watch").code == 0
 
     def _send(self, machine, settings, alert):
         if self.refusal:
@@ -60,13 +62,14 @@ class Pair:
  rc="0" last-rc-change="{time.ctime(self.since)}"/></resource_history></node></node_history>
 </r>""".encode())
 
-    def minutes(self, count, step=60):
+    def minutes(self, count):
         """Let the timer run; return the subjects of the new alerts."""
         before = len(self.sent)
         for _ in range(count):
-            self.machine.clock.sleep(step)
-            answer_for_bob(self.machine, addresses=[], **self.bob_has)
-            assert call(self.machine, "watch").code == 0
+            self.machine.clock.sleep(60)
+            self.machine.children.answer(["ssh"], stdout=json.dumps(
+                {**self._bob, "time": self.machine.clock.wall(), **self.bob_has}).encode())
+            watch.run(self.machine, lambda line: None)
         return [alert.subject for alert in self.sent[before:]]
 
     def status(self, *options):

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import functools
 import re
 from dataclasses import dataclass, field
 from typing import Sequence
@@ -42,7 +43,7 @@ class Situation:
     tried: str = ""
     power: Sequence[PowerReading] = ()
 
-    @property
+    @functools.cached_property
     def service(self) -> MailService | None:
         """The mail service, None in a cluster without one."""
         return service.find(self.cib)
