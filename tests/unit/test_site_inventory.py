@@ -93,6 +93,9 @@ def names(found):
 @pytest.mark.parametrize("name, source, kind", [
     ("openssh-server", "openssh", MACHINE), ("zabbix-agent2", "zabbix", MACHINE),
     ("NetworkManager", "NetworkManager", MACHINE), ("libc6:amd64", "glibc", BASE),
+    ("cockpit-ws", "cockpit", MACHINE), ("mailha-cockpit", "mailha", MACHINE),
+    ("golang-github-prometheus-node_exporter", "", MACHINE), ("node_exporter", "", MACHINE),
+    ("prometheus-node-exporter-collectors", "", MACHINE), ("prometheus", "prometheus", SITE),
     ("rsyslog", "rsyslog", BASE), ("slapd", "openldap", SITE), ("bacula-fd", "bacula", SITE),
     ("cron", "cron", SITE), ("never-heard-of", "never-heard-of", SITE)])
 def test_a_package_moves_unless_it_is_known_as_the_operating_system(name, source, kind):
@@ -243,6 +246,19 @@ def test_check_is_silent_about_ordinary_changes(active):
     active.install("zabbix-agent", "/var/lib/zabbix/", unit="zabbix-agent")
     active.units[1].listens = [f"{LISTED.address}:6379", "0.0.0.0:6380", "/run/redis.sock"]
     assert findings(active) == []
+
+
+def test_the_web_console_and_the_exporter_stay_on_each_node(active):
+    active.install("cockpit-ws", "/etc/cockpit/ws-certs.d/", unit="cockpit")
+    active.install("prometheus-node-exporter", "/var/lib/prometheus/node-exporter/",
+                   unit="prometheus-node-exporter")
+    for path in ("/var/lib/prometheus/node-exporter/mailha.prom", "/var/lib/node_exporter/a.prom",
+                 "/var/lib/swcatalog/icons/a.png", "/usr/share/cockpit/mailha/index.html"):
+        active.put(path)
+    assert findings(active) == []
+    found = active.take()
+    assert names(found.units) == found.packages[::-1] == ["redis", "cron"]
+    assert "/etc/cockpit" in found.excluded
 
 
 @pytest.mark.parametrize("change, name, words", [

@@ -77,6 +77,11 @@ def test_copied(alice: SyncNode, path: str) -> None:
     "/opt/tool/__pycache__/a.pyc", "/etc/aliases.before-mailha", "/etc/passwd+", "/etc/nshadow",
     "/etc/shadow.1234", "/etc/sudoers.d/a", "/etc/ssh/ssh_config", "/etc/nftables.conf",
     "/etc/systemd/system/mailha-a.service", "/etc/systemd/system/a.service.d/50-pacemaker.conf",
+    "/etc/cockpit/ws-certs.d/0-self-signed.key", "/etc/pam.d/cockpit", "/etc/mailha/watch.conf",
+    "/etc/systemd/system/cockpit.socket.d/listen.conf", "/etc/default/prometheus-node-exporter",
+    "/etc/systemd/system/node_exporter.service",
+    "/etc/systemd/system/sockets.target.wants/cockpit.socket",
+    "/etc/systemd/system/timers.target.wants/mailha-watch.timer",
     f"{accounts.DIRECTORY}/.accounts.12.new", contents.FILE])
 def test_not_copied(alice: SyncNode, path: str) -> None:
     assert of_site(alice.machine, CONTENTS).why_not(path)

@@ -48,7 +48,7 @@ OF_THE_MACHINE = """
     rescue resolvconf rngd* rpc* rsyslog rtkit* sbd* selinux* setvtrgb smartd smartmontools snapd*
     spice-vdagent* ssh ssh@* sshd* sudo syslog* sysstat* systemd-* thermald tuned ua-* ubuntu-*
     udev* udisks2 ufw unattended-upgrades update-* upower* user-runtime-dir@* user@* uuidd vboxadd*
-    vgauth* vmtoolsd watchdog* wpa_supplicant* x11-common xe-* xen* zed zfs*
+    vgauth* vmtoolsd watchdog* wpa_supplicant* x11-common xe-* xen* zed zfs* *node[-_]exporter*
 """.split()
 """Patterns of the services and timers that any machine or cluster has, without their ending."""
 

@@ -38,7 +38,7 @@ _MACHINE = """
     qemu* open-vm-tools* hyperv* xe-guest* virtualbox* spice-vdagent cloud-* walinuxagent waagent
     amazon-* google-guest* google-compute* google-osconfig* hc-utils ec2-* pollinate
     docker* containerd* podman* runc crun lxc* lxd* incus* libvirt* snapd
-    zabbix* nagios-nrpe* nrpe icinga2* check-mk* prometheus-node-exporter* munin* net-snmp* monit
+    zabbix* nagios-nrpe* nrpe icinga2* check-mk* *node[-_]exporter* munin* net-snmp* monit
     collectd* telegraf netdata* filebeat wazuh* ossec* rkhunter chkrootkit aide* etckeeper
     puppet* salt* chef* cfengine* landscape* subscription-manager* insights-client
     unattended-upgrades needrestart popularity-contest apt-listchanges packagekit* apport*
@@ -55,7 +55,7 @@ _BASE = """
     apt dpkg ucf debconf aptitude dnf* yum* rpm* zypper libzypp alternatives chkconfig authselect*
     rsyslog* syslog-ng* logrotate man-db rsync plocate mlocate procps* usb* pciutils
     python3-defaults python3.* sgml-base xml-core vim* dictionaries-common ispell emacsen-common
-    git ieee-data shared-mime-info fontconfig locales
+    git appstream ieee-data shared-mime-info fontconfig locales
 """.split()
 """The same for the rest of the operating system, in addition to what dpkg calls essential."""
 

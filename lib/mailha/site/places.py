@@ -30,11 +30,12 @@ _IGNORED = matcher("""
     /var/tmp /var/log /var/backups /var/run /var/lock /var/crash /var/snap /var/adm /var/db
     /var/lib/shells.state /var/lib/dhcp /var/lib/cloud /var/lib/nfs /var/lib/iscsi /var/lib/cni
     /var/lib/containers /var/lib/machines /var/lib/portables /var/lib/PackageKit /var/lib/tpm
+    /var/lib/swcatalog /var/lib/app-info
     /usr/src /usr/include /usr/lib/ocf /usr/lib/modules /usr/lib/firmware /usr/lib/locale
     /usr/lib/udev /usr/lib/sysimage /usr/lib/.build-id /usr/lib/jvm /usr/share/doc /usr/share/man
     /usr/share/info /usr/share/locale /usr/share/mime /usr/share/icons /usr/share/fonts
     /usr/share/keyrings /usr/share/glib-2.0 /usr/sbin/policy-rc.d /usr/sbin/mailha*
-    /usr/sbin/fence_* /usr/lib/systemd/system/mailha-*
+    /usr/sbin/fence_* /usr/lib/systemd/system/mailha-* /usr/share/cockpit
 """.split())
 """Places of the machine, caches that packages generate, and mailha after `make install`."""
 

@@ -159,6 +159,12 @@ NEVER_IN_SITE: tuple[NeverRule, ...] = (
                         f"/etc/{name}.[0-9]*", f"/etc/n{name}"))),
     *_rules("it decides who administers this node", "/etc/sudoers*", "/etc/sudo*.conf",
             "/etc/ssh/"),
+    # The site's list names only what was installed when setup ran.
+    *_rules("it belongs to the web console of this node", "/etc/cockpit/", "/etc/pam.d/cockpit",
+            "/etc/motd.d/cockpit", "/etc/systemd/system/cockpit[.-]*"),
+    *_rules("it belongs to the exporter of this node's metrics", *(
+        f"/etc/{directory}/*node[-_]exporter*"
+        for directory in ("default", "sysconfig", "init.d", "logrotate.d", "systemd/system"))),
     *_rules("it is the firewall of this node", "/etc/nftables*", "/etc/iptables/", "/etc/ufw/",
             "/etc/default/ufw", "/etc/firewalld/", "/etc/sysconfig/ip*tables*",
             "/etc/sysconfig/nftables.conf"),
