@@ -39,6 +39,9 @@ FOR_TOWN = Recipe("town", (
     "opendkim", "redis-server", "memcached", "postsrsd"), before=_ARCHIVE, after=_AS_INSTALLED)
 FOR_SCHOOL = Recipe("school", ("sudo", "cron", "exim4-daemon-light", "courier-imap"),
                     before=_ARCHIVE, after=_AS_INSTALLED)
+FOR_WATCHED_TOWN = Recipe("watched", (
+    *FOR_TOWN.packages, "cockpit", "cockpit-packagekit", "appstream", "prometheus-node-exporter",
+    "prometheus-node-exporter-collectors"), before=_ARCHIVE, after=_AS_INSTALLED)
 """The archive of each site."""
 
 INSTALL = "DEBIAN_FRONTEND=noninteractive apt-get --quiet=2 --yes install >/dev/null"

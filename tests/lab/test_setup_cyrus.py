@@ -23,7 +23,8 @@ pytestmark = pytest.mark.releases
 
 USER, PASSWORD = "anna", "s3cret"
 
-TELL = ["told of a failover", "admin@elsewhere.example"]
+# Without a relay, Pacemaker sends the alerts.
+TELL = [["email address for alerts", "admin@elsewhere.example"], ["relays the alerts", "none"]]
 
 MAIN_CF = f"""\
 compatibility_level = 3.6
@@ -225,14 +226,14 @@ def test_mail_goes_on_as_before_when_it_cannot_be_copied(ready):
 def test_a_closed_terminal_does_not_end_the_move(ready):
     """Mail stayed off when the connection was lost, and nobody said so."""
     ready.execute("alice", ["touch", "/run/slow-off"], timeout=60)
-    answer(ready, TELL, until=[STEP["off"]])
+    answer(ready, *TELL, until=[STEP["off"]])
     checked = ready.execute("alice", ["mailha", "check"], timeout=60, check=False)
     ready.execute("alice", ["rm", "/run/slow-off"], timeout=60)
     assert checked.returncode == 1 and "Cyrus is off: its mail is being moved" in checked.stdout
 
 
 def test_two_bare_machines_keep_mail_available(lab, elsewhere):
-    done = answer(lab, TELL)
+    done = answer(lab, *TELL)
     said = " ".join(done.stdout.split())
     assert done.returncode == 0 and "Cyrus runs in the cluster, on alice" in said
     assert said.count(f"a test message for {USER}@town.example is stored in the mailbox") == 2

@@ -153,7 +153,7 @@ def test_questions_are_cut_between_words(monkeypatch, capsys):
 
 
 def test_help_names_each_answer_that_a_file_can_have():
-    asked = re.findall(r'(?:_ask|questions)\.\w+\(\s*f?"([a-z-]+)', "".join(
+    asked = re.findall(r'(?:_ask|questions)\.(?!ask_once)\w+\(\s*f?"([a-z-]+)', "".join(
         path.read_text() for path in (LIBRARY / "cli").glob("setup*.py")))
     page = (LIBRARY.parents[1] / "man/sections/setup.in").read_text().replace("\\-", "-")
     assert len(asked) > 10

@@ -28,14 +28,15 @@ tell: admin@example.com
 """
 
 
-def compare(answers, recipient="admin@example.com", dry_run=False):
+def compare(answers, recipient="admin@example.com", dry_run=False, settings=""):
     """Return what setup says of some answers, and the recipients that it gives to the cluster."""
     root = render.new_pair(sample_sites.site(recipient=recipient), old=False).root
     nodes = '<nodes><node id="1" uname="alice"/><node id="2" uname="bob"/></nodes>'
     running = ElementTree.tostring(root, encoding="unicode").replace("<resources>",
                                                                      f"{nodes}<resources>")
     node = ScriptedNode("bob", {"cibadmin --query": running, "bmc-password": "s3cret",
-                                "one-node": "Backup.service"})
+                                "one-node": "Backup.service", "postconf": OSError(),
+                                "watch.conf": settings})
     said = io.StringIO()
     setup_running.compare_answers(Terminal(said, said), questions.Questions(
         FakeMachine(), questions.parse(answers)), node, dry_run=dry_run)
@@ -64,6 +65,12 @@ def test_tell_was_ignored_in_a_running_pair(before):
     assert recipients == ["admin@example.com"] and "A test alert is on its way" in said
     assert not compare(AS_SET_UP, before, dry_run=True)[1]
     assert not compare(AS_SET_UP + "load: no\n", before)[1]
+
+
+def test_old_answers_do_not_bring_back_the_alert_that_a_relay_has_replaced():
+    relay = "alert-to: admin@example.com\nalert-relay: smtp.example.net\n"
+    assert compare(AS_SET_UP, "", settings=relay) == ("", [])
+    assert "'tell' is ignored: alerts go to" in compare("tell: nobody", "", settings=relay)[0]
 
 
 def test_the_command_for_a_new_user_never_has_an_empty_realm():

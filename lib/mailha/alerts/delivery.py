@@ -118,6 +118,11 @@ def problems(settings: WatchSettings) -> list[errors.Failed]:
     return failures
 
 
+def relay_host(settings: WatchSettings) -> str:
+    """Return the name or address of the relay. Raises errors.Failed."""
+    return _host_and_port(settings.alert_relay, SMTP_PORT)[0]
+
+
 def _paths(settings: WatchSettings) -> list[str]:
     """Return the names of the paths that have any setting."""
     has_email = any((settings.alert_to, settings.alert_relay, settings.alert_user,

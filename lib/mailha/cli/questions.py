@@ -79,6 +79,11 @@ class Questions:
                 raise errors.Failed(f"{name}: {wrong}", remedy=f"write '{name}: ...' ({text}) into "
                                     "the file of --answers")
             return self.remember(name, answer)
+        return self.remember(name, self.ask_once(text, default, check, listed))
+
+    def ask_once(self, text: str, default: str, check: Check = lambda answer: "",
+                 listed: Sequence[str] = ()) -> str:
+        """Return an answer from the terminal. It is not remembered, so it may be a secret."""
         numbers = {str(number): each for number, each in enumerate(listed, 1)}
         while True:
             answer = read(f"{text}{f' [{default}]' if default else ''}: ", OTHERWISE) or default
@@ -86,7 +91,7 @@ class Questions:
                 answer = " ".join(numbers.get(word, word) for word in answer.split())
             wrong = _trouble(check, answer) if answer else "there is no default"
             if not wrong:
-                return self.remember(name, answer)
+                return answer
             print(f"  {wrong}", flush=True)
 
     def known(self, name: str) -> str:

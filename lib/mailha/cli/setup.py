@@ -17,10 +17,11 @@ import socket
 import sys
 from typing import Sequence
 
+import mailha
 from mailha import errors
 from mailha.check import examine, nodes
 from mailha.check.neighbours import BY_SETUP
-from mailha.cli import questions, setup_running, setup_screen
+from mailha.cli import questions, setup_running, setup_screen, setup_watching
 from mailha.cli.questions import Questions
 from mailha.cli.setup_site import SiteQuestions
 from mailha.cli.terminal import Terminal
@@ -34,7 +35,7 @@ from mailha.site.devices import BMC_PASSWORD, PASSWORD
 from mailha.site.model import Pair
 from mailha.site.node import (BEFORE, DIRECTORY, KEY, LOG, CommandFailed, SiteNode, admit, answer,
                               fingerprint, introduce, leave, local, public_key)
-from mailha.steps import alerts, corosync, runner
+from mailha.steps import corosync, runner, watching
 from mailha.steps.corosync import CommonNetwork
 from mailha.steps.fencing import TryFencing
 from mailha.steps.interruptions import SIGNALS
@@ -69,7 +70,13 @@ The file of --answers has lines "name: answer":
   disk             disk for the mail, which both machines see; or drbd
   disk.NODE        with drbd, the disk, partition or volume group of a machine
   address          address for the mail clients
-  tell             mail address that is told of a failover, not on this mail server (nobody)
+  tell             email address for alerts, not on this mail server (nobody)
+  alert-relay      HOST or HOST:PORT of a mail server outside the cluster for them (none)
+  alert-user, alert-password  the login at that server (none)
+  alert-from       the sender of the alerts, if that server demands one (none)
+  alert-webhook    an https URL that gets the alerts (none)
+  test-mailbox     address of an account that only gets a test message each minute (none)
+  test-user, test-password  its login by IMAP; the user name defaults to the address
 and only where the default is not right:
   mail             the machine that has the mail today (the one that has messages)
   erase            disks to be erased although they hold something (none)
@@ -201,7 +208,9 @@ class Setup:
         if is_running:
             setup_running.compare_answers(self._terminal, self._ask, self._here,
                                           dry_run=self._dry_run)
-        if is_running and not self._machine.files.exists(KEY) and not self._has_work():
+        has_work = not is_running or self._machine.files.exists(KEY) or self._has_work()
+        if not has_work and not setup_watching.is_wanted(self._terminal, self._ask, self._here,
+                                                         self._can_log_in):
             return
         both = [self._here, self._other()]
         self._ask.require_known(QUESTIONS, [node.name for node in both])
@@ -214,7 +223,9 @@ class Setup:
         elif original:
             self._finish(original, both)
         elif is_running:
-            setup_running.update(self._terminal, self._ask, _pair(both), dry_run=self._dry_run)
+            if has_work:
+                setup_running.update(self._terminal, self._ask, _pair(both), dry_run=self._dry_run)
+            setup_watching.update(self._terminal, self._ask, _pair(both), dry_run=self._dry_run)
             if not self._dry_run:
                 leave(both)
         else:
@@ -274,6 +285,14 @@ class Setup:
                    for finding in examine.examine(self._machine, [], login=True).findings) \
             or setup_running.is_answered(self._ask, site)
 
+    def _can_log_in(self) -> bool:
+        """Return whether root can log in to the other node already, and finds this release."""
+        address = self._ask.proposed("other")
+        self._machine.files.make_directory(DIRECTORY, 0o700)
+        return bool(address) and not self._login_trouble(address) and SiteNode(
+            self._machine, address, address).ask("mailha --version").endswith(
+                f" {mailha.__version__}")
+
     # A new pair
 
     def _new_pair(self, both: Sequence[SiteNode]) -> None:
@@ -295,7 +314,8 @@ class Setup:
             for node, paths in had.items() if self._dry_run else ():
                 node.run(f"rm -f {' '.join(paths)}")
         changes = _changes(pair, asked)
-        preparing = [*setup.standby_steps(pair, asked.inventory, asked.conflicts), *joining]
+        preparing = [*watching.files(pair, asked.watch_answers),
+                     *setup.standby_steps(pair, asked.inventory, asked.conflicts), *joining]
         trying = setup.fencing_steps(self._machine, pair.site, both)
         formatting = setup.disk_steps(pair, both, mark, asked.disks.resource)
         plan = move.Plan(pair.site, *_addresses(pair, both, links), mark, asked.inventory.network)
@@ -379,7 +399,9 @@ class Setup:
         pair = _pair(both)
         self._say(f"{pair.site.title} runs in the cluster, on {pair.active.name}. The original "
                   f"directories on {original.name} are kept as *{BEFORE}; delete them when you "
-                  f"trust the cluster. {alerts.test(pair.active, pair.site.recipient)}")
+                  "trust the cluster.")
+        setup_watching.apply_answers(self._terminal, self._ask, pair)
+        setup_watching.test_alerts(self._terminal, pair)
         self._terminal.items(afterwards.advice(pair))
         self._ask.forget(setup_screen.MACHINE)
         original.run(f"rm -f {COMMITTED}")

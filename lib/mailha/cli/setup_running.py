@@ -9,7 +9,7 @@ from mailha import errors
 from mailha.check import node as facts
 from mailha.check import postfix as postfix_check
 from mailha.check.neighbours import STAYS
-from mailha.cli import setup_screen
+from mailha.cli import setup_screen, setup_watching
 from mailha.cli.questions import YES, Questions
 from mailha.cli.terminal import Terminal
 from mailha.cluster.cib import Cib
@@ -47,6 +47,10 @@ def compare_answers(terminal: Terminal, questions: Questions, node: SiteNode, *,
     except errors.Failed:
         return      # not a pair; the caller says so
     answers = questions.given("")
+    settings = setup_watching.settings_after(questions, node, site.recipient)
+    setup_watching.warn(terminal, questions, node, settings)
+    if settings.has_alerts:
+        answers.pop(alerts.ANSWER, "")      # setup_watching.update() applies it
     for name, why in _ignored(answers, site, node):
         terminal.warn(f"the answer '{name}' is ignored: {why}")
     recipient = answers.get(alerts.ANSWER) or alerts.NOBODY

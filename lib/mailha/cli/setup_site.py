@@ -8,7 +8,7 @@ import shlex
 from typing import Sequence
 
 from mailha import errors
-from mailha.cli import setup_screen
+from mailha.cli import setup_screen, setup_watching
 from mailha.cli.questions import Hopeless, Questions
 from mailha.cli.setup_disks import Disks
 from mailha.cli.setup_fencing import FencingQuestions
@@ -25,7 +25,7 @@ from mailha.site.model import Pair, Site
 from mailha.site.node import CommandFailed, SiteNode
 from mailha.site.places import is_within
 from mailha.site.survey import Survey
-from mailha.steps import alerts, cluster, configuration, corosync, drbd, postfix, rehearsal, units
+from mailha.steps import cluster, configuration, corosync, drbd, postfix, rehearsal, units
 from mailha.steps.corosync import CommonNetwork
 
 GENERAL_GROUP = "mail"
@@ -42,7 +42,7 @@ class SiteQuestions:
     ones. settled: whether an earlier call has asked, and gone on.
 
     After ask(): inventory is that of the original node, and conflicts are the standby's own units
-    that listen on a port of the site.
+    that listen on a port of the site. watch_answers: see WatchQuestions.
     """
 
     def __init__(self, machine: Machine, terminal: Terminal, questions: Questions,
@@ -58,6 +58,7 @@ class SiteQuestions:
         self.disks = Disks(terminal, questions, nodes, links, mark)
         self.inventory = Inventory()
         self.conflicts: list[str] = []
+        self.watch_answers: dict[str, str] = {}
 
     @property
     def disk_answers(self) -> list[str]:
@@ -92,7 +93,10 @@ class SiteQuestions:
         for number, node in enumerate(self._nodes):
             other = self._links[0].cards[1 - number].interface.ip
             rehearsal.require_lockout(node, self._nodes[1 - number], str(other))
-        pair.site.recipient = self._recipient(active)
+        watch = setup_watching.WatchQuestions(self._terminal, self._ask, pair)
+        watch.ask()
+        setup_watching.warn(self._terminal, self._ask, active, watch.settings)
+        pair.site.recipient, self.watch_answers = watch.recipient, watch.answers
         pair.site.fencing = FencingQuestions(self._machine, self._terminal, self._ask,
                                              self._nodes).choose()
         cluster.require_agents(self._nodes, render.new_pair(pair.site, old=cluster.is_old(active)))
@@ -202,13 +206,6 @@ class SiteQuestions:
         """Return why an address is not free, "" if no machine answers there."""
         return "a machine answers there, and it must be free" \
             if self._nodes[0].test(f"ping -c 1 -W 1 {shlex.quote(address)}") else ""
-
-    def _recipient(self, active: SiteNode) -> str:
-        """Return the email address for alerts, "" for none."""
-        answer = self._ask.ask(alerts.ANSWER, "mail address that is told of a failover, not on "
-                               f"this mail server; or '{alerts.NOBODY}'", alerts.NOBODY,
-                               lambda text: alerts.trouble(active, text))
-        return "" if answer == alerts.NOBODY else answer
 
 
 def _by_disk(found: Survey) -> list[str]:

@@ -24,7 +24,7 @@ from mailha.site import model, programs, render, survey
 from mailha.site.model import Pair, Site
 from mailha.site.render import Patch
 from mailha.site.survey import Survey
-from mailha.steps import adoption, cluster, configuration, corosync, postfix, watching
+from mailha.steps import adoption, cluster, configuration, corosync, postfix
 from mailha.steps.adoption import Adoption
 from mailha.steps.step import Step
 
@@ -152,8 +152,7 @@ def steps(extension: Extension) -> list[Step]:
     return [*result, *(configuration.RelayOwnMail(node, pair, rows) for node in pair.nodes),
             *(configuration.AddressOwnMail(node, pair) for node in pair.nodes),
             adoption.SyncWholeSite(pair), configuration.PushConfiguration(pair),
-            *([adoption.SwitchoverTest(pair)] if extension.converts else []),
-            *watching.timers(pair)]
+            *([adoption.SwitchoverTest(pair)] if extension.converts else [])]
 
 
 def _adoptions(extension: Extension) -> list[Adoption]:

@@ -11,8 +11,9 @@ from mailha.cluster import boot
 from mailha.cluster.fence_agents import KEY
 from mailha.operations import move
 from mailha.services.contents import FILE
+from mailha.site import watching
 from mailha.site.devices import BMC_PASSWORD, PASSWORD
-from mailha.site.node import BEFORE, SiteNode
+from mailha.site.node import BEFORE, WATCH_BEFORE, SiteNode
 from mailha.steps import corosync, drbd
 from mailha.steps.configuration import OVERWRITTEN
 from mailha.steps.state import COMMITTED
@@ -22,7 +23,7 @@ OURS = "^# Made by 'mailha setup'"
 
 
 def undo(hosts: Sequence[SiteNode]) -> None:
-    """Take back cluster, mirrored disks and password. Raises errors.Failed if the mail has moved.
+    """Take back cluster, mirrored disks and passwords. Raises errors.Failed if the mail has moved.
 
     A disk keeps its new file system, and the copy of the mail that may be there. The standby keeps
     the users, packages and configuration that it has got, and with the latter its guards.
@@ -55,5 +56,10 @@ if ours {corosync.FILE}; then
     systemctl disable --quiet {boot.UNIT} pacemaker corosync 2>/dev/null || :
     rm -f {corosync.FILE} {corosync.KEY} {corosync.CIB}/cib*
     [ ! -e {corosync.FILE}{BEFORE} ] || mv {corosync.FILE}{BEFORE} {corosync.FILE}
+fi
+if [ -s {WATCH_BEFORE} ]; then
+    mv {WATCH_BEFORE} {watching.FILE}
+elif [ -e {WATCH_BEFORE} ]; then
+    rm -f {watching.FILE} {WATCH_BEFORE}
 fi
 rm -f {BMC_PASSWORD} {PASSWORD} {KEY} {KEY}.pub {TRIED} {FILE}""", timeout=corosync.STOP)

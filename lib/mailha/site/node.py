@@ -22,6 +22,8 @@ KEY = f"{DIRECTORY}/key"
 """There from the first call to the last."""
 MIRRORED = f"{DIRECTORY}/drbd"
 """A copy of the resource of DRBD, as soon as the disks of the machine have its metadata."""
+WATCH_BEFORE = f"{DIRECTORY}/watch.conf"
+"""The settings of the timer as they were before this setup wrote them; empty for none."""
 KNOWN_HOSTS = f"{DIRECTORY}/known_hosts"
 AUTHORIZED = "/root/.ssh/authorized_keys"
 
@@ -274,5 +276,5 @@ def leave(hosts: Sequence[SiteNode]) -> None:
     """Forget the keys on both machines, this one first: from now on nobody needs to log in."""
     for host in hosts[::-1]:
         host.run(f"[ ! -e {AUTHORIZED} ] || sed -i '/ {COMMENT}$/d' {AUTHORIZED}\n"
-                 f"rm -f {KEY} {KEY}.pub {MIRRORED}\n"
+                 f"rm -f {KEY} {KEY}.pub {MIRRORED} {WATCH_BEFORE}\n"
                  f"[ -e {DIRECTORY}/answers ] || rm -rf {DIRECTORY}")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Who is told of a failover: the address, and a test alert."""
+"""Where alerts go: checks of the address and the relay, test alerts, and Pacemaker's own alert."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from xml.etree.ElementTree import Element
 from mailha import errors
 from mailha.alerts import events as alert
 from mailha.site import model, render
-from mailha.site.model import Site
+from mailha.site.model import Pair, Site
 from mailha.site.node import SiteNode
 from mailha.site.render import ALERT_PROGRAM, Patch
 from mailha.steps import cluster
@@ -21,15 +21,75 @@ ANSWER = "tell"
 
 NOBODY = "nobody"
 
+TEST = 120.0
+"""Seconds for a test alert by all paths."""
+
+_IS_LOCAL = """\
+set -f
+if command -v postconf >/dev/null; then
+    for entry in $(postconf -xh mydestination virtual_mailbox_domains virtual_alias_domains |
+            tr , ' '); do
+        case $entry in
+            /*) grep -qixF -- "$domain" "$entry" ;;
+            *:*) timeout 10 postmap -q "$domain" "$entry" ;;
+            *) echo "$entry" | grep -qixF -- "$domain" ;;
+        esac && exit 0
+    done
+    exit 1
+fi
+exim=$(command -v exim4 || command -v exim)
+[ "$($exim -be "\\${if match_domain{$domain}{+local_domains}}")" = true ]"""
+
+
+def trouble_with_address(answer: str) -> str:
+    """Return why an answer is neither an email address nor NOBODY, "" if it is one."""
+    return "" if answer == NOBODY or re.fullmatch(
+        r"[\w.+%][\w.+%-]*@[\w-]+(\.[\w-]+)+", answer, re.ASCII) else "that is no email address"
+
 
 def trouble(source: SiteNode, answer: str) -> str:
-    """Return what is wrong with an answer, "" for nothing. source: the node with the mail."""
-    if answer == NOBODY:
-        return ""
-    if not re.fullmatch(r"[\w.+%][\w.+%-]*@[\w-]+(\.[\w-]+)+", answer, re.ASCII):
-        return "that is no mail address"
+    """Return why Pacemaker cannot send alerts there, "" if it can. source: the active node."""
+    if answer == NOBODY or trouble_with_address(answer):
+        return trouble_with_address(answer)
     return "" if source.test(f"[ -x {alert.SENDMAIL} ]") else \
-        f"{source.name} has no {alert.SENDMAIL}: install Postfix there"
+        f"{source.name} has no {alert.SENDMAIL}: name a relay, or install Postfix there"
+
+
+def relayhost(node: SiteNode) -> str:
+    """Return the server to which the Postfix of a node sends all mail, as HOST:PORT; or ""."""
+    match = re.match(r"(\[[^]]+\]|[^:,\s]+)(?::(\w+))?", node.ask("postconf -xh relayhost"))
+    if match is None:
+        return ""
+    port = match[2] or "smtp"
+    numbers = {"smtp": "25", "submission": "587", "smtps": "465", "submissions": "465"}
+    return f"{match[1] if ':' in match[1] else match[1].strip('[]')}:{numbers.get(port, port)}"
+
+
+def is_own_host(pair: Pair, host: str) -> bool:
+    """Return whether a name or address is that of a node, or the floating address."""
+    names = {host.lower(), *(line.split()[0] for line in pair.active.ask(
+        f"timeout 20 getent ahosts -- {shlex.quote(host)}").splitlines())}
+    own = {pair.site.ip, "localhost", "::1", "::", "0.0.0.0",
+           *(node.name.lower() for node in pair.nodes),
+           *(address for node in pair.nodes for address in re.findall(
+               r"\binet6? ([^/\s]+)", node.ask("ip -oneline address show")))}
+    return any(name in own or re.fullmatch(r"127(\.\d+){3}", name) for name in names)
+
+
+def is_local_domain(node: SiteNode, domain: str) -> bool:
+    """Return whether Postfix or Exim on a node delivers the mail of a domain itself."""
+    return bool(re.fullmatch(r"[\w.-]+", domain)) \
+        and node.test(f"domain={domain.lower()}\n{_IS_LOCAL}")
+
+
+def test_path(node: SiteNode) -> str:
+    """Send a test alert by the relay and the webhook; return why that failed, "" if it did not."""
+    try:
+        output = node.run('output=$(mailha alert test --here 2>&1) || echo "${output:-no reason}"',
+                          timeout=TEST)
+    except errors.Failed as error:
+        return str(error)
+    return "; ".join(re.findall("FAILED: (.*)", output) or output.splitlines())
 
 
 def test(host: SiteNode, recipient: str) -> str:
@@ -38,7 +98,7 @@ def test(host: SiteNode, recipient: str) -> str:
     recipient: the answer to the question.
     """
     if recipient in ("", NOBODY):
-        return "Nobody is told of a failover: 'man mailha-alert' shows how to change that."
+        return "No alerts are sent. Call 'mailha setup' again to name a relay or a webhook."
     kind, to = (f"{alert.VARIABLE}{name}" for name in ("kind", "recipient"))
     try:
         host.run(f"{kind}={alert.TEST} {to}={shlex.quote(recipient)} {ALERT_PROGRAM}")
@@ -46,6 +106,21 @@ def test(host: SiteNode, recipient: str) -> str:
         return f"No test alert could be sent to {recipient}: {error}"
     return f"A test alert is on its way to {recipient}. If it does not arrive, 'mailq' on " \
         f"{host.name} says why."
+
+
+class RemoveEventAlert(Step):
+    """Delete the alert that setup has given to Pacemaker. Other alerts stay."""
+
+    title = "remove Pacemaker's alert, which the timer's alerts replace"
+
+    def done(self) -> bool:
+        """Return whether the alert is gone."""
+        return not cluster.has(self.node, model.ALERT)
+
+    def apply(self) -> None:
+        """Delete this one element."""
+        self.node.run("cibadmin --delete --scope alerts "
+                      f"--xml-text '<alert id=\"{model.ALERT}\"/>'")
 
 
 class SetRecipient(Step):
