@@ -101,7 +101,7 @@ def test_a_running_pair_without_them_is_offered_timer_alerts_and_mailbox(lab, re
     done = answer(lab, ["email address for alerts", ADMIN], ["relays the alerts", relay.address],
                   ["address of the test mailbox", PROBE], ["IMAP password", "wrong"],
                   ["IMAP password", PASSWORD], ["address of the test mailbox", PROBE])
-    assert done.returncode == 0 and words(done).count(f"at {ADDRESS}:143 failed") == 1
+    assert done.returncode == 0 and words(done).count(f"at {ADDRESS} failed") == 1
     assert words(done).count("has sent a test alert") == 2
     assert all(PASSWORD in text and ADMIN in text for text in settings(lab))
     assert all(succeeds(lab, node, f"systemctl is-active {TIMER}") for node in lab.plan.nodes)

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import imaplib
 import io
 from dataclasses import replace
 
@@ -259,15 +258,3 @@ def test_the_local_domains_of_postfix_are_names_files_and_tables(
         (tmp_path / name).chmod(0o700)
     monkeypatch.setattr(commands, "ENVIRONMENT", {"PATH": f"{tmp_path}:/usr/bin:/bin"})
     assert alerts.is_local_domain(SiteNode(Machine(), "bob"), domain) == is_local
-
-
-@pytest.mark.parametrize("replies, words", [
-    ({143: imaplib.IMAP4.error(b"Authentication failed.")}, "143 failed: Authentication failed."),
-    ({143: ConnectionRefusedError(), 993: imaplib.IMAP4.error(b"No.")}, "993 failed: No."),
-    ({143: ConnectionRefusedError(), 993: ConnectionRefusedError()}, "no IMAP server listens")])
-def test_the_password_goes_only_to_the_first_port_that_listens(monkeypatch, replies, words):
-    def log_in(account):
-        raise replies[account.port]
-
-    monkeypatch.setattr(watching.mail, "log_in", log_in)
-    assert words in watching.try_login(FakeMachine(), SITE.ip, PROBE, "wrong")

@@ -3,13 +3,13 @@
 
 from __future__ import annotations
 
-import imaplib
 import os
 from dataclasses import replace
 from typing import Mapping, Sequence
 
 from mailha import errors
-from mailha.drill import mail
+from mailha.flow import mailbox
+from mailha.flow.clients import REFUSED, reply_of
 from mailha.node.machine import Machine
 from mailha.site import watching
 from mailha.site.model import Pair
@@ -21,8 +21,6 @@ SERVICE = TIMER.replace(".timer", ".service")
 
 FIRST_RUN = 90.0
 """Seconds for which setup waits for the first probe."""
-
-IMAP_PORTS = (143, 993)
 
 
 def read(nodes: Sequence[SiteNode], *, strict: bool = False) -> WatchSettings:
@@ -110,12 +108,8 @@ def try_login(machine: Machine, address: str, user: str, password: str) -> str:
     only once: fail2ban counts each refusal.
     """
     server = address if address in machine.sockets.local_addresses() else "127.0.0.1"
-    for port in IMAP_PORTS:
-        try:
-            mail.log_in(mail.DrillAccount(server, port, user, password, "")).logout()
-        except ConnectionRefusedError:
-            continue
-        except (imaplib.IMAP4.error, OSError) as error:
-            return f"the login of {user} by IMAP at {server}:{port} failed: {mail.words(error)}"
-        return ""
-    return f"no IMAP server listens at {server}, on port {' or '.join(map(str, IMAP_PORTS))}"
+    try:
+        mailbox.close(mailbox.log_in(server, user, password))
+    except (mailbox.PasswordRefused, *REFUSED) as error:
+        return f"the login of {user} by IMAP at {server} failed: {reply_of(error)}"
+    return ""
