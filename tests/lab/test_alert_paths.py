@@ -64,8 +64,10 @@ def test_mail_for_root_on_the_standby_arrives_like_that_of_the_active_node(lab):
 
 
 def test_setup_repairs_the_standby_of_an_earlier_release(lab):
-    sh(lab, "bob", "postconf -c /etc/mailha/postfix -X myorigin recipient_canonical_maps; "
-       "postconf -c /etc/mailha/postfix -e delay_warning_time=9h; systemctl restart mailha-postfix")
+    for node in lab.plan.nodes:
+        sh(lab, node, "postconf -c /etc/mailha/postfix -X myorigin recipient_canonical_maps; "
+           "postconf -c /etc/mailha/postfix -e delay_warning_time=9h; "
+           "systemctl try-restart mailha-postfix")
     let_in(lab)
     before = sh(lab, "alice", "systemctl show --property=MainPID postfix@-")
     assert set_up_unattended(lab).returncode == 0

@@ -36,6 +36,7 @@ from mailha.site.model import Pair
 from mailha.site.node import (BEFORE, DIRECTORY, KEY, LOG, CommandFailed, SiteNode, admit, answer,
                               fingerprint, introduce, leave, local, public_key)
 from mailha.steps import corosync, runner, watching
+from mailha.steps.configuration import AddressOwnMail
 from mailha.steps.corosync import CommonNetwork
 from mailha.steps.fencing import TryFencing
 from mailha.steps.interruptions import SIGNALS
@@ -279,6 +280,9 @@ class Setup:
             return False
         if not extend.is_whole(running, site) and setup_running.offer_conversion(
                 self._terminal, self._ask, site):
+            return True
+        # In a whole site both nodes have the same /etc/postfix, so this node stands for the pair.
+        if extend.is_whole(running, site) and not AddressOwnMail(self._here, self._here).done():
             return True
         # Where the other node lets nobody in yet, it has not been compared.
         return any(finding.remedy == BY_SETUP or finding.check == nodes.NOT_COMPARED

@@ -150,7 +150,7 @@ def steps(extension: Extension) -> list[Step]:
         result += [cluster.ApplyPatch(active, "add the resource of MariaDB", database),
                    cluster.GuardProducts(pair.standby, [MARIADB.resource])]
     return [*result, *(configuration.RelayOwnMail(node, pair, rows) for node in pair.nodes),
-            *(configuration.AddressOwnMail(node, pair) for node in pair.nodes),
+            *(configuration.AddressOwnMail(node, active) for node in pair.nodes),
             adoption.SyncWholeSite(pair), configuration.PushConfiguration(pair),
             *([adoption.SwitchoverTest(pair)] if extension.converts else [])]
 

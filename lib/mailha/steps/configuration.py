@@ -326,7 +326,8 @@ class RelayOwnMail(Step):
     def apply(self) -> None:
         """Configure and enable the null client."""
         for row in self._rows:
-            self.node.run(programs.script(row.standby, self._pair.site.ip, [], _origin(self._pair)))
+            self.node.run(programs.script(row.standby, self._pair.site.ip, [],
+                                          _origin(self._pair.active)))
 
 
 class AddressOwnMail(Step):
@@ -337,24 +338,24 @@ class AddressOwnMail(Step):
 
     title = "send root's mail from the standby to the address that the active node uses"
 
-    def __init__(self, node: SiteNode, pair: Pair) -> None:
+    def __init__(self, node: SiteNode, active: SiteNode) -> None:
         super().__init__(node)
-        self._pair = pair
+        self._active = active
 
     def done(self) -> bool:
         """Return True if the node has no Postfix for its own mail, or that has this myorigin."""
         return not self.node.exists(f"{programs.STANDBY_POSTFIX}/main.cf") or self.node.ask(
-            f"postconf -c {programs.STANDBY_POSTFIX} -nh myorigin") == _origin(self._pair)
+            f"postconf -c {programs.STANDBY_POSTFIX} -nh myorigin") == _origin(self._active)
 
     def apply(self) -> None:
         """Change the settings. The unit does not run on the active node."""
         self.node.run(programs.script(f"{programs.SET_ORIGIN}systemctl try-restart mailha-postfix",
-                                      self._pair.site.ip, [], _origin(self._pair)))
+                                      "", [], _origin(self._active)))
 
 
-def _origin(pair: Pair) -> str:
+def _origin(active: SiteNode) -> str:
     """Return the domain that Postfix on the active node appends to "root", or Postfix's default."""
-    return pair.active.ask(programs.READ_ORIGIN) or "$myhostname"
+    return active.ask(programs.READ_ORIGIN) or "$myhostname"
 
 
 class PushConfiguration(Step):
