@@ -341,10 +341,10 @@ def test_disabled_timer_is_a_warning(pair):
     assert code == 0 and output.endswith("'systemctl enable --now mailha-watch.timer' on bob\n")
 
 
-@pytest.mark.parametrize("paired, reason", [(True, "No route to host"), (False, "not paired")])
+@pytest.mark.parametrize("paired, reason", [(True, "bob: ssh: No route;"), (False, "not paired")])
 def test_node_that_cannot_be_asked_is_not_tested(pair, paired, reason):
     def run(argv, **_):
-        raise ChildFailed("ssh: No route to host", command=argv)
+        raise ChildFailed("`ssh -F none` failed", command=argv, stderr=b"ssh: No route\r\n")
 
     pair.alice.children.run = run
     if not paired:

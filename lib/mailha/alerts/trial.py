@@ -18,6 +18,7 @@ from mailha.alerts import delivery
 from mailha.cluster import quorum
 from mailha.cluster.stonith import COROSYNC
 from mailha.node import typed
+from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
 from mailha.site import watching
 from mailha.sync import peers, ssh
@@ -93,8 +94,11 @@ def ask(machine: Machine, node: str) -> Trial:
                 return Trial(**{name: answered[name] for name in asdict(Trial())})
             except (ValueError, TypeError, KeyError):
                 reason = "its answer is not understood"
-    except errors.MailhaError as error:
-        reason = error.reason
+    except ChildTimedOut:
+        reason = f"it did not answer within {TIMEOUT:g} s"
+    except ChildFailed as error:
+        # The error itself begins with the long command line of ssh.
+        reason = error.stderr.decode(errors="replace").strip().rpartition("\n")[2] or error.reason
     raise errors.Failed(f"cannot ask {node}: {reason}",
                         remedy=f"run 'mailha alert test --here' on {node}")
 
