@@ -132,7 +132,7 @@ def test_local_mail_that_is_stuck_is_found_without_a_test_mailbox(lab, relay):
     for node in lab.plan.nodes:
         sh(lab, node, f"sed -i /^test-/d {CONF}")
     sh(lab, "alice", "chmod 0 /var/vmail; postconf -e minimal_backoff_time=5s queue_run_delay=5s; "
-       "postfix reload; printf 'Subject: x\\n\\nx\\n' | sendmail anna@firm.example bert@firm.example")
+       "postfix reload; echo x | sendmail anna@firm.example bert@firm.example")
     try:
         assert "mail is stuck: mail for " in alert(lab, relay)
         assert "451 4.2.0" in words(status(lab))

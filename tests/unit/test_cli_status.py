@@ -252,7 +252,7 @@ def test_a_finding_about_the_standby_does_not_end_because_the_standby_reboots(pa
 
 
 def test_an_ignored_finding_sends_nothing(pair):
-    pair.machine.files.put(watching.FILE, SETTINGS + b"ignore: version-differs\n")
+    pair.machine.files.put(watching.FILE, SETTINGS + b"ignore: version-differs, watch-differs\n")
     pair.bob_has = {"versions": {"Cyrus": "3.8"}}
     assert not pair.minutes(13) and pair.status().code == 0
 
