@@ -164,6 +164,13 @@ def test_a_dead_service_is_restarted_alone(lab):
     assert sh(lab, "alice", mail) == before
 
 
+def test_outgoing_mail_was_refused_by_the_second_instance(lab):
+    sh(lab, "alice", "echo x | sendmail new@abroad.example")
+    wait_for("the message", lambda: succeeds(
+        lab, "alice", "postqueue -c /etc/postfix-out -j | grep -c new@abroad.example"))
+    assert ADDRESS in sh(lab, "alice", "postconf -c /etc/postfix-out -P")
+
+
 def test_a_dead_filter_was_no_danger(lab):
     assert "Mail is accepted, and bob can take over" in sh(lab, "alice", "mailha status --probe")
     sh(lab, "alice", "systemctl stop opendkim; for run in 1 2; do mailha watch; done")

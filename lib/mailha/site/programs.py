@@ -69,10 +69,18 @@ postconf -c {STANDBY_POSTFIX} -e "myorigin = $origin" "recipient_canonical_maps 
 """Lets the standby address mail for "root" as the active node does."""
 
 POSTFIX = Program(
-    agent="postfix", files=(*POSTFIX_FILES, "/etc/postfix/mailha-nodes.cidr"),
+    agent="postfix",
+    files=(*POSTFIX_FILES, "/etc/postfix-*/master.cf", "/etc/postfix/mailha-nodes.cidr"),
     configure="""\
-# Other mail servers check the address from which mail comes.
-postconf -P "smtp/unix/smtp_bind_address=$address" "relay/unix/smtp_bind_address=$address" || :
+# Other mail servers check the address from which mail comes. A relay on this machine, such as a
+# second instance, trusts only the loopback address.
+for directory in $(postconf -h config_directory multi_instance_directories); do
+    case $(postconf -c "$directory" -xh relayhost | tr -d '[]') in
+    127.*|localhost|localhost:*|::1*) ;;
+    *) postconf -c "$directory" -P "smtp/unix/smtp_bind_address=$address" \\
+        "relay/unix/smtp_bind_address=$address" || : ;;
+    esac
+done
 # By default one refused connection holds all mail back for five minutes, and then 20 sessions at
 # once leave no room for others. Each LMTP transport has settings with its own name. They do not
 # apply to mailbox_transport, which the transport "local" calls: that holds nothing back.
