@@ -18,7 +18,7 @@ from mailha.flow.postfix import Instance
 from mailha.flow.result import (CRITICAL, LOGIN, MESSAGE, OK, QUEUE, SMTP, TABLE, UNKNOWN, WARNING,
                                 Outcome, ProbeResult)
 from mailha.node import documents
-from mailha.node.commands import ChildTimedOut
+from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
 from mailha.postfix import listeners
 from mailha.site import watching
@@ -59,17 +59,23 @@ def run(machine: Machine, service: MailService, settings: WatchSettings, *,
             # In a child: a socket on a disk that hangs would stop this process, and its alert.
             done = documents.load(ProbeResult, json.loads(
                 machine.children.bounded(probe.run, timeout=LIMIT)))
-        except ChildTimedOut:
-            done = ProbeResult(machine.clock.wall(), [Outcome(
-                SMTP, f"{service.address}:{SMTP_PORT}", CRITICAL,
-                f"the probe did not end within {LIMIT:g} s",
-                "look for a disk or a server that hangs: 'ps -eo pid,stat,wchan,args'")],
-                refused=last.refused)
+        except ChildFailed as error:
+            done = ProbeResult(machine.clock.wall(), [_unfinished(service, error)],
+                               refused=last.refused)
         done.count_failures(last)
         documents.write(machine, result.FILE, done)
         return done
     finally:
         lock.release()
+
+
+def _unfinished(service: MailService, error: ChildFailed) -> Outcome:
+    place = f"{service.address}:{SMTP_PORT}"
+    if isinstance(error, ChildTimedOut):
+        return Outcome(SMTP, place, CRITICAL, f"the probe did not end within {LIMIT:g} s",
+                       "look for a disk or a server that hangs: 'ps -eo pid,stat,wchan,args'")
+    return Outcome(SMTP, place, WARNING, f"the probe has ended with an error: {error.reason}",
+                   f"check {watching.FILE}; if it is right, report this to the authors of mailha")
 
 
 class _Probe:
