@@ -288,6 +288,14 @@ def test_a_node_that_has_booted_alone_says_so(pair):
     assert "quorum.cancel_wait_for_all" in pair.status().out
 
 
+def test_a_standby_that_is_just_joining_reported_that_mail_was_down(pair):
+    pair.machine.children.answer(pacemaker.OWN_NAME, stdout=b"bob\n")
+    pair.machine.children.answer(pacemaker.MONITOR, stdout=b"""<r><summary>
+<current_dc present="false"/></summary><nodes><node name="alice" online="false" unclean="true"/>
+<node name="bob" online="false" unclean="true"/></nodes></r>""")
+    assert not pair.minutes(3) and pair.status().out.startswith("bob has not joined the cluster")
+
+
 def test_a_boot_does_not_repeat_an_alert_nor_forget_the_all_clear(pair):
     pair.tests = [REFUSED]
     pair.minutes(2)

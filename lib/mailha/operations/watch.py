@@ -77,8 +77,7 @@ def _is_sender(view: View | Finding) -> bool:
     if isinstance(view, Finding):
         return True
     here, online = view.situation.here, view.situation.status.online
-    return here == (view.active or min(online, default=here)) or not view.active \
-        and here not in online
+    return here == (view.active or min(online))
 
 
 def _alert(machine: Machine, settings: WatchSettings, view: View | Finding, report: StatusReport,

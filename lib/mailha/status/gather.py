@@ -72,6 +72,12 @@ def look(machine: Machine) -> View | Finding:
     if situation.service is None:
         raise NoMailServer("this cluster runs no mail server", remedy="'mailha setup' adds one; "
                            "'mailha check' works for every cluster")
+    if situation.here not in situation.status.online:
+        # Until then crm_mon shows every node as lost, and the mail nowhere.
+        return Finding("no-cluster", WARNING, f"{situation.here} has not joined the cluster yet",
+                       "It cannot take over, and does not know where the mail is.",
+                       "wait a minute; then 'journalctl -u pacemaker -u corosync' shows why",
+                       situation.here)
     return View(situation, situation.service)
 
 
