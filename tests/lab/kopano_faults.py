@@ -24,11 +24,13 @@ _ALTER = """mariadb -NBe "SELECT CONCAT('ALTER USER kopano@', QUOTE(host), ' ACC
     FROM mysql.user WHERE user = 'kopano'" | mariadb
 """
 
+CUT_OFF = _ALTER.format(state="LOCK") + _KILL.format(count=999)
+LET_IN = _ALTER.format(state="UNLOCK")
+
 
 def refuse(threads: int, meanwhile: str = COUNT_DEAD_THREADS) -> str:
     """Return a script that ends the connections of some threads, and refuses new ones for a while.
 
     meanwhile: the script that runs during the refusal. A thread dies if it gets a call then.
     """
-    return (_ALTER.format(state="LOCK") + _KILL.format(count=threads) + meanwhile + "\n"
-            + _ALTER.format(state="UNLOCK"))
+    return _ALTER.format(state="LOCK") + _KILL.format(count=threads) + meanwhile + "\n" + LET_IN

@@ -8,10 +8,13 @@ from __future__ import annotations
 
 import re
 import shutil
+import time
 
 import pytest
 
 import bare_machines
+import kopano_faults
+from alert_relay import AlertRelay
 from bare_machines import (answer, answer_until_restart, booted, drill, let_in, log_in,
                            machines)
 from conftest import SUITE
@@ -98,6 +101,31 @@ def test_letters_wait_while_the_server_is_restarted(lab):
     letter_arrives(lab, "before")
     lab.execute("bob", ["killall", "-9", "kopano-server"], timeout=60)
     letter_arrives(lab, "meanwhile")
+
+
+@pytest.mark.parametrize("has_mailbox", [False, True])
+def test_a_kopano_without_its_database_sends_one_alert(lab, has_mailbox):
+    user = USERS[0]
+    mailbox = f"test-mailbox: {user.email}\ntest-user: {user.login}\n" \
+        f"test-password: {user.password}\n"
+
+    def status(*options):
+        return lab.execute("alice", ["mailha", "status", *options], timeout=240, check=False)
+
+    with AlertRelay(lab) as relay:
+        for node in lab.plan.nodes:
+            lab.copy_in(node, "/etc/mailha/watch.conf", (
+                f"alert-to: admin@elsewhere.example\nalert-relay: {relay.address}\n"
+                + mailbox * has_mailbox).encode(), 0o600)
+        wait_for("a healthy pair", lambda: status("--probe").returncode == 0)
+        lab.execute("bob", ["sh", "-euc", kopano_faults.CUT_OFF], timeout=60)
+        print(time.ctime(), "cut off")
+        wait_for("the alert", lambda: relay.messages, timeout=400)
+        print(time.ctime(), relay.subjects())
+        assert status().returncode in ((4,) if has_mailbox else (1, 4))
+        lab.execute("bob", ["sh", "-euc", kopano_faults.LET_IN], timeout=60)
+        wait_for("the all-clear", lambda: "all clear" in relay.subjects()[-1], timeout=600)
+        assert len(relay.messages) == 2, relay.subjects()
 
 
 def test_the_drill_shows_that_nothing_is_lost(lab):
