@@ -214,7 +214,7 @@ def test_the_survivor_reports_that_it_cannot_fence_and_then_the_failover(lab, re
     wait_for_site(lab, "bob")
     wait_for("the second alert", lambda: run_timer(lab) and len(relay.messages) > 1)
     assert "resolved: mail is down" in relay.subjects()[1] and "alice is off" in relay.subjects()[1]
-    assert "from alice to bob" in report(lab, node="bob")["last_failover"]["text"]
+    assert "after a fault of alice" in report(lab, node="bob")["last_failover"]["text"]
     lab.plug_in("alice")
     lab.poweron("alice")
     wait_for_pair(lab)

@@ -193,7 +193,8 @@ def last_failover(known: Iterable[Failover | None], now: float) -> TimedPart:
     last = max(filter(None, known), default=None)
     if last is None:
         return TimedPart(OK, "none is recorded")
-    return TimedPart(OK, f"{when(last.time, now)}, from {last.source} to {last.target}", last.time)
+    return TimedPart(OK, f"{when(last.time, now)}, to {last.target} after a fault of "
+                     f"{last.source}", last.time)
 
 
 def last_drill(known: Iterable[float | None], now: float) -> TimedPart:
