@@ -174,7 +174,10 @@ def test_single_failures_send_nothing(pair):
 
 def test_a_clean_shutdown_has_15_minutes(pair):
     pair.show(bob='online="false"')
-    assert not pair.minutes(14)
+    pair.machine.children.answer(["/usr/sbin/corosync-cfgtool"],
+                                 stdout=b"LINK ID 0 udp\n nodeid: 2: disconnected\n")
+    assert not pair.minutes(14) and "cable" not in pair.status().out
+    pair.machine.children.answer(["/usr/sbin/corosync-cfgtool"])
     said = pair.status()
     assert said.code == 1 and said.out.startswith(OFF) and "on bob: switch it on" in said.out
     assert pair.minutes(5) == [OFF]

@@ -132,7 +132,7 @@ def _of_cluster(machine: Machine, view: View, settings: WatchSettings, now: floa
     findings = [finding for finding in dict.fromkeys([
         *examine.of_cluster(situation), *watching.examine({situation.here: own}),
         *(compared.findings if compared else ())]) if finding.check not in settings.ignored]
-    findings.sort(key=topics.order)
+    findings = sorted(topics.without_consequences(findings), key=topics.order)
     made = StatusReport(
         situation.here, now, findings=findings,
         unknown=[*facts.unknown, *(compared.unknown if compared else ())],

@@ -62,6 +62,12 @@ class Topics(NamedTuple):
             return FENCING
         return MAIL if name in (*_DOWN, MAIL_FLOW, "degraded", "starting") else name
 
+    def without_consequences(self, findings: Collection[Finding]) -> list[Finding]:
+        """Return the findings without those that only follow from a node that is off."""
+        is_off = any(finding.check == "node-offline" for finding in findings)
+        return [finding for finding in findings if not is_off or (
+            finding.check != "link-down" and self.agents.get(finding.resource) != SYNC)]
+
     def is_outage(self, finding: Finding) -> bool:
         """Return whether users get no mail."""
         return finding.check == "stopped" or self.topic(finding) == MAIL \
