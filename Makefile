@@ -4,6 +4,7 @@
 #     sudo make install                 onto this machine
 #     make install DESTDIR=/tmp/root    into a directory, for a package
 #     sudo make uninstall               takes away what "install" has laid
+#     sudo make install-cockpit         the page in Cockpit; uninstall-cockpit removes it
 #     make check                        types, style and unit tests
 #     make metadata                     records the public names, and writes what docs/ has of them
 #
@@ -19,6 +20,7 @@ SBINDIR = $(PREFIX)/sbin
 UNITDIR = $(PREFIX)/lib/systemd/system
 DOCDIR = $(PREFIX)/share/doc/mailha
 MANDIR = $(PREFIX)/share/man
+COCKPITDIR = $(PREFIX)/share/cockpit/mailha
 PYTHON = /usr/bin/python3
 # A monitor without compiled modules takes twice the time; Debian's packages compile on the node. The
 # modules carry the path at which they will lie (-d), which tracebacks show and debuggers look for.
@@ -41,7 +43,7 @@ proving := $(shell cd lib && find mailha/__init__.py mailha/errors.py mailha/cli
     mailha/sync/__init__.py mailha/sync/peers.py mailha/sync/protocol.py mailha/sync/ssh.py \
     -name '*.py' | sort)
 
-.PHONY: all install install-prove uninstall check metadata
+.PHONY: all install install-prove install-cockpit uninstall uninstall-cockpit check metadata
 
 all:
 	@echo "There is nothing to build: sudo make install"
@@ -79,6 +81,16 @@ install-prove:
 	        -e 's,doc/mailha/docs/why,doc/pacemaker\\-prove/why,' $(DESTDIR)$(MANDIR)/.pages/mailha-$$name.8 \
 	        > $(DESTDIR)$(MANDIR)/man8/pacemaker-$$name.8 || exit 1; done
 	rm -r $(DESTDIR)$(MANDIR)/.pages
+
+install-cockpit:
+	$(INSTALL) -d $(DESTDIR)$(COCKPITDIR)
+	$(INSTALL) -m 0644 cockpit/* $(DESTDIR)$(COCKPITDIR)
+
+uninstall-cockpit:
+	@if [ -z "$(DESTDIR)" ] && { dpkg -S $(COCKPITDIR) || rpm -qf $(COCKPITDIR); } >/dev/null 2>&1; \
+	then echo "a package has installed the page: remove it with 'apt remove mailha-cockpit' or 'dnf remove mailha-cockpit'" >&2; \
+	    exit 1; fi
+	rm -rf $(DESTDIR)$(COCKPITDIR)
 
 # As a package does: refused while a resource runs here, and takes the guards off. The files of a package
 # are left to whoever has installed it.

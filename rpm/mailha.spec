@@ -36,6 +36,20 @@ these or any other mail server into a cluster.
 Nothing starts without fencing that works, over a disk that is not mounted, on
 storage that ruins mail, or with software that is older than the data.
 
+%package cockpit
+Summary:        Cockpit page for mailha clusters
+Requires:       %{name} >= %{version}
+Requires:       cockpit-bridge
+Suggests:       cockpit
+
+%description cockpit
+Shows in Cockpit, the web console, where the mail is, whether it flows and
+whether the other node can take over, with findings, remedies and the last
+incidents. The page changes nothing.
+
+This package does not install or enable Cockpit's web server, which admits
+every user with a system password.
+
 %package -n pacemaker-prove
 Summary:        Find what a fault would break in a Pacemaker cluster
 Requires:       python3 >= 3.9
@@ -62,6 +76,8 @@ left to do.
 # Fedora 42 has no sbin of its own any more, and only the macros know what a distribution thinks.
 make install DESTDIR=%{buildroot} PREFIX=%{_prefix} SBINDIR=%{_sbindir} MANDIR=%{_mandir} \
     UNITDIR=%{_unitdir} DOCDIR=%{_docdir}/%{name} PYTHON=%{__python3}
+
+make install-cockpit DESTDIR=%{buildroot} PREFIX=%{_prefix}
 
 make install-prove DESTDIR=%{buildroot} PREFIX=%{_prefix} MANDIR=%{_mandir} PYTHON=%{__python3}
 
@@ -93,6 +109,10 @@ fi
 %{_mandir}/man8/fence_*.8*
 %{_mandir}/man8/mailha*.8*
 %{_unitdir}/*
+
+%files cockpit
+%license LICENSE
+%{_datadir}/cockpit/mailha
 
 %files -n pacemaker-prove
 %license LICENSE

@@ -66,7 +66,7 @@ def rpm(machine: BareSandbox) -> str:
         mkdir -p /root/rpmbuild/SOURCES
         tar -C /usr/src -czf /root/rpmbuild/SOURCES/mailha-{VERSION}.tar.gz mailha-{VERSION}
         rpmbuild --nodeps -bb /usr/src/mailha-{VERSION}/rpm/mailha.spec""")
-    return shell(machine, "ls /root/rpmbuild/RPMS/noarch/mailha-*.rpm").stdout.strip()
+    return shell(machine, f"ls /root/rpmbuild/RPMS/noarch/mailha-{VERSION}-*.rpm").stdout.strip()
 
 
 def wanted() -> Dict[str, int]:
@@ -79,7 +79,7 @@ def wanted() -> Dict[str, int]:
     for path in (CHECKOUT / "lib/mailha").rglob("*.py"):
         found[f"{LIBRARY}/{path.relative_to(CHECKOUT / 'lib/mailha')}"] = 0o644
     units = CHECKOUT / "units"
-    for path in units.glob("*.service") if units.exists() else ():
+    for path in (*units.glob("*.service"), *units.glob("*.timer")):
         found[f"/usr/lib/systemd/system/{path.name}"] = 0o644
     return found
 
@@ -139,6 +139,32 @@ def test_the_simulation_of_failures_is_a_package_of_its_own(machine: BareSandbox
     assert said.count("pacemaker-why.8") == said.count("because bob no longer") == 2
     needs = shell(machine, f"dpkg-deb -f {alone['deb']} Depends; rpm -qpR {alone['rpm']}").stdout
     assert "pacemaker-cli-utils" in needs and "pacemaker-cli\n" in needs and "rsync" not in needs
+
+
+@pytest.mark.matrix
+def test_the_cockpit_packages_have_the_page_and_start_no_web_server(machine: BareSandbox, deb: str,
+                                                                    rpm: str) -> None:
+    """Debian's cockpit-ws enables its socket, and admits every user with a system password."""
+    deb = deb.replace("/mailha_", "/mailha-cockpit_")
+    rpm = rpm.replace("/mailha-", "/mailha-cockpit-")
+    page = {f"/usr/share/cockpit/mailha/{path.name}": 0o644
+            for path in (CHECKOUT / "cockpit").iterdir()}
+    for listing in (f"dpkg-deb -c {deb}", f"rpm -qlvp {rpm}"):
+        assert {path: mode for path, mode in modes(shell(machine, listing).stdout).items()
+                if not path.startswith(("/usr/share/doc/", "/usr/share/licenses/"))} == page
+    needs = shell(machine, f"dpkg-deb -f {deb} Depends Recommends; rpm -qpR {rpm}; "
+                           f"rpm -qp --recommends {rpm}").stdout
+    assert re.findall(r"cockpit[\w-]*", needs) == ["cockpit-bridge", "cockpit-bridge"]
+    scripts = shell(machine, f"dpkg-deb --ctrl-tarfile {deb} | tar -t; rpm -qp --scripts {rpm}")
+    assert scripts.stdout.split() == ["./", "./control", "./md5sums"]
+
+
+@pytest.mark.matrix
+def test_make_installs_and_removes_the_cockpit_page(machine: BareSandbox) -> None:
+    before, after = shell(machine, f"""
+        cd /usr/src/mailha-{VERSION}; make -s install-cockpit; ls /usr/share/cockpit/mailha
+        echo ---; make -s uninstall-cockpit; ls /usr/share/cockpit""").stdout.split("---\n")
+    assert set(before.split()) == set(os.listdir(CHECKOUT / "cockpit")) and after == ""
 
 
 def test_the_first_lines_of_the_agents_stay_as_they_are(machine: BareSandbox, deb: str,
