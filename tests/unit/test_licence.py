@@ -12,7 +12,8 @@ CHECKOUT = Path(__file__).resolve().parents[2]
 
 LINE = b"SPDX-License-Identifier: GPL-2.0-or-later"
 
-NOT_OURS_TO_SHAPE = ("LICENSE", "debian/changelog", "debian/copyright", "debian/source/format")
+NOT_OURS_TO_SHAPE = ("LICENSE", "debian/changelog", "debian/copyright", "debian/source/format",
+                     "docs/cockpit.png")
 """Files whose form others have laid down, without a place for the line."""
 
 RECORDED = "tests/unit/data/"
