@@ -177,6 +177,7 @@ def test_a_dead_filter_was_no_danger(lab):
     said = lab.execute("bob", ["mailha"], timeout=60, check=False)
     sh(lab, "alice", "systemctl start opendkim; mailha watch")
     assert said.returncode == 4 and "answers '451 4.7.1 Service unavailable" in words(said)
+    assert "on alice: systemctl restart opendkim.service" in said.stdout
 
 
 def test_all_of_the_site_is_on_the_other_node_after_a_power_cut(lab):

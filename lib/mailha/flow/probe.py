@@ -15,12 +15,13 @@ from mailha import errors
 from mailha.flow import mailbox, postfix, queue, result, smtp
 from mailha.flow.clients import REFUSED, SMTP_PORT, reply_of
 from mailha.flow.postfix import Instance
-from mailha.flow.result import (CRITICAL, LOGIN, MESSAGE, OK, QUEUE, SMTP, TABLE, UNKNOWN, WARNING,
-                                Outcome, ProbeResult)
+from mailha.flow.result import (CRITICAL, FILTER, LOGIN, MESSAGE, OK, POLICY, QUEUE, SMTP, TABLE,
+                                UNKNOWN, WARNING, Outcome, ProbeResult)
 from mailha.node import documents
 from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
 from mailha.postfix import listeners
+from mailha.services import contents
 from mailha.site import watching
 from mailha.site.service import MailService
 from mailha.site.watching import WatchSettings
@@ -107,6 +108,7 @@ class _Probe:
         tests += {(outcome.kind, outcome.target): outcome for outcome in outcomes}.values()
         for outcome in tests:
             outcome.text = errors.plain(outcome.text)
+        _name_remedies(machine, tests)
         self._result.time = machine.clock.wall()
         return json.dumps(asdict(self._result)).encode()
 
@@ -214,6 +216,25 @@ class _Probe:
     def _correct(setting: str) -> str:
         return f"repair the account, or correct {setting} in {watching.FILE} on both nodes; " \
             "then: mailha status --probe"
+
+
+def _name_remedies(machine: Machine, tests: Sequence[Outcome]) -> None:
+    """Name the unit of a dead service, and give a refusal the remedy of its likely cause."""
+    try:
+        units = contents.read(machine).units
+    except errors.MailhaError:
+        units = ()
+    causes = [test for test in tests if test.has_failed and test.kind in (FILTER, POLICY, TABLE)]
+    for cause in causes:
+        port = cause.target.rpartition(":")[2]
+        unit = next((unit.name for unit in units if unit.part for socket in unit.listens
+                     if socket.endswith(f":{port}" if port.isdigit() else cause.target)), "")
+        if unit:
+            cause.remedy = f"systemctl restart {unit}"
+    remedy = next((cause.remedy for cause in causes if cause.state == CRITICAL), "")
+    for test in tests:
+        if remedy and test.state == CRITICAL and test.kind in (SMTP, MESSAGE):
+            test.remedy = remedy
 
 
 def _digest(text: str) -> str:
