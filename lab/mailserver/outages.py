@@ -31,6 +31,15 @@ class Outage(NamedTuple):
     code: int = 4
 
 
+def down(unit: str) -> tuple[str, str]:
+    """Return the scripts that stop a service and repair it. The cluster cannot start it between."""
+    directory = f"/run/systemd/system/{unit}.service.d"
+    return (f"mkdir -p {directory}; printf '[Service]\\nExecStartPre=/bin/false\\n' "
+            f">{directory}/broken.conf; systemctl daemon-reload; systemctl stop {unit}",
+            f"rm {directory}/broken.conf; systemctl daemon-reload; systemctl reset-failed {unit}; "
+            f"systemctl start {unit}")
+
+
 _FILL = f"read size free < <(df --output=size,avail -B1 {DISK} | tail -n 1)\n" \
     f"used=$(df --output=used -B1 {DISK} | tail -n 1)\n" \
     f"fallocate -l $((free - (used + free) * {{left}} / 100)) {DISK}/ballast"
@@ -38,7 +47,7 @@ _FILL = f"read size free < <(df --output=size,avail -B1 {DISK} | tail -n 1)\n" \
 _SCANNER = "/etc/rspamd/override.d/worker-normal.inc"
 
 OUTAGES = (
-    Outage("Rspamd is stopped", "systemctl stop rspamd", "systemctl start rspamd",
+    Outage("Rspamd is stopped", *down("rspamd"),
            "answers '451 4.7.1 Service unavailable"),
     Outage("Rspamd's milter runs without its scanner",
            f"echo 'enabled = false;' >{_SCANNER}; systemctl restart rspamd",
@@ -46,7 +55,7 @@ OUTAGES = (
     Outage("a lookup table is missing", "mv /etc/postfix/senders.db /root; postfix reload",
            "mv /root/senders.db /etc/postfix; postfix reload",
            "the table hash:/etc/postfix/senders cannot be read"),
-    Outage("the policy service is dead", "systemctl stop postgrey", "systemctl start postgrey",
+    Outage("the policy service is dead", *down("postgrey"),
            "the policy service at 127.0.0.1:10023 does not answer"),
     Outage("the disk is 96 % full", _FILL.format(left=4), f"rm {DISK}/ballast",
            f"the mail's disk {DISK} is 9", code=1),

@@ -13,7 +13,7 @@ import pytest
 
 from alert_relay import AlertRelay
 from bare_machines import set_up_unattended
-from mailserver.outages import DISK, OUTAGES, SETTINGS
+from mailserver.outages import DISK, OUTAGES, SETTINGS, down
 from mailserver.sites import FIRM, FOR_FIRM, PASSWORD
 from waiting import wait_for
 from whole_sites import (check, sh, site, subjects, succeeds, switchover, wait_for_pair,
@@ -22,6 +22,8 @@ from whole_sites import (check, sh, site, subjects, succeeds, switchover, wait_f
 pytestmark = pytest.mark.matrix     # test_site_town has a dead filter
 
 CONF = "/etc/mailha/watch.conf"
+
+STOP_POLICY, REPAIR_POLICY = down("postgrey")
 
 
 @pytest.fixture(scope="module")
@@ -158,22 +160,23 @@ def test_a_refused_password_is_tried_once(lab, relay):
 def test_an_alert_waits_until_the_relay_takes_it(lab, relay):
     for node in lab.plan.nodes:
         sh(lab, node, f"sed -i 's/:2525/:2526/' {CONF}")
-    sh(lab, "alice", "systemctl stop postgrey")
+    sh(lab, "alice", STOP_POLICY)
     wait_for("the finding", lambda: run_timer(lab) and "[alert-failed]" in words(
         status(lab, "--all")))
     for node in lab.plan.nodes:
         sh(lab, node, f"sed -i 's/:2526/:2525/' {CONF}")
     assert "policy service" in alert(lab, relay)
-    sh(lab, "alice", "systemctl start postgrey")
+    sh(lab, "alice", REPAIR_POLICY)
     all_clear(lab, relay)
 
 
 def test_the_all_clear_comes_from_the_node_that_has_the_mail_by_then(lab, relay):
-    sh(lab, "alice", "systemctl stop postgrey")
+    sh(lab, "alice", STOP_POLICY)
     alert(lab, relay)
     switchover(lab, "dovecot", "bob")
     all_clear(lab, relay)
     assert "Sent by bob" in relay.messages[1].get_content()
+    sh(lab, "alice", REPAIR_POLICY)
     switchover(lab, "dovecot", "alice")
     assert report(lab, "--probe")["last_failover"]["time"] is None
 
