@@ -151,7 +151,7 @@ def test_a_refused_password_is_tried_once(lab, relay):
     failures = "journalctl --quiet --identifier=dovecot | grep -c 'auth failed.*probe@' || :"
     before = int(sh(lab, "alice", failures))
     sh(lab, "alice", f"sed -i 's/{PASSWORD}/wrong/' {CONF}")
-    assert "the password of probe@firm.example is refused" in alert(lab, relay)
+    assert "the login of probe@firm.example is refused" in alert(lab, relay)
     assert status(lab).returncode == 1 and int(sh(lab, "alice", failures)) == before + 1
     sh(lab, "alice", f"sed -i 's/wrong/{PASSWORD}/' {CONF}")
     all_clear(lab, relay)

@@ -314,6 +314,27 @@ def test_a_misspelt_setting_is_reported_and_stops_no_alert(pair):
     assert "'test-mailbx'" in subject and "'test-mailbox' is the nearest" in pair.status().out
 
 
+def test_one_line_without_a_colon_switched_all_alerts_off(pair):
+    pair.machine.files.put(watching.FILE, b"ignore never-fired\n" + SETTINGS)
+    [subject] = pair.minutes(3)
+    assert subject == f"line 1 of {watching.FILE} is not 'name: value', and is ignored"
+    pair.machine.files.put(watching.FILE, SETTINGS)
+    assert pair.status().code == 0
+
+
+def test_a_relay_on_the_floating_address_is_reported(pair):
+    pair.machine.sockets.addresses.add("192.0.2.50")
+    pair.machine.files.put(watching.FILE, SETTINGS + b"alert-relay: 192.0.2.50\n")
+    assert "alert-relay is this cluster" in pair.status().out
+
+
+def test_findings_with_one_remedy_show_it_once(pair):
+    pair.tests = [REFUSED, Outcome("filter", "a:1", "critical", "a filter is dead", REFUSED.remedy)]
+    pair.minutes(2)
+    said = pair.status().out
+    assert said.count(REFUSED.remedy) == 1 and "a filter is dead" in said
+
+
 def test_the_timer_writes_the_metrics(pair):
     pair.machine.files.make_directory("/metrics")
     pair.machine.files.put(watching.FILE, SETTINGS + b"prometheus-file: /metrics/mailha.prom\n")

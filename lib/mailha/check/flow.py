@@ -43,7 +43,7 @@ def examine(found: Situation) -> Iterator[Finding]:
     for test in probed[0].failed if probed else ():
         is_outage = test.state == result.CRITICAL
         yield Finding(MAIL_FLOW, CRITICAL if is_outage else WARNING, test.headline,
-                      "Pacemaker does not see this, and a failover may not help."
+                      "The cluster does not fail over for this."
                       if is_outage else "Mail may be disturbed.", test.remedy, active)
     if facts.has_timer is False:
         yield not_probed(active)

@@ -3,8 +3,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import os
+import stat
 from dataclasses import dataclass, field
 from typing import Iterator, Mapping
 
@@ -14,6 +16,7 @@ from mailha.check.finding import WARNING, Finding
 from mailha.node.machine import Machine
 from mailha.site import history, watching
 from mailha.site.history import Failover
+from mailha.site.watching import WatchSettings
 
 SETTINGS = "watch-settings"
 
@@ -36,23 +39,37 @@ class WatchFacts:
 def collect(machine: Machine) -> WatchFacts:
     """Return what this node says."""
     settings, faults = watching.read(machine)
+    public = f"{delivery.describe(settings)} {settings.test_mailbox} {sorted(settings.ignored)}"
+    return WatchFacts([[fault.reason, fault.remedy]
+                       for fault in (*faults, *_faults(machine, settings))],
+                      hashlib.sha256(public.encode()).hexdigest()[:16],
+                      history.last_drill(machine), history.last_failover(machine))
+
+
+def _faults(machine: Machine, settings: WatchSettings) -> Iterator[errors.Failed]:
+    problems = delivery.problems(settings)
+    yield from problems
+    if settings.alert_relay and not problems and delivery.relay_host(settings) in (
+            "localhost", *machine.sockets.local_addresses()):
+        yield errors.Failed("alert-relay is this cluster, so no alert leaves while mail is down",
+                            remedy=f"name a mail server elsewhere in {watching.FILE}")
     directory = os.path.dirname(settings.prometheus_file)
     if settings.prometheus_file and not (os.path.isabs(directory)
                                          and machine.files.exists(directory)):
-        faults.append(errors.Failed(f"prometheus-file in {watching.FILE} is in no directory that "
-                                    "exists", remedy="name the one that node_exporter reads"))
-    public = f"{delivery.describe(settings)} {settings.test_mailbox} {sorted(settings.ignored)}"
-    return WatchFacts([[fault.reason, fault.remedy]
-                       for fault in (*faults, *delivery.problems(settings))],
-                      hashlib.sha256(public.encode()).hexdigest()[:16],
-                      history.last_drill(machine), history.last_failover(machine))
+        yield errors.Failed(f"prometheus-file in {watching.FILE} is in no directory that exists",
+                            remedy="name the one that node_exporter reads")
+    with contextlib.suppress(OSError):
+        if (settings.alert_password or settings.alert_webhook or settings.test_password) \
+                and os.stat(machine.root + watching.FILE).st_mode & stat.S_IROTH:
+            yield errors.Failed(f"every user can read the passwords in {watching.FILE}",
+                                remedy=f"chmod 600 {watching.FILE}")
 
 
 def examine(facts: Mapping[str, WatchFacts]) -> Iterator[Finding]:
     """Yield settings that cannot work, or that differ. facts: by node."""
     for node, said in facts.items():
         for reason, remedy in said.faults:
-            yield Finding(SETTINGS, WARNING, reason, "The timer cannot use this setting.",
+            yield Finding(SETTINGS, WARNING, reason, "An alert or a probe may fail.",
                           remedy or f"correct {watching.FILE}", node)
     if len({said.digest for said in facts.values() if said.digest}) > 1:
         yield Finding("watch-differs", WARNING, f"{watching.FILE} differs between "

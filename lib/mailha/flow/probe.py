@@ -35,6 +35,8 @@ user database looks like a wrong password, so the probe must notice when it is b
 
 LOCK = f"{result.FILE}.lock"
 
+_DATABASE_PORTS = {"ldap": "389", "mysql": "3306", "pgsql": "5432"}
+
 _POSTFIX_AT_BOOT = "/etc/systemd/system/multi-user.target.wants/postfix.service"
 
 
@@ -165,8 +167,8 @@ class _Probe:
         except REFUSED as error:
             return Outcome(LOGIN, user, CRITICAL, f"{user} cannot log in ({reply_of(error)})",
                            smtp.LOG), None
-        return Outcome(LOGIN, user, WARNING, f"the password of {user} is refused, so it has "
-                       "changed, or the user database is down",
+        return Outcome(LOGIN, user, WARNING, f"the login of {user} is refused: its name or "
+                       "password is wrong, or the user database is down",
                        self._correct("test-password")), None
 
     def _offer(self, session: smtp.Session, instances: Sequence[Instance]) -> Outcome:
@@ -226,11 +228,14 @@ def _name_remedies(machine: Machine, tests: Sequence[Outcome]) -> None:
         units = ()
     causes = [test for test in tests if test.has_failed and test.kind in (FILTER, POLICY, TABLE)]
     for cause in causes:
-        port = cause.target.rpartition(":")[2]
-        unit = next((unit.name for unit in units if unit.part for socket in unit.listens
+        kind, _, _ = cause.target.removeprefix("proxy:").partition(":")
+        port = _DATABASE_PORTS.get(kind) or cause.target.rpartition(":")[2]
+        unit = next((unit.name for unit in units for socket in unit.listens
                      if socket.endswith(f":{port}" if port.isdigit() else cause.target)), "")
-        if unit:
-            cause.remedy = f"systemctl restart {unit}"
+        if unit and kind in _DATABASE_PORTS:
+            cause.remedy = f"see whether its database runs: systemctl status {unit}"
+        elif unit:
+            cause.remedy = f"systemctl restart {unit}; if it stays down: journalctl -u {unit}"
     remedy = next((cause.remedy for cause in causes if cause.state == CRITICAL), "")
     for test in tests:
         if remedy and test.state == CRITICAL and test.kind in (SMTP, MESSAGE):

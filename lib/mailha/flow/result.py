@@ -92,7 +92,8 @@ class ProbeResult:
             return self.failed[0].state, self.failed[0].headline
         for test in self.tests:
             if test.has_failed:
-                return UNKNOWN, f"one probe has failed, and the next one decides: {test.text}"
+                return UNKNOWN, f"one probe has failed: {test.text}; the next one decides, in a " \
+                    "minute or with 'mailha status --probe'"
         passed = {test.kind for test in self.tests if test.state == OK}
         if MESSAGE in passed:
             return OK, "a test message is accepted and delivered, and its user logs in"

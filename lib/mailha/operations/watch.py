@@ -131,7 +131,7 @@ def _compose(decision: states.Decision, report: StatusReport) -> Alert:
             *[""] * bool(decision.ended), *text.lines(report, reasons=True), "",
             f"Sent by {report.node} at {when}. On either node, as root:",
             "    mailha status       the present state, and what to do",
-            "    mailha why          what happened, and what caused it"]
+            "    mailha why          failovers and restarts, and their causes"]
     return Alert(decision.subject, "\n".join(body) + "\n", decision.state, report.node)
 
 

@@ -73,16 +73,24 @@ NAMES = [name.replace("_", "-") for name in asdict(WatchSettings())]
 
 
 def parse(data: bytes) -> tuple[WatchSettings, list[errors.Failed]]:
-    """Return the settings in the content of the file, and its unknown names.
+    """Return the settings in the content of the file, and its mistakes.
 
-    A misspelt name does not stop the alerts. Raises errors.Failed for a line that is no setting.
+    A wrong line is left out, so that the others still send the alert about it.
     """
-    given = {name.lower(): value for name, value in typed.settings(data, FILE, FILE).items()}
-    unknown = [errors.Failed(f"{FILE} has the unknown setting '{name}'", remedy=(
+    given, mistakes = {}, []
+    for number, line in enumerate(typed.normalize(data).split(b"\n"), 1):
+        try:
+            given.update({name.lower(): value
+                          for name, value in typed.settings(line, FILE, FILE).items()})
+        except errors.Failed:
+            mistakes.append(errors.Failed(
+                f"line {number} of {FILE} is not 'name: value', and is ignored",
+                remedy="correct it, and save the file as UTF-8"))
+    mistakes += [errors.Failed(f"{FILE} has the unknown setting '{name}'", remedy=(
         f"correct it; '{difflib.get_close_matches(name, NAMES, 1, 0)[0]}' is the nearest"))
         for name in given if name not in NAMES]
     return WatchSettings(**{name.replace("-", "_"): value for name, value in given.items()
-                            if name in NAMES}), unknown
+                            if name in NAMES}), mistakes
 
 
 def read(machine: Machine) -> tuple[WatchSettings, list[errors.Failed]]:

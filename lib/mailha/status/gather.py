@@ -129,9 +129,11 @@ def _of_cluster(machine: Machine, view: View, settings: WatchSettings, now: floa
     last = comparison.read(machine)
     compared = last if last and last.holds(now, view.layout) else None
     own = watching.collect(machine)
+    recorded = [finding for finding in (compared.findings if compared else ())
+                if (finding.check, finding.node) != (watching.SETTINGS, situation.here)]
     findings = [finding for finding in dict.fromkeys([
         *examine.of_cluster(situation), *watching.examine({situation.here: own}),
-        *(compared.findings if compared else ())]) if finding.check not in settings.ignored]
+        *recorded]) if finding.check not in settings.ignored]
     findings = sorted(topics.without_consequences(findings), key=topics.order)
     made = StatusReport(
         situation.here, now, findings=findings,

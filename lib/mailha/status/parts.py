@@ -16,6 +16,7 @@ from mailha.check.watching import SETTINGS
 from mailha.cluster import mirrors
 from mailha.cluster.cib import every
 from mailha.cluster.devices import devices
+from mailha.errors import listed
 from mailha.flow.result import (CRITICAL, MESSAGE, OK, STATES, UNKNOWN, WARNING, ProbeResult,
                                 duration)
 from mailha.node.space import Space
@@ -49,7 +50,9 @@ def mail(situation: Situation, service: MailService, findings: Sequence[Finding]
     node, since = service.node(situation.status), service.since(situation.status)
     part = MailPart(server=service.title, node=node, address=service.address, since=since)
     if service.is_changing(situation.status):
-        part.text = f"{service.title} is starting, stopping or moving"
+        part.text = "Pacemaker is starting or stopping " + listed([
+            member.identifier for member in service.members
+            if member.identifier in situation.status.changing])
     elif node:
         part.state = OK
         part.text = f"{service.title} runs on {node}" + (

@@ -6,14 +6,15 @@ from __future__ import annotations
 import textwrap
 from typing import Callable, Iterator
 
-from mailha.check.finding import NOTE
+from mailha.check.finding import NOTE, Finding
+from mailha.check.flow import MAIL_FLOW
 from mailha.errors import plain
 from mailha.flow.result import CRITICAL, OK, UNKNOWN, WARNING
 from mailha.status.report import Part, StatusReport
 
 WIDTH = 79
 
-MOST_FINDINGS = 3
+MOST_REMEDIES = 3
 """On the screen, which has 24 lines."""
 
 MARKS = {OK: "ok", UNKNOWN: "?", WARNING: "WARN", CRITICAL: "CRIT"}
@@ -34,17 +35,26 @@ def lines(report: StatusReport, paint: Paint = lambda state, text: text, *,
             yield from rest
     findings = [finding for finding in report.findings
                 if finding.level != NOTE or finding.check == "stopped"]
-    shown = findings if reasons else findings[:MOST_FINDINGS]
-    for finding in shown:
+    remedies: dict[str, list[Finding]] = {}
+    for finding in findings:
+        remedies.setdefault((finding.node and f"on {finding.node}: ") + finding.remedy,
+                            []).append(finding)
+    shown = list(remedies)[:None if reasons else MOST_REMEDIES]
+    for remedy in shown:
         yield ""
-        yield from _wrap(f"{finding.found} [{finding.check}]")
+        for finding in remedies[remedy]:
+            yield from _wrap(f"{finding.found} [{finding.check}]")
         if reasons:
-            yield from _wrap(finding.why, indent=4)
+            yield from _wrap(remedies[remedy][0].why, indent=4)
         # A command is not wrapped, so that it can be copied.
-        yield "    " + plain((finding.node and f"on {finding.node}: ") + finding.remedy)
-    if len(shown) < len(findings):
+        yield f"    {plain(remedy)}"
+    if len(shown) < len(remedies):
         yield ""
-        yield f"'mailha status --all' shows {len(findings) - len(shown)} more."
+        yield f"'mailha status --all' shows {len(remedies) - len(shown)} more."
+    elif any(finding.check == MAIL_FLOW or finding.check.endswith("-differs")
+             for finding in findings):
+        yield ""
+        yield "After the repair, 'mailha status --probe' checks again at once."
     for reason in report.unknown:
         yield ""
         yield from _wrap(f"Not found out: {reason}")

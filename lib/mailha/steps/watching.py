@@ -30,10 +30,7 @@ def read(nodes: Sequence[SiteNode], *, strict: bool = False) -> WatchSettings:
     """
     for node in nodes:
         if text := node.ask(f"cat {FILE}"):
-            try:
-                settings, mistakes = watching.parse(os.fsencode(text))
-            except errors.Failed as error:
-                settings, mistakes = WatchSettings(), [error]
+            settings, mistakes = watching.parse(os.fsencode(text))
             if strict and mistakes:
                 raise errors.Failed(f"on {node.name}: {mistakes[0]}")
             return settings
