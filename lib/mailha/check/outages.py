@@ -47,9 +47,10 @@ def explain(found: Situation, resource: Resource) -> Finding:
                    "Nobody gets mail.", remedy)
 
 
-def leave_standby(node: str) -> str:
+def leave_standby(found: Situation, node: str) -> str:
     """Return the command that lets a node run resources again."""
-    return f"crm_standby --node {shlex.quote(node)} --delete"
+    return f"mailha maintenance off {shlex.quote(node)}" if found.service \
+        else f"crm_standby --node {shlex.quote(node)} --delete"
 
 
 def _cause(found: Situation, needed: list[Resource], disabled: list[Resource]) -> tuple[str, str]:
@@ -68,7 +69,7 @@ def _cause(found: Situation, needed: list[Resource], disabled: list[Resource]) -
         return "there is no quorum", "see with 'corosync-quorumtool' which nodes are missing"
     if status.online and not usable:
         return (f"{listed(status.online)} {'is' if len(status.online) == 1 else 'are'} in standby",
-                leave_standby(status.online[0]))
+                leave_standby(found, status.online[0]))
     for name in (each.identifier for each in needed if not status.places.get(each.identifier)):
         barring = {failure.node: failure.reason for failure in status.failures
                    if failure.resource == name and failure.code not in DEGRADED
@@ -83,5 +84,5 @@ def _cause(found: Situation, needed: list[Resource], disabled: list[Resource]) -
     away = [node for node in status.nodes if node not in status.online]
     if away and any(each.agent == mirrors.AGENT for each in needed):
         return (f"DRBD's copy on {away[0]} may be newer than the one here",
-                f"switch {away[0]} on; if it is dead, see 'man mailha-drbd'")
+                f"switch {away[0]} on; if it is dead: mailha takeover")
     return "", "'crm_mon -1rf' shows what has failed, and 'crm_simulate -sL' what bars each node"

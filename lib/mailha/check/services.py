@@ -19,8 +19,6 @@ BOUNCES = "It has no mailboxes there, and returns all mail that reaches it."
 
 NO_TAKEOVER = "When the active node dies, nothing takes over."
 
-START_ALONE = "corosync-cmapctl -s quorum.cancel_wait_for_all u8 1"
-
 LONG_START = 60.0
 """Seconds after which a start is worth a warning. A shorter one is part of an ordinary move."""
 
@@ -47,8 +45,7 @@ def _nodes(found: Situation) -> Iterator[Finding]:
     if not found.status.quorate and found.votes.two_node and len(away) == 1:
         yield Finding("quorum", CRITICAL, f"{found.here} has started alone, and waits for "
                       f"{away[0]}", "It starts nothing before it has seen the other node once.",
-                      f"switch {away[0]} on; if it is dead, this lets Pacemaker fence it and start "
-                      f"the mail: {START_ALONE}", found.here)
+                      f"switch {away[0]} on; if it is dead: mailha takeover", found.here)
     elif not found.status.quorate:
         yield Finding("quorum", CRITICAL, "this part of the cluster has no quorum",
                       "It starts nothing, and stops what runs.",
@@ -59,7 +56,7 @@ def _nodes(found: Situation) -> Iterator[Finding]:
                           "switch it on; if it is on: systemctl start corosync pacemaker", name)
         elif name in found.status.standby:
             yield Finding("node-standby", WARNING, f"{name} is in standby", NO_TAKEOVER,
-                          outages.leave_standby(name))
+                          outages.leave_standby(found, name))
     services = [each.identifier for each in every(found.cib)
                 if not each.agent.startswith("stonith:")]
     for name, node in found.status.worn_out:
@@ -104,7 +101,7 @@ def _resources(found: Situation) -> Iterator[Finding]:
             yield Finding("not-running", CRITICAL,
                           f"'{name}' was on {places[0]}, which is lost and has not been fenced",
                           "Nobody gets mail. It starts elsewhere when that node is off for sure.",
-                          "see 'man mailha', A node and its BMC are both without power")
+                          "mailha takeover")
         elif name in managed and not places and name not in found.status.changing:
             yield outages.explain(found, resource)
         elif name in managed and places and found.status.starting.get(name, 0) >= LONG_START:

@@ -32,12 +32,15 @@ COMMANDS = {
     "guards": "let only the cluster start the units of a resource",
     "here": "end with 0 on the node with the mail, for cron jobs and backups",
     "mailboxes": "open the mailboxes of Cyrus that a power cut has closed",
+    "maintenance": "take a node out of service, and back",
     "prove": "simulate every failure of a Pacemaker cluster",
     "removal": "prepare this node for the removal of the package",
     "setup": "make a cluster of two machines with a mail server",
     "status": "show if mail flows, and if the other node can take over",
     "storage": "show if each path of Cyrus is on suitable storage",
+    "switchover": "move the mail to the other node",
     "sync": "copy the configuration to the other node: pair, compare, restore",
+    "takeover": "start the mail on a node that is alone",
     "watch": "probe the mail's path and send alerts; for systemd",
     "why": "say what happened in this cluster, and what caused it"}
 """The purpose of each subcommand, which is the module of its name in this package."""

@@ -10,11 +10,8 @@ from mailha import errors
 from mailha.cli.terminal import Terminal
 from mailha.flow.result import CRITICAL, OK, UNKNOWN, WARNING
 from mailha.node.machine import Machine
-from mailha.site import watching
-from mailha.status import gather, prometheus, report, text
-from mailha.status.gather import View
+from mailha.status import prometheus, remote, report, text
 from mailha.status.report import StatusReport
-from mailha.sync import ssh
 
 DESCRIPTION = """\
 Show where the mail is, whether it flows, and whether the other node can take
@@ -32,9 +29,6 @@ With --prometheus it is 0 whenever the metrics were printed.
 
 TROUBLE, MAIL_IS_DOWN = 3, 4
 EXIT_CODES = {OK: 0, WARNING: 1, CRITICAL: 1, UNKNOWN: TROUBLE}
-
-LOGIN, PROBE = 10.0, 180.0
-"""Seconds for the active node's answer, and for one after a new probe."""
 
 _COLOURS = {OK: "32", UNKNOWN: "36", WARNING: "1;33", CRITICAL: "1;31"}
 
@@ -63,7 +57,8 @@ def needs_root(options: argparse.Namespace) -> bool:
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> int:
     """Print the report and return the exit code. Raises errors.Failed if there is none."""
     try:
-        made = _report(machine, options)
+        made = remote.fetch(machine, probe=options.probe, hardware=options.hardware,
+                            here=options.here)
     except errors.MailhaError as error:
         if options.json:
             terminal.line(json.dumps({"format": report.FORMAT, "state": UNKNOWN,
@@ -75,39 +70,12 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
     if options.json:
         terminal.line(made.to_json())
     else:
-        for line in text.lines(made, lambda state, words: terminal.paint(_COLOURS[state], words),
-                               tests=options.all, reasons=options.all):
-            terminal.line(line)
+        show(terminal, made, everything=options.all)
     return MAIL_IS_DOWN if made.is_mail_down else EXIT_CODES[made.state]
 
 
-def _report(machine: Machine, options: argparse.Namespace) -> StatusReport:
-    settings, _ = watching.read(machine)
-    view = gather.look(machine)
-    made, unanswered = None, ""
-    if isinstance(view, View) and view.is_serving and options.probe:
-        gather.refresh(machine, view, settings, by_hand=True)
-        view = gather.look(machine)
-    elif isinstance(view, View) and view.active and view.active != view.situation.here \
-            and not options.here:
-        try:
-            made = _ask(machine, view.active, probe=options.probe)
-        except errors.MailhaError as error:
-            unanswered = f"the state on {view.active}: {error}"
-    if made is None:
-        made, _ = gather.report(machine, view, settings)
-        made.unknown += filter(None, [unanswered])
-    if options.hardware and isinstance(view, View):
-        gather.add_hardware(machine, view, made, settings)
-    return made
-
-
-def _ask(machine: Machine, node: str, *, probe: bool) -> StatusReport | None:
-    """Return the report of the active node; None if there is no way to log in there.
-
-    Raises errors.MailhaError.
-    """
-    for answer in ssh.ask(machine, node, ssh.PROBE if probe else ssh.STATUS,
-                          PROBE if probe else LOGIN, accept=(0, 1, TROUBLE, MAIL_IS_DOWN)):
-        return report.parse(answer)
-    return None
+def show(terminal: Terminal, made: StatusReport, *, everything: bool = False) -> None:
+    """Print the screen. everything: with each test, and each finding's reason."""
+    for line in text.lines(made, lambda state, words: terminal.paint(_COLOURS[state], words),
+                           tests=everything, reasons=everything):
+        terminal.line(line)

@@ -7,6 +7,9 @@ move        the site moves into that cluster: one transaction, in a systemd unit
 extend      a running pair takes in new services and data, or converts to the whole site
 undo        the way back from all that comes before the move
 afterwards  what the administrator does next
+roles       a switchover, and the maintenance of a node
+takeover    a node that is alone starts the mail
+unit        runs the steps of a task as a systemd unit
 watch       one run of the timer: the probe, alerts, metrics
 
 The questions are in mailha.cli, in the modules whose names begin with setup.

@@ -13,6 +13,7 @@ configuration       /etc and /usr/local are copied to the standby; settings that
 units               guards, and the stop and start of the single server
 rehearsal           the site runs from the copy with clients locked out
 cluster             the cluster's configuration is patched, after a simulation
+roles, takeover     the mail moves; a node leaves the service; a node goes on alone
 adoption            a running pair takes in services and directories
 postfix             Postfix joins a running cluster
 alerts              the address for alerts, and their test

@@ -197,11 +197,22 @@ class GuardProducts(Step):
             self.node.run(f"mailha guards on {resource}")
 
 
-class Switchover(Step):
-    """Move the mail to the other node, and leave no constraint behind.
+def move(node: SiteNode, resource: str, target: str) -> None:
+    """Move a resource, wait for Pacemaker, and leave no constraint behind. Raises errors.Failed.
 
     It is a preference with a lifetime and no ban, so the mail comes back if it cannot start there.
     """
+    command = f"crm_resource --quiet --resource {resource}"
+    try:
+        node.run(f"{command} --move --node {target} --lifetime PT30M")
+        settle(node)
+    finally:
+        node.run(f"{command} --clear")
+    settle(node)
+
+
+class Switchover(Step):
+    """Move the whole site to a node, for setup."""
 
     title = "take over the mail, as a test; clients are disconnected for a moment"
     interruptible = False
@@ -219,13 +230,7 @@ class Switchover(Step):
         if behind := self._site.mirror and drbd.behind(self.node):
             raise errors.Failed(f"the mirrored disk is not up to date ({behind})",
                                 remedy="call 'mailha setup' again when it is")
-        resource = f"crm_resource --quiet --resource {self._site.server[-1].name}"
-        try:
-            self.node.run(f"{resource} --move --node {self.node.name} --lifetime PT30M")
-            settle(self.node)
-        finally:
-            self.node.run(f"{resource} --clear")
-        settle(self.node)
+        move(self.node, self._site.server[-1].name, self.node.name)
         if not self.done():
             raise errors.Failed(f"the site does not start on {self.node.name}",
                                 remedy="'mailha check' says where it runs, and 'mailha why' why")

@@ -33,7 +33,10 @@ STATUS, PROBE = "mailha status --json --here", "mailha status --json --here --pr
 ALERT = "mailha alert test --for-peer"
 """And to send a test alert, for `mailha alert test` there."""
 
-QUESTIONS = (FACTS, VISIT, RECORD, STATUS, PROBE, ALERT)
+PUSH = "mailha sync push"
+"""And to send its configuration now, before a switchover that is called on the standby."""
+
+QUESTIONS = (PUSH, FACTS, VISIT, RECORD, STATUS, PROBE, ALERT)
 """All commands that the key of config-sync may run."""
 
 PROGRAM = "/usr/bin/ssh"

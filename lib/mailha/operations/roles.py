@@ -1,0 +1,112 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A switchover, and the maintenance of a node: their steps, and what they refuse."""
+
+from __future__ import annotations
+
+from typing import Collection
+
+from mailha import errors
+from mailha.check import examine
+from mailha.check.finding import CRITICAL, Finding
+from mailha.cluster.cib import every
+from mailha.node.machine import Machine
+from mailha.site import watching
+from mailha.site.model import SYNC
+from mailha.status import gather
+from mailha.status.gather import View
+from mailha.status.topics import FENCING, Topics
+from mailha.steps.roles import CONFIG_SYNC, FinishSync, MoveMail, SetService, under_way
+from mailha.steps.step import Step
+
+
+def look(machine: Machine) -> View:
+    """Return the view of this node. Raises errors.Failed without a cluster."""
+    view = gather.look(machine)
+    if isinstance(view, Finding):
+        raise errors.Failed(view.found, remedy=view.remedy)
+    return view
+
+
+def node_named(view: View, name: str) -> str:
+    """Return the name that the cluster has for a node. Raises errors.Failed."""
+    nodes = view.situation.status.nodes
+    for node in nodes:
+        if name.lower() in (node.lower(), node.lower().partition(".")[0]):
+            return node
+    raise errors.Failed(f"this cluster has no node '{name}'",
+                        remedy=f"name one of {errors.listed(nodes)}")
+
+
+def other_than(view: View, node: str) -> str:
+    """Return the other node of a pair. Raises errors.Failed in any other cluster."""
+    others = [name for name in view.situation.status.nodes if name != node]
+    if len(others) != 1:
+        raise errors.Failed(f"this cluster has {len(others) + 1} nodes, and is no pair",
+                            remedy="'mailha switchover NODE' names the target; use crm or pcs for "
+                                   "the rest")
+    return others[0]
+
+
+def require_active(view: View) -> str:
+    """Return the node with the mail. Raises errors.Failed while it runs nowhere."""
+    if view.active is None:
+        raise errors.Failed(f"{view.service.title} runs on no node",
+                            remedy="'mailha status' says why")
+    return view.active
+
+
+def usual_target(view: View) -> str:
+    """Return the standby, or the target of a switchover that was interrupted."""
+    return under_way(view.situation.cib, view.service) or other_than(view, require_active(view))
+
+
+def switchover(machine: Machine, view: View, target: str, ignored: Collection[str]) -> list[Step]:
+    """Return the steps that move the mail to a node."""
+    has_sync = any(resource.agent == SYNC and view.active in view.situation.status.places.get(
+        resource.identifier, ()) for resource in every(view.situation.cib))
+    sync = [FinishSync(machine, view.active or "", view.situation.here)] \
+        if has_sync and view.active != target and CONFIG_SYNC not in ignored else []
+    return [*sync, MoveMail(machine, view.service, target)]
+
+
+def maintenance_on(machine: Machine, view: View, node: str, ignored: Collection[str]) -> list[Step]:
+    """Return the steps that take a node out of service.
+
+    The mail leaves by a switchover first: from a node in standby it would have no way back.
+    """
+    leaving = switchover(machine, view, other_than(view, node), ignored) \
+        if view.active == node else []
+    return [*leaving, SetService(machine, node, in_service=False)]
+
+
+def require_ready(machine: Machine, view: View, target: str, ignored: Collection[str]) -> None:
+    """Raise errors.Failed unless a node is to be trusted with the mail.
+
+    For the node that has the mail already, only DRBD and config-sync count: the standby that
+    leaves must not keep an old copy.
+    """
+    status = view.situation.status
+    if target not in status.online or target in status.standby:
+        raise errors.Failed(
+            f"{target} is {'out of service' if target in status.online else 'not online'}, so the "
+            "mail would have no node", remedy=f"mailha maintenance off {target}"
+            if target in status.online else f"switch {target} on first")
+    topics = Topics.of(view.situation.cib, False)
+    ignored = {*ignored, *watching.read(machine)[0].ignored}
+    for finding in sorted(examine.examine(machine, [], login=True).findings, key=topics.order):
+        name = CONFIG_SYNC if topics.agents.get(finding.resource) == SYNC else finding.check
+        counts = name in (CONFIG_SYNC, "mirror-behind") or target != view.active and (
+            _endangers(topics, finding))
+        if counts and name not in ignored:
+            override = "" if topics.blocks_takeover(finding) else f" (or --ignore {name})"
+            raise errors.Failed(f"nothing was changed: {finding.found}", remedy=(
+                finding.node and f"on {finding.node}: ") + finding.remedy + override)
+
+
+def _endangers(topics: Topics, finding: Finding) -> bool:
+    """Return whether a finding speaks against a switchover, which needs no fencing."""
+    if topics.topic(finding) == FENCING or finding.check in ("two-node", "node-offline",
+                                                             "node-standby"):
+        return finding.check == "fencing" and finding.level == CRITICAL
+    return topics.blocks_takeover(finding) or topics.endangers_takeover(finding) \
+        or finding.check in ("disk-mounted", "disk-errors", "active-twice", "address-twice")

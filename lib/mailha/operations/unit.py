@@ -1,0 +1,84 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A task runs as a transient systemd unit, so that it survives the end of its terminal.
+
+A switchover ends every shell whose directory is on the mail's disk, and every SSH connection to
+the floating address. The command only starts the unit and shows its output.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Callable, Sequence
+
+from mailha import errors
+from mailha.node import documents
+from mailha.node.machine import Machine
+from mailha.steps import runner
+from mailha.steps.runner import Say
+from mailha.steps.step import Step
+
+UNIT = "mailha-task.service"
+
+DIRECTORY = "/run/mailha/task"
+LOG, RECORD = f"{DIRECTORY}/log", f"{DIRECTORY}/record.json"
+
+IN_UNIT = "--in-unit"
+"""The option with which the unit calls the command."""
+
+TIMEOUT, POLL = 30.0, 0.5
+
+
+@dataclass
+class TaskRecord:
+    """The last task of this boot. arguments: of `mailha`. error: why it has failed."""
+
+    arguments: list[str]
+    is_done: bool = False
+    error: str = ""
+
+
+def running(machine: Machine) -> list[str]:
+    """Return the arguments of the task that is under way on this node; none without one."""
+    state = machine.children.run(["systemctl", "is-active", UNIT], timeout=TIMEOUT,
+                                 accept=range(256)).stdout.strip()
+    record = documents.read(machine, RECORD, TaskRecord)
+    return record.arguments if record and state in (b"active", b"activating") else []
+
+
+def start(machine: Machine, arguments: Sequence[str]) -> None:
+    """Start the unit. Raises errors.Failed, also if one runs already."""
+    documents.write(machine, RECORD, TaskRecord(list(arguments)))
+    machine.files.write_atomic(LOG, b"", 0o600)
+    machine.children.run(
+        ["systemd-run", "--quiet", "--collect", f"--unit={UNIT}", "--working-directory=/",
+         f"--description=mailha {arguments[0]}", f"--property=StandardOutput=append:{LOG}",
+         f"--property=StandardError=append:{LOG}", "/usr/sbin/mailha", arguments[0], IN_UNIT,
+         *arguments[1:]], timeout=TIMEOUT)
+
+
+def work(machine: Machine, steps: Callable[[], Sequence[Step]], say: Say) -> None:
+    """Apply the steps, as the unit, and record the result."""
+    record = documents.read(machine, RECORD, TaskRecord) or TaskRecord([])
+    try:
+        runner.run(steps(), say)
+        record.is_done = True
+    except errors.MailhaError as error:
+        record.error = str(error)
+    documents.write(machine, RECORD, record)
+
+
+def follow(machine: Machine, show: Say) -> None:
+    """Show the unit's output until it has ended. Raises errors.Failed if the task has failed."""
+    shown = 0
+    while True:
+        is_running = bool(running(machine))
+        lines = machine.files.read(LOG, 64 << 20).decode("utf-8", "replace").split("\n")[:-1]
+        for line in lines[shown:]:
+            show(line)
+        shown = len(lines)
+        if not is_running:
+            break
+        machine.clock.sleep(POLL)
+    record = documents.read(machine, RECORD, TaskRecord) or TaskRecord([])
+    if not record.is_done:
+        raise errors.Failed(record.error or "the task was interrupted; call it again to go on")

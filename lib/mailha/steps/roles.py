@@ -1,0 +1,128 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Which node has the mail, and which may have it. These steps need only Pacemaker on this node."""
+
+from __future__ import annotations
+
+import shlex
+
+from mailha import errors
+from mailha.cluster import cib, pacemaker
+from mailha.cluster.pacemaker import DEGRADED, Status
+from mailha.node.machine import Machine
+from mailha.site.model import ADDRESS, is_mta
+from mailha.site.node import local
+from mailha.site.service import MailService
+from mailha.steps import cluster
+from mailha.steps.step import Step
+from mailha.sync import ssh
+
+QUESTION = 30.0
+PUSH = 120.0
+"""Seconds for an answer of Pacemaker, and for config-sync to compare the nodes."""
+
+CONFIG_SYNC = "config-sync"
+"""The name by which --ignore lets a task begin although the configuration differs."""
+
+
+class ClusterStep(Step):
+    """A step that gives orders to Pacemaker on this node."""
+
+    def __init__(self, machine: Machine) -> None:
+        super().__init__(local(machine))
+        self._machine = machine
+
+    def _status(self) -> Status:
+        return pacemaker.status(self._machine, QUESTION)
+
+
+class FinishSync(ClusterStep):
+    """Let config-sync on the active node send all that the standby lacks."""
+
+    title = "let config-sync compare the configuration of the nodes"
+
+    def __init__(self, machine: Machine, active: str, here: str) -> None:
+        super().__init__(machine)
+        self._active = "" if active == here else active
+
+    def done(self) -> bool:
+        """Return False: only a comparison shows it."""
+        return False
+
+    def apply(self) -> None:
+        """Compare and send. Raises errors.Failed if the standby still lacks something."""
+        try:
+            if self._active:
+                next(ssh.ask(self._machine, self._active, ssh.PUSH, PUSH), None)
+            else:
+                self.node.run(ssh.PUSH, timeout=PUSH)
+        except errors.Failed as error:
+            raise errors.Failed(f"config-sync is behind, so nothing was changed: {error}",
+                                remedy=f"--ignore {CONFIG_SYNC} goes on without it") from None
+
+
+class MoveMail(ClusterStep):
+    """Move the mail to a node. If it cannot start there, Pacemaker brings it back."""
+
+    def __init__(self, machine: Machine, service: MailService, target: str) -> None:
+        super().__init__(machine)
+        self.title = f"move the mail to {target}"
+        self._service = service
+        self._target = target
+
+    def done(self) -> bool:
+        """Return whether the mail runs there, and no constraint of the move is left."""
+        return self._service.node(self._status()) == self._target \
+            and not under_way(cib.read(self._machine, QUESTION), self._service)
+
+    def apply(self) -> None:
+        """Move it, and wait. Raises errors.Failed with the cause if it does not run there."""
+        service = self._service
+        if service.node(self._status()) == self._target:        # crm_resource would refuse that
+            self.node.run(f"crm_resource --quiet --resource {service.server} --clear")
+            cluster.settle(self.node)
+        else:
+            cluster.move(self.node, service.server, self._target)
+        status = self._status()
+        needed = [member.identifier for member in service.members if not member.is_stopped and (
+            member.identifier == service.server or member.agent == ADDRESS or is_mta(member))]
+        if all(self._target in status.places.get(name, ()) for name in needed):
+            return
+        cause = next((f"'{failure.resource}' has failed there: {failure.reason or failure.action}"
+                      for failure in status.failures
+                      if failure.node == self._target and failure.code not in DEGRADED),
+                     "Pacemaker does not place it there; 'crm_simulate -sL' shows the scores")
+        node = service.node(status)
+        raise errors.Failed(
+            f"the mail does not start on {self._target}: {cause}",
+            remedy=f"it runs on {node} again" if node and node != self._target
+            else "'mailha status' says what to do")
+
+
+def under_way(configuration: cib.Cib, service: MailService) -> str:
+    """Return the target of a switchover that has not removed its constraint yet, else ""."""
+    constraint = configuration.by_id(f"cli-prefer-{service.server}")
+    if constraint is None or constraint.find(".//date_expression") is None:
+        return ""
+    return next((test.get("value", "") for test in constraint.iter("expression")), "")
+
+
+class SetService(ClusterStep):
+    """Take a node out of service, or back into it. That is Pacemaker's standby."""
+
+    def __init__(self, machine: Machine, name: str, *, in_service: bool) -> None:
+        super().__init__(machine)
+        self.title = f"let {name} run resources again" if in_service \
+            else f"stop all resources on {name}, and start none there"
+        self._name = name
+        self._in_service = in_service
+
+    def done(self) -> bool:
+        """Return whether Pacemaker shows the node so."""
+        return (self._name not in self._status().standby) == self._in_service
+
+    def apply(self) -> None:
+        """Set or delete the attribute, and wait for Pacemaker."""
+        command = f"crm_attribute --quiet --node {shlex.quote(self._name)} --name standby"
+        self.node.run(f"{command} --delete; {command} --lifetime reboot --delete || :"
+                      if self._in_service else f"{command} --update on")
+        cluster.settle(self.node)
