@@ -29,6 +29,13 @@ def ask(lab, node, script):
         return ""
 
 
+def task(lab, node, *arguments, answer=""):
+    """Call `mailha` on a node with what the administrator types; return the call."""
+    done = lab.execute(node, ["mailha", *arguments], input=answer, timeout=PATIENCE, check=False)
+    print(f"{node}# mailha", *arguments, f"\n{done.stdout}{done.stderr}")
+    return done
+
+
 def active(lab):
     """Return the active node, "" if there is none."""
     return next((node for node in lab.plan.nodes if ask(lab, node, "mailha here && echo yes")), "")

@@ -28,6 +28,15 @@ def test_standby_moves_everything_and_nothing_moves_back_by_itself(
 
 
 @pytest.mark.matrix
+def test_a_switchover_works_in_a_cluster_that_was_made_by_hand(cluster: ServingCluster) -> None:
+    after = cluster.other(cluster.active)
+    cluster.play("maintenance.move", on=after, switchover="switchover --yes")
+    assert cluster.active == after
+    cluster.mail_is_accepted()
+    assert cluster.happenings("failed", "found", "fenced") == []
+
+
+@pytest.mark.matrix
 def test_a_move_waited_for_the_gateway_when_a_client_was_connected(cluster: ServingCluster) -> None:
     """The gateway cuts its clients off at once, and would then wait 10 s for nothing."""
     node = cluster.active

@@ -15,7 +15,7 @@ from failover import mailboxes
 from failover.mail import Postman, Smtp
 from kernels import Kernels
 from mailserver.recipe import DOVECOT
-from mirrored import PATIENCE, Traffic, active, ask, hurry, other, wait_for_both_copies
+from mirrored import PATIENCE, Traffic, active, ask, hurry, other, task, wait_for_both_copies
 from waiting import wait_for
 from whole_sites import check, sh, words
 
@@ -132,3 +132,51 @@ drbdadm secondary mail; drbdadm connect mail""")
     runbooks.play(lab, node, "reconnect", MANUAL)
     assert wait_for_both_copies(lab) == node
     assert sh(lab, standby, "cat /var/backups/split-brain/only-here") == "kept"
+
+
+def test_a_switchover_waits_for_the_second_copy(lab, traffic):
+    node = active(lab)
+    standby = other(lab, node)
+    sh(lab, standby, "drbdadm disconnect mail")
+    for command in (["switchover"], ["maintenance", "on", standby]):
+        assert "no second copy" in task(lab, node, *command, "--yes").stderr
+    sh(lab, standby, "drbdadm connect mail")
+    wait_for_both_copies(lab)
+    done = task(lab, node, "switchover", "--yes")
+    assert done.returncode == 0 and active(lab) == standby
+    assert "DRBD: both copies are up to date" in done.stdout
+
+
+def boot_alone(lab, node):
+    lab.poweron(node)
+    shows(lab, node, "mailha status", "has started alone")
+
+
+def test_a_takeover_with_the_proven_copy_needs_no_option(lab, traffic):
+    node = active(lab)
+    standby = other(lab, node)
+    lab.shutdown(standby, timeout=PATIENCE)
+    traffic.flows("on one copy")
+    shows(lab, node, "cibadmin --query --scope constraints", "drbd-newest")
+    lab.shutdown(node, timeout=PATIENCE)
+    boot_alone(lab, standby)
+    assert "--accept-data-loss" in task(lab, standby, "takeover", "--yes").stderr
+    lab.poweroff(standby)
+    boot_alone(lab, node)
+    assert task(lab, node, "takeover", "--yes").returncode == 0
+    traffic.flows("after the takeover")
+    lab.poweron(standby)
+    assert wait_for_both_copies(lab) == node
+
+
+def test_a_takeover_after_a_blackout_needs_accept_data_loss(lab, traffic):
+    node = active(lab)
+    standby = other(lab, node)
+    traffic.flows("before the blackout")
+    for name in (node, standby):
+        lab.poweroff(name)
+    boot_alone(lab, standby)
+    refused = task(lab, standby, "takeover", "--yes")
+    assert refused.returncode == 1 and "nothing proves" in refused.stderr and not active(lab)
+    assert task(lab, standby, "takeover", "--yes", "--accept-data-loss").returncode == 0
+    traffic.flows("after the takeover")

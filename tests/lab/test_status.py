@@ -231,6 +231,4 @@ def test_a_node_that_boots_alone_says_so(lab, outside):
     outside.messages.clear()
     lab.poweron("alice")
     assert "alice has started alone, and waits for bob" in alert(lab, outside)
-    said = report(lab)
-    sh(lab, "alice", said["findings"][0]["remedy"].rpartition(": ")[2])
-    wait_for_site(lab, "alice")
+    assert "mailha takeover" in status(lab).stdout

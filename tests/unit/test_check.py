@@ -441,7 +441,7 @@ STOPPED = meta("target-role", "Stopped")
 
 @pytest.mark.parametrize("shown, how, level, words, remedy", [
     ("all-in-standby", {}, "critical", "no node: alice and bob are in standby",
-     "crm_standby --node alice --delete"),
+     "mailha maintenance off alice"),
     ("all-in-standby", {"options": properties(stop_all_resources="true")}, "critical",
      "stop-all-resources is on", "crm_attribute --name stop-all-resources --delete"),
     ("all-in-standby", {"resources": MAIL.replace(GUARD, STOPPED + GUARD)}, "note",
@@ -560,4 +560,4 @@ def test_a_name_stays_one_word_in_a_command_for_pasting():
     where.status.standby.append("a;touch x")
     answer = found(where)
     assert shlex.split(answer["masked"].remedy) == ["systemctl", "unmask", unit]
-    assert shlex.split(answer["node-standby"].remedy)[2:] == ["a;touch x", "--delete"]
+    assert shlex.split(answer["node-standby"].remedy)[2:] == ["off", "a;touch x"]

@@ -288,7 +288,7 @@ def test_only_one_node_reports_mail_that_runs_nowhere(pair, name, count):
 def test_a_node_that_has_booted_alone_says_so(pair):
     pair.show(bob='online="false"', active="", quorum="false")
     assert pair.minutes(3) == ["mail is down: alice has started alone, and waits for bob"]
-    assert "quorum.cancel_wait_for_all" in pair.status().out
+    assert "mailha takeover" in pair.status().out
 
 
 def test_a_standby_that_is_just_joining_reported_that_mail_was_down(pair):
