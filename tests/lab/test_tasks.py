@@ -71,9 +71,9 @@ def test_a_dry_run_and_a_no_change_nothing(lab):
 
 def test_a_switchover_goes_on_when_its_terminal_is_gone(lab):
     node = active(lab)
-    sh(lab, node, "cd /var/vmail; mailha switchover --yes >/run/said 2>&1 & "
-       "until grep -q \": move the mail to [a-z]*$\" <(grep -v open /run/said); do sleep 0.1; done;"
-       "kill -9 $!")
+    sh(lab, node, "mailha switchover --yes >/run/said 2>&1 & echo $! >/run/pid")
+    wait_for("the move", lambda: succeeds(lab, node, "grep -c '^[a-z]*: move' /run/said"))
+    sh(lab, node, "kill -9 $(cat /run/pid)")
     assert "under way" in task(lab, node, "maintenance", "on", "--yes").stderr
     done = task(lab, node, "switchover", "--yes")
     assert done.returncode == 0 and "is under way" in done.stdout
