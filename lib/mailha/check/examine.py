@@ -9,8 +9,8 @@ from dataclasses import dataclass, field, replace
 
 import mailha
 from mailha import errors
-from mailha.check import (addresses, cluster, disks, faults, fencing, flow, mailboxes, nodes,
-                          power, reboot, services, space)
+from mailha.check import (addresses, cluster, disks, fencing, flow, mailboxes, nodes, power,
+                          reboot, services, space)
 from mailha.check.cluster import Situation
 from mailha.check.finding import CRITICAL, LEVELS, Finding
 from mailha.check.node import Facts, collect, collect_quickly, content_of, parse
@@ -33,9 +33,6 @@ LOGIN = 15.0
 NAGIOS = 5.0
 """Seconds for the fencing devices where Nagios waits, which often gives up after ten."""
 
-FAULTS = 20.0
-"""Seconds for the faults, at most. A pair with one mail server takes two."""
-
 
 @dataclass
 class SafetyReport:
@@ -43,6 +40,7 @@ class SafetyReport:
 
     unknown: what could not be found out. has_mail: whether the cluster has a mail server. probe,
     probe_state: the verdict of the last probe of the mail's path; "" and unknown without one.
+    situation: what the rules have looked at, None without a cluster.
     """
 
     node: str
@@ -52,6 +50,7 @@ class SafetyReport:
     has_mail: bool = False
     probe: str = ""
     probe_state: str = UNKNOWN
+    situation: Situation | None = None
 
     @property
     def safe(self) -> bool:
@@ -69,13 +68,11 @@ def own_facts(machine: Machine) -> Facts:
     return collect(machine, cib, name, mailha.__version__)
 
 
-def examine(machine: Machine, given: list[Facts], *, login: bool, play: bool = False
-            ) -> SafetyReport:
+def examine(machine: Machine, given: list[Facts], *, login: bool) -> SafetyReport:
     """Return all findings about the cluster of this node.
 
     given: what other nodes have said, carried here by somebody. login: whether the others are asked
-    by SSH. play: whether single faults are played. Raises errors.Failed if Pacemaker runs and does
-    not answer.
+    by SSH. Raises errors.Failed if Pacemaker runs and does not answer.
     """
     question = QUESTION if login else HURRY
     try:
@@ -95,9 +92,6 @@ def examine(machine: Machine, given: list[Facts], *, login: bool, play: bool = F
     found.strangers = strangers.result()
     found.power = readings.result()
     _judge(found, moments, report)
-    if play:
-        report.findings += faults.examine(machine, found, {each.check for each in report.findings},
-                                          FAULTS)
     report.findings.sort(key=lambda each: LEVELS.index(each.level))
     return report
 
@@ -176,6 +170,7 @@ def _ask_others(machine: Machine, found: Situation, report: SafetyReport) -> dic
 
 def _judge(found: Situation, moments: dict[str, float], report: SafetyReport) -> None:
     """Apply all rules, and complete the report."""
+    report.situation = found
     report.compared = [node for node in found.facts if node != found.here]
     report.unknown = [*found.facts[found.here].unknown, *report.unknown,
                       *(f"on {node}: {reason}" for node in report.compared

@@ -9,7 +9,7 @@ from dataclasses import asdict
 from typing import Sequence
 
 from mailha import errors
-from mailha.check import examine, node
+from mailha.check import examine, faults, node
 from mailha.check.examine import SafetyReport
 from mailha.check.finding import CRITICAL, LEVELS, NOTE, WARNING, Finding
 from mailha.check.node import Facts
@@ -42,6 +42,9 @@ FORMAT = 1
 
 TROUBLE = 3
 """The exit code where there is no answer, for Nagios, too: UNKNOWN."""
+
+FAULTS = 20.0
+"""Seconds for the simulation of faults, at most. A pair with one mail server takes two."""
 
 LARGEST_FACTS = 64 << 20
 """Bytes in the output of --facts, which has some lines for each user of the system."""
@@ -77,8 +80,11 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
         return 0
     given = [_read(path) for path in options.given]
     try:
-        report = examine.examine(machine, given, login=not options.nagios,
-                                 play=not options.nagios)
+        report = examine.examine(machine, given, login=not options.nagios)
+        if report.situation and not options.nagios:
+            report.findings += faults.examine(
+                machine, report.situation, {finding.check for finding in report.findings}, FAULTS)
+            report.findings.sort(key=lambda finding: LEVELS.index(finding.level))
     except errors.MailhaError as error:
         if options.json:
             terminal.line(json.dumps({"format": FORMAT, "safe": None, "error": str(error)}))

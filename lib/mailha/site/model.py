@@ -24,7 +24,7 @@ from mailha.site.node import CommandFailed, SiteNode
 
 ADDRESS, SYNC, PING = "ocf:heartbeat:IPaddr2", "ocf:mailha:config-sync", "ocf:pacemaker:ping"
 STORAGE = "ocf:mailha:cyrus-storage"
-ALERT = "mailha_alert"
+ALERT, ALERT_PROGRAM = "mailha_alert", "/usr/sbin/mailha-alert"
 
 _OF_THE_FENCER = ("pcmk_host_list", "pcmk_host_map", "pcmk_delay_base", "race_delay")
 

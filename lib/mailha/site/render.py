@@ -17,7 +17,7 @@ from mailha.product import Primitive, Volume, operations
 from mailha.services.contents import JOBS, MOUNTS_AGENT, SERVICES, SERVICES_AGENT, Contents
 from mailha.site import mounts_agent, services_agent
 from mailha.site.devices import FencingDevice
-from mailha.site.model import ADDRESS, ALERT, PING, SYNC, Site
+from mailha.site.model import ADDRESS, ALERT, ALERT_PROGRAM, PING, SYNC, Site
 
 try:
     from lxml import etree
@@ -25,7 +25,6 @@ except ImportError:     # only setup needs it, and says so in Patch()
     etree = None
 
 SCHEMAS = "/usr/share/pacemaker"
-ALERT_PROGRAM = "/usr/sbin/mailha-alert"
 
 PROPERTIES = {"stonith-enabled": "true", "stonith-timeout": "120s"}
 PACEMAKER_WAITS = {"priority-fencing-delay": "8s"}

@@ -21,7 +21,7 @@ from mailha.flow.result import (CRITICAL, MESSAGE, OK, STATES, UNKNOWN, WARNING,
                                 duration)
 from mailha.node.space import Space
 from mailha.site.history import Failover
-from mailha.site.render import ALERT_PROGRAM
+from mailha.site.model import ALERT_PROGRAM
 from mailha.site.service import MailService
 from mailha.site.watching import WatchSettings
 from mailha.status.comparison import Comparison

@@ -10,9 +10,9 @@ from xml.etree.ElementTree import Element
 from mailha import errors
 from mailha.alerts import events as alert
 from mailha.site import model, render
-from mailha.site.model import Pair, Site
+from mailha.site.model import ALERT_PROGRAM, Pair, Site
 from mailha.site.node import SiteNode
-from mailha.site.render import ALERT_PROGRAM, Patch
+from mailha.site.render import Patch
 from mailha.steps import cluster
 from mailha.steps.step import Step
 
