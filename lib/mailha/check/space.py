@@ -26,7 +26,7 @@ OWN_ENOUGH = 2 << 30
 
 def describe(space: Space) -> str:
     """Return how full a file system is."""
-    if space.lacks_inodes:
+    if space.lacks_inodes and space.percent >= NEAR:
         return f"{space.path} has used {space.percent} % of its inodes, {space.free_inodes} left"
     return f"{space.path} is {space.percent} % full, {size(space.free)} left"
 
