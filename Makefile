@@ -21,6 +21,7 @@ UNITDIR = $(PREFIX)/lib/systemd/system
 DOCDIR = $(PREFIX)/share/doc/mailha
 MANDIR = $(PREFIX)/share/man
 COCKPITDIR = $(PREFIX)/share/cockpit/mailha
+COMPLETIONDIR = $(PREFIX)/share/bash-completion/completions
 PYTHON = /usr/bin/python3
 # A monitor without compiled modules takes twice the time; Debian's packages compile on the node. The
 # modules carry the path at which they will lie (-d), which tracebacks show and debuggers look for.
@@ -53,6 +54,7 @@ install:
 	$(INSTALL) -m 0755 $(addprefix agents/,$(agents)) $(DESTDIR)$(AGENTDIR)
 	$(INSTALL) -m 0755 $(programs) $(DESTDIR)$(SBINDIR)
 	for unit in $(units); do $(INSTALL) -m 0644 $$unit $(DESTDIR)$(UNITDIR) || exit 1; done
+	$(INSTALL) -D -m 0644 completions/mailha $(DESTDIR)$(COMPLETIONDIR)/mailha
 	for module in $(modules); do \
 	    $(INSTALL) -D -m 0644 lib/$$module $(DESTDIR)$(OCF)/lib/$$module || exit 1; done
 	for document in $(documents); do \
@@ -103,6 +105,7 @@ uninstall:
 	rm -rf $(DESTDIR)$(AGENTDIR) $(DESTDIR)$(LIBDIR) $(DESTDIR)$(DOCDIR)
 	rm -f $(addprefix $(DESTDIR)$(SBINDIR)/,$(notdir $(programs)))
 	rm -f $(addprefix $(DESTDIR)$(UNITDIR)/,$(notdir $(units)))
+	rm -f $(DESTDIR)$(COMPLETIONDIR)/mailha
 	rm -f $(DESTDIR)$(MANDIR)/man7/mailha-*.7 $(DESTDIR)$(MANDIR)/man7/ocf_mailha_*.7
 	rm -f $(addprefix $(DESTDIR)$(MANDIR)/man8/,$(pages))
 

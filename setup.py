@@ -27,6 +27,7 @@ setup(
     # Executables and agents look for the library there, also where a link leads to them.
     data_files=[("lib/ocf/resource.d/mailha", glob("agents/*")),
                 ("lib/systemd/system", glob("units/*")),
+                *tree("completions/*", "share/bash-completion"),
                 *tree("lib/mailha/**/*.py", "lib/ocf"),
                 *tree("examples/**", "share/doc/mailha"), *tree("docs/**", "share/doc/mailha"),
                 ("share/doc/mailha", glob("*.md")),

@@ -104,6 +104,9 @@ fi
 %{_sbindir}/mailha
 %{_sbindir}/mailha-alert
 %{_sbindir}/mailha-drbd
+%dir %{_datadir}/bash-completion
+%dir %{_datadir}/bash-completion/completions
+%{_datadir}/bash-completion/completions/mailha
 %{_mandir}/man7/mailha*.7*
 %{_mandir}/man7/ocf_mailha_*.7*
 %{_mandir}/man8/fence_*.8*

@@ -33,7 +33,7 @@ CHECKOUT = Path(__file__).resolve().parents[2]
 
 SOURCES = ("Makefile", "LICENSE", "README.md", "CHANGELOG.md", "CONTRIBUTING.md", "setup.cfg",
            "agents", "bin", "fence", "lib/mailha", "units", "examples", "debian", "rpm", "man",
-           "standalone", "docs", "cockpit")
+           "standalone", "docs", "cockpit", "completions")
 """What a package is made of; not the laboratory, the benches and the tests."""
 
 TOOLS = layer.Recipe("package", ("debhelper", "dh-python", "dpkg-dev", "make"))

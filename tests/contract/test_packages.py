@@ -78,6 +78,7 @@ def wanted() -> Dict[str, int]:
                       for path in (CHECKOUT / folder).iterdir() if path.is_file()})
     for path in (CHECKOUT / "lib/mailha").rglob("*.py"):
         found[f"{LIBRARY}/{path.relative_to(CHECKOUT / 'lib/mailha')}"] = 0o644
+    found["/usr/share/bash-completion/completions/mailha"] = 0o644
     units = CHECKOUT / "units"
     for path in (*units.glob("*.service"), *units.glob("*.timer")):
         found[f"/usr/lib/systemd/system/{path.name}"] = 0o644

@@ -20,7 +20,7 @@ from hypothesis import strategies as st
 
 import mailha
 from mailha.cli import accept_version
-from mailha.cli.main import COMMANDS, parser, perform
+from mailha.cli.main import COMMANDS, GROUPS, parser, perform
 from mailha.cli.terminal import Terminal
 
 CHECKOUT = Path(__file__).resolve().parents[2]
@@ -91,6 +91,15 @@ def test_help_says_what_the_option_says(words: List[str],
     assert (said.code, said.err) == (0, "")
     assert call(node(), *words, "--help").code == 0
     assert said.out == capsys.readouterr().out
+
+
+def test_help_lists_each_command_once_under_its_group_within_80_columns() -> None:
+    said = call(node(), "help").out
+    listed = {title: re.findall(r"^  (\S+)  ", body, re.MULTILINE)
+              for title, body in re.findall(r"^(\w.*):\n((?:  .*\n)+)", said, re.MULTILINE)}
+    assert list(listed)[:-1] == list(GROUPS) and listed["every day"][0] == "status"
+    assert sorted(name for title in GROUPS for name in listed[title]) == COMMANDS
+    assert widest(said) < 80
 
 
 @pytest.mark.parametrize("name", ["guards", "sync"])

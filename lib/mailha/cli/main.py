@@ -23,35 +23,46 @@ from mailha.cli import terminal
 from mailha.cli.terminal import Negative, Terminal
 from mailha.node.machine import Machine
 
-COMMANDS = {
-    "accept-version": "allow a new release to upgrade the data",
-    "alert": "send a test alert from both nodes",
-    "boot-delay": "keep Corosync from starting too soon after a boot; for systemd",
-    "check": "say if this cluster is safe now, and how to repair it",
-    "drill": "test a failover: cut the power of the node with the mail",
-    "guards": "let only the cluster start the units of a resource",
-    "here": "end with 0 on the node with the mail, for cron jobs and backups",
-    "mailboxes": "open the mailboxes of Cyrus that a power cut has closed",
-    "maintenance": "take a node out of service, and back",
-    "prove": "simulate every failure of a Pacemaker cluster",
-    "removal": "prepare this node for the removal of the package",
-    "setup": "make a cluster of two machines with a mail server",
-    "status": "show if mail flows, and if the other node can take over",
-    "storage": "show if each path of Cyrus is on suitable storage",
-    "switchover": "move the mail to the other node",
-    "sync": "copy the configuration to the other node: pair, compare, restore",
-    "takeover": "start the mail on a node that is alone",
-    "watch": "probe the mail's path and send alerts; for systemd",
-    "why": "say what happened in this cluster, and what caused it"}
+GROUPS = {
+    "every day": {
+        "status": "show if mail flows, and if the other node can take over",
+        "check": "say if this cluster is safe now, and how to repair it",
+        "here": "end with 0 on the node with the mail, for cron jobs"},
+    "planned work": {
+        "switchover": "move the mail to the other node",
+        "maintenance": "take a node out of service, and back",
+        "drill": "test a failover: cut the power of the node with the mail",
+        "accept-version": "allow a new release to upgrade the data"},
+    "when something has failed": {
+        "takeover": "start the mail on a node that is alone",
+        "mailboxes": "open the mailboxes of Cyrus that a power cut has closed",
+        "sync": "compare, copy and restore the configuration of the nodes"},
+    "setting up": {
+        "setup": "make a cluster of two machines with a mail server",
+        "alert": "send a test alert from both nodes",
+        "storage": "show if each path of Cyrus is on suitable storage",
+        "guards": "let only the cluster start the units of a resource"},
+    "for every Pacemaker cluster": {
+        "why": "say what happened in this cluster, and what caused it",
+        "prove": "simulate every failure of a Pacemaker cluster"},
+    "for systemd and packages": {
+        "watch": "probe the mail's path and send alerts",
+        "boot-delay": "keep Corosync from starting too soon after a boot",
+        "removal": "prepare this node for the removal of the package",
+        "complete": "list the words that may follow, for the Tab key of bash"}}
 """The purpose of each subcommand, which is the module of its name in this package."""
+
+COMMANDS = sorted(name for group in GROUPS.values() for name in group)
 
 DEFAULT = "status"
 
 SUCCESS, FAILED, WRONG_USAGE, INTERRUPTED = 0, 1, 2, 130
 
 DESCRIPTION = """\
-The administrator's tool of mailha, the Pacemaker agents for mail servers. It works on the node on
-which it is called. Without a command it shows the status."""
+The administrator's tool of mailha, the Pacemaker agents for mail servers.
+Without a command it shows the status."""
+
+EPILOG = "'mailha help COMMAND' shows how a command is used."
 
 
 # What argparse says of the two commonest slips, in English; of others its words are good enough.
@@ -76,6 +87,11 @@ class _Parser(argparse.ArgumentParser):
         """Return what may follow: a command, or a verb of one."""
         found: Mapping[str, _Parser] = self._verbs.choices if self._verbs else {}
         return found
+
+    @property
+    def arguments(self) -> Sequence[argparse.Action]:
+        """Return the options and the positional arguments."""
+        return self._actions
 
     def add_subparsers(self, **options: Any) -> Any:
         """Have commands, or verbs."""
@@ -128,12 +144,15 @@ def parser(argv: Sequence[str], program: str = "") -> tuple[_Parser, dict[str, _
     argv: the command line. Only what stands in it is loaded: all subcommands together take longer
     than what most of them do. program: the name of a program that has the first one alone.
     """
-    top = _Parser(prog="mailha", description=DESCRIPTION)
+    top = _Parser(prog="mailha", usage="mailha [-h] [--version] [COMMAND ...]",
+                  description=f"{DESCRIPTION}\n\n{_overview()}", epilog=EPILOG,
+                  formatter_class=argparse.RawDescriptionHelpFormatter)
     top.add_argument("--version", action="version", version=f"mailha {mailha.__version__}")
-    commands = top.add_subparsers(metavar="COMMAND", dest="command", required=True)
+    commands = top.add_subparsers(prog="mailha", metavar="COMMAND", dest="command", required=True,
+                                  help=argparse.SUPPRESS)
     parsers: dict[str, _Parser] = {}
-    for name, purpose in COMMANDS.items():
-        made = parsers[name] = commands.add_parser(name, help=purpose, prog=program or None)
+    for name in COMMANDS:
+        made = parsers[name] = commands.add_parser(name, prog=program or None)
         if name in (argv[:1] if program else argv):
             module = importlib.import_module(f"mailha.cli.{name.replace('-', '_')}")
             made.description = module.DESCRIPTION
@@ -145,12 +164,24 @@ def parser(argv: Sequence[str], program: str = "") -> tuple[_Parser, dict[str, _
                 made.epilog = f"'mailha help {name} VERB' shows how one of them is used."
             made.set_defaults(run=module.run, needs_root=module.needs_root,
                               trouble=getattr(module, "TROUBLE", FAILED))
-    help_parser = commands.add_parser("help", help="show how a command, or a verb of it, is used",
-                                      usage="mailha help [-h] [COMMAND [VERB]]")
+    help_parser = commands.add_parser("help", usage="mailha help [-h] [COMMAND [VERB]]")
     help_parser.add_argument("topic", nargs="*", metavar="COMMAND [VERB]",
                              help=f"one of {', '.join(COMMANDS)}, and a verb if it has verbs")
     help_parser.set_defaults(run=None)
     return top, parsers
+
+
+def remainder(words: Sequence[str]) -> list[str]:
+    """Return the value of an argument with nargs=REMAINDER, without the "--" before it."""
+    return list(words[1:] if words and words[0] == "--" else words)
+
+
+def _overview() -> str:
+    """Return the list of commands for --help."""
+    width = max(map(len, COMMANDS))
+    return "\n\n".join(
+        "\n".join([f"{title}:", *(f"  {name:{width}}  {text}" for name, text in group.items())])
+        for title, group in GROUPS.items())
 
 
 def main(argv: Sequence[str] | None = None, program: str = "") -> NoReturn:

@@ -1,0 +1,79 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""``mailha complete``: the words that may follow on a command line, as the parsers know them."""
+
+from __future__ import annotations
+
+import argparse
+from typing import Sequence
+
+from mailha import errors
+from mailha.cli import main
+from mailha.cli.terminal import Terminal
+from mailha.cluster import quorum
+from mailha.cluster.stonith import COROSYNC
+from mailha.node.machine import Machine
+
+DESCRIPTION = """\
+List the commands, verbs, options or nodes that complete the last word of a command line. bash calls
+it for the Tab key."""
+
+
+def declare(parser: argparse.ArgumentParser) -> None:
+    """Give the parser its arguments."""
+    parser.usage = "%(prog)s [-h] -- WORD ..."
+    parser.add_argument("words", nargs=argparse.REMAINDER, metavar="WORD",
+                        help="what follows 'mailha'; the last word may be empty")
+
+
+def needs_root(options: argparse.Namespace) -> bool:
+    """Return False."""
+    return False
+
+
+def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
+    """Print one word on each line."""
+    *before, begun = main.remainder(options.words) or [""]
+    # bash splits "--option=value" into three words.
+    for word in _candidates(machine, [word for word in before if word != "="], begun):
+        if word.startswith(begun):
+            terminal.line(word)
+
+
+def _candidates(machine: Machine, before: Sequence[str], begun: str) -> list[str]:
+    """Return all words that may follow some others. begun: the beginning of that word."""
+    if "--" in before:
+        return []
+    parser, _ = main.parser(before)
+    is_help = before[:1] == ["help"]
+    option, given = None, 0
+    for word in before[is_help:]:
+        if option is not None:
+            option = None
+        elif word in parser.below:
+            parser = parser.below[word]
+        elif word.startswith("-"):
+            option = next((action for action in parser.arguments
+                           if word in action.option_strings and action.nargs != 0), None)
+        else:
+            given += 1
+    if is_help:
+        return list(parser.below)
+    if option is not None:
+        return _values(machine, option)
+    shown = [action for action in parser.arguments if action.help != argparse.SUPPRESS]
+    options = [name for action in shown for name in action.option_strings if name.startswith("--")]
+    positionals = [action for action in parser.arguments if not action.option_strings]
+    if begun.startswith("-") or not positionals:
+        return options
+    return _values(machine, positionals[given]) if given < len(positionals) else []
+
+
+def _values(machine: Machine, action: argparse.Action) -> list[str]:
+    """Return the values that an argument may have; none if it may have any."""
+    if action.metavar != "NODE":
+        return list(action.choices or ())
+    try:
+        _, nodes, _ = quorum.settings(machine.files.read(COROSYNC).decode("utf-8", "replace"))
+    except (OSError, errors.Failed):
+        return []
+    return list(filter(None, (node.get("name") or node.get("ring0_addr") for node in nodes)))
