@@ -6,6 +6,7 @@ from __future__ import annotations
 import functools
 import json
 import shutil
+import time
 from dataclasses import replace
 from ipaddress import IPv4Interface, IPv4Network
 from pathlib import Path
@@ -19,7 +20,7 @@ import sample_sites
 from clusterplan import LIMIT
 from mailha.cluster import cib as cib_model
 from mailha.services.contents import Contents
-from mailha.site import model, render
+from mailha.site import backup, model, render, service
 from mailha.steps import drbd
 from mailha.steps.cluster import MODIFY
 from mailha.steps.corosync import Card, CommonNetwork
@@ -230,3 +231,37 @@ def test_drbdadm_reads_what_setup_writes_for_it(machine, major, drbdadm):
         assert f"ipv4:192.0.2.{11 + number}:{drbd.PORT} ipv4:192.0.2.{12 - number}:" in calls.stdout
         assert "--c-min-rate=20M" in calls.stdout
         assert "--fencing=resource-and-stonith" in calls.stdout
+
+
+def require_ban_to_stop_only_services(machine, cib):
+    """Apply the ban of `mailha backup --stop` to a running cluster, and let it end."""
+    def modified(cib, options, xml):
+        clusterplan.write(machine, "/new.xml", cib)
+        on_file(machine, f"cibadmin --modify {options} --xml-pipe", input=xml)
+        return clusterplan.plan(machine, machine.path("/new.xml").read_text())
+
+    parsed = cib_model.parse(cib.encode())
+    server = service.find(parsed).server
+    services = backup.resources(parsed, server).services
+    following = {resource.identifier for resource in cib_model.every(parsed)
+                 if resource.agent in (model.SYNC, model.STORAGE)}
+    stop = modified(running(machine, cib), "--allow-create --scope constraints",
+                    backup.ban(services, time.time() + 3600))
+    start = modified(stop.after, "", backup.ban_end(time.time() - 1))
+    for plan, action in ((stop, "stop"), (start, "start")):
+        assert {change for change in plan.changed() if change.split()[0] not in following} \
+            == {f"{name} {action}" for name in services}
+    assert start.placed("start", server) == stop.placed("stop", server)
+
+
+@sites()
+def test_a_backup_stops_only_the_services_of_a_pair(machine, server, mirror):
+    require_ban_to_stop_only_services(machine, loaded(machine, server, mirror))
+
+
+@pytest.mark.matrix
+@pytest.mark.parametrize("example", ["kopano-drbd", *(
+    f"{server}-shared-storage" for server in ("bluemind", "cyrus", "dovecot", "kopano"))])
+def test_a_backup_stops_only_the_services_of_an_example(machine, example):
+    require_ban_to_stop_only_services(machine, load(
+        machine, "crm", f"{example}/cluster", over=clusterplan.empty_cib(machine)).cib)

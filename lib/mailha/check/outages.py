@@ -8,6 +8,7 @@ is disabled, and which nodes may run anything. A failure counts only if it still
 from __future__ import annotations
 
 import shlex
+import time
 
 from mailha.check import maintenance
 from mailha.check.cluster import Situation, is_on
@@ -17,6 +18,7 @@ from mailha.cluster.cib import Resource, every
 from mailha.cluster.pacemaker import DEGRADED
 from mailha.errors import listed
 from mailha.products import in_cluster, mail_servers
+from mailha.site import backup
 
 HARD = ("2", "3", "4", "5")
 """Exit codes after one of which Pacemaker starts a resource on that node no more."""
@@ -33,6 +35,9 @@ def explain(found: Situation, resource: Resource) -> Finding:
     before = constraints.closure({name}, constraints.reverse(
         [*constraints.orders(found.cib), *constraints.colocations(found.cib)]))
     needed = [resource, *(each for each in every(found.cib) if each.identifier in before - {name})]
+    if backup.banned(found.cib, time.time()).intersection(before):
+        return Finding("stopped", NOTE, f"'{name}' is stopped for a backup", "Nobody gets mail.",
+                       f"wait for its end; 'systemctl stop {backup.UNIT}' on its node aborts it")
     disabled = [each for each in needed if each.is_stopped]
     # With the mail server disabled, no mail is what the administrator wants.
     server = next((each for each in disabled if each.identifier in in_cluster(found.cib)

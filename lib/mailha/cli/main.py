@@ -27,6 +27,7 @@ GROUPS = {
     "every day": {
         "status": "show if mail flows, and if the other node can take over",
         "check": "say if this cluster is safe now, and how to repair it",
+        "backup": "dump the databases, and run your backup program on the mail",
         "here": "end with 0 on the node with the mail, for cron jobs"},
     "planned work": {
         "switchover": "move the mail to the other node",

@@ -5,6 +5,8 @@ Most programs need no row: databases, directories, filters and web servers run f
 they are. The scripts are for sh, and may run several times. They get the floating address in
 $address, the fixed addresses of both nodes in $nodes, and for the standby the domain that the
 active node's Postfix appends to "root" in $origin.
+
+A second table, DUMPS, has the databases whose files cannot be copied while they run.
 """
 
 from __future__ import annotations
@@ -228,18 +230,23 @@ systemctl enable --quiet --now --no-block mailha-exim.service
 """,
     queues=("/var/spool/exim4/input", "/var/spool/exim/input"))
 
-REDIS = Program(
-    units=("redis*.service", "valkey*.service"),
-    files=("/etc/redis/redis.conf", "/etc/redis.conf", "/etc/valkey/valkey.conf"),
-    configure="""\
-# By default Redis saves up to an hour late. The running server must write the first append-only
-# file: after a restart with only the setting changed, it would be empty.
-config=$(ls /etc/redis/redis.conf /etc/redis.conf /etc/valkey/valkey.conf 2>/dev/null | head -n 1)
+_REDIS = """\
+config=$(ls -U ${instance:+/etc/redis/redis-$instance.conf /etc/valkey/valkey-$instance.conf} \\
+    /etc/redis/redis.conf /etc/redis.conf /etc/valkey/valkey.conf 2>/dev/null | head -n 1)
 setting() { sed -n "s/^$1  *//p" "${config:-/dev/null}" | tail -n 1 | tr -d '"'; }
 password=$(setting requirepass); socket=$(setting unixsocket); port=$(setting port)
 [ -z "$password" ] || export REDISCLI_AUTH="$password"
 client="$(command -v redis-cli || command -v valkey-cli || echo false) -p ${port:-6379}"
 [ -z "$socket" ] || client="$client -s $socket"
+"""
+"""Sets $config, and $client to the command that talks to the server."""
+
+REDIS = Program(
+    units=("redis*.service", "valkey*.service"),
+    files=("/etc/redis/redis.conf", "/etc/redis.conf", "/etc/valkey/valkey.conf"),
+    configure=_REDIS + """\
+# By default Redis saves up to an hour late. The running server must write the first append-only
+# file: after a restart with only the setting changed, it would be empty.
 if [ "$(setting appendonly)" = yes ]; then
     :
 elif [ "$config" ] && [ "$($client config set appendonly yes 2>&1)" = OK ]; then
@@ -278,6 +285,45 @@ OTHER_MTAS = Program(
 
 TABLE = (POSTFIX_NAME, POSTFIX, DOVECOT, KOPANO, CYRUS, EXIM, REDIS, POSTGRESQL, FAIL2BAN,
          OTHER_MTAS)
+
+
+class Dump(NamedTuple):
+    """How `mailha backup` dumps one kind of database.
+
+    name: of the kind. units: patterns of its services; each service gets a dump. agents: the types
+    of resources that run it without a unit. ending: of the dump's file. script: writes the dump to
+    $file. It gets what follows the "@" of the unit in $instance.
+    """
+
+    name: str
+    units: Sequence[str]
+    agents: Sequence[str]
+    ending: str
+    script: str
+
+
+DUMPS = (
+    Dump("mariadb", ("mariadb.service", "mariadb@*.service", "mysql.service", "mysqld.service"),
+         ("mysql", "mariadb"), "sql", """\
+"$(command -v mariadb-dump || echo mysqldump)" ${instance:+--defaults-group-suffix=.$instance} \\
+    --all-databases --single-transaction --routines --events --hex-blob --max-allowed-packet=1G \\
+    >"$file"
+"""),
+    Dump("postgresql", ("postgresql.service", "postgresql[@-]*.service"), ("pgsql",), "sql", """\
+# Debian's instance 15-main is the cluster 15/main.
+[ -z "$instance" ] || export PGCLUSTER="${instance%%-*}/${instance#*-}"
+runuser -u postgres -- pg_dumpall --no-password --clean --if-exists >"$file"
+"""),
+    Dump("slapd", ("slapd.service",), ("slapd",), "ldif", """\
+settings=$(slapcat -n 0)
+printf '%s\\n' "$settings" | sed -n 's/^olcSuffix: //p' | while read -r suffix; do
+    slapcat -b "$suffix"
+done >"$file"
+"""),
+    Dump("redis", ("redis.service", "valkey.service", "redis-server*.service",
+                   "valkey-server*.service"), ("redis",), "rdb", _REDIS + """\
+$client --rdb "$file"
+"""))
 
 
 def of_site(site: Contents) -> list[Program]:

@@ -1,0 +1,113 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""``mailha backup``: run the administrator's backup program on all that moves."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import shlex
+import shutil
+
+from mailha import errors
+from mailha.agent.values import Invalid
+from mailha.cli import main, questions, task
+from mailha.cli.terminal import Terminal
+from mailha.node.commands import ending
+from mailha.node.machine import Machine
+from mailha.operations import backup, roles
+from mailha.operations.backup import BackupPlan
+from mailha.site.backup import node_with_disks, resources
+from mailha.site.node import local
+from mailha.steps import cluster
+
+DESCRIPTION = """\
+Dump the databases, and run COMMAND with further arguments: the directories
+that move with the mail, the configuration, and the dumps. COMMAND gets your
+environment. It reads the files while they are in use, unless you give --stop.
+On the standby nothing happens. A failover or switchover aborts the backup."""
+
+EPILOG = """\
+examples:
+  mailha backup --dry-run
+  mailha backup -- restic backup --host mail --one-file-system
+
+exit code:
+  0    COMMAND has succeeded, or this node is the standby
+  125  mailha has failed, or has aborted COMMAND
+  130  interrupted
+  any other one is that of COMMAND, or 2 for a wrong command line"""
+
+TROUBLE = 125
+"""As for env(1) and timeout(1). Backup programs use the low numbers for warnings."""
+
+
+def declare(parser: argparse.ArgumentParser) -> None:
+    """Give the parser its arguments."""
+    parser.usage = "%(prog)s [OPTION ...] -- COMMAND [ARGUMENT ...]"
+    parser.add_argument("--stop", action="store_true",
+                        help="stop the services while COMMAND runs; users get no mail meanwhile")
+    parser.add_argument("--no-dump", metavar="NAME", action="append", default=[],
+                        help="do not dump this database of the plan; may be repeated")
+    parser.add_argument("--dry-run", action="store_true",
+                        help="show the plan and the paths, and change nothing")
+    parser.add_argument("--yes", action="store_true",
+                        help="do not ask before --stop; only a terminal is asked")
+    parser.add_argument("program", nargs=argparse.REMAINDER, metavar="COMMAND",
+                        help="the backup program and its arguments")
+
+
+def needs_root(options: argparse.Namespace) -> bool:
+    """Return True: it reads all mail."""
+    return True
+
+
+def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> int:
+    """Make the backup, and return the exit code of its program. Raises errors.Failed."""
+    command = main.remainder(options.program)
+    # Else "mailha backup PROGRAM --dry-run" would stop the mail.
+    if options.program[:1] != ["--"] and command or not command and not options.dry_run:
+        raise Invalid("'-- COMMAND' is missing; 'mailha backup --help' shows how it is used")
+    view = roles.look(machine)
+    needed = resources(view.situation.cib, view.service.server)
+    node = node_with_disks(view.situation.status, needed.disks)
+    if node != view.situation.here:
+        terminal.say(f"The mail is on {node}, so {view.situation.here} makes no backup.")
+        return 0
+    if command and not shutil.which(command[0]):
+        raise errors.Failed(f"there is no program '{command[0]}' on {node}",
+                            remedy="install it on both nodes, or give its full path")
+    plan = backup.plan(machine, view, needed, stop=options.stop)
+    plan = plan._replace(databases=[database for database in plan.databases
+                                    if database.name not in options.no_dump])
+    terminal.say("Users get no mail while the backup program runs." if options.stop else
+                 "The backup reads the files while they are in use; --stop prevents that.")
+    if options.dry_run:
+        _show(terminal, plan, command)
+        return 0
+    if options.stop and not options.yes and os.isatty(0) \
+            and not questions.agrees("begin", task.OTHERWISE):
+        raise errors.Failed("nothing was changed")
+    code = backup.Backup(machine, plan, terminal.line).run(command)
+    if code:
+        terminal.error(f"{command[0]} {ending(code)}")
+    if options.stop:
+        terminal.line(f"{node}: start the services")
+        cluster.settle(local(machine))
+        # A mail server that the administrator had stopped stays so.
+        if view.active:
+            task.conclude(machine, terminal)
+    return code if code >= 0 else 128 - code
+
+
+def _show(terminal: Terminal, plan: BackupPlan, command: list[str]) -> None:
+    """Show the plan. The arguments of the program are left out: one may be a secret."""
+    for database in plan.databases:
+        terminal.line(f"{plan.node}: dump {database.name} to {database.file}")
+    if plan.stopped:
+        terminal.line(f"{plan.node}: stop {', '.join(plan.stopped)}")
+    terminal.line(f"{plan.node}: run {command[0] if command else 'COMMAND'} with these paths:")
+    for path in plan.paths:
+        terminal.line(f"  {shlex.quote(errors.printable(path))}")
+    if plan.stopped:
+        terminal.line(f"{plan.node}: start the services")
+    terminal.say("Nothing was changed.")

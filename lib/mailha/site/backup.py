@@ -1,0 +1,209 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What a backup covers and what it stops, in any cluster with one mail service."""
+
+from __future__ import annotations
+
+import os
+import time
+from fnmatch import fnmatch
+from typing import Collection, Iterator, NamedTuple, Sequence
+
+from mailha import errors
+from mailha.cluster import constraints
+from mailha.cluster.cib import Cib, Resource, every
+from mailha.cluster.disks import FILESYSTEM, filesystems
+from mailha.cluster.guard import AGENT as FENCING_GUARD
+from mailha.cluster.pacemaker import Status
+from mailha.node import mounts
+from mailha.node.machine import Machine
+from mailha.products import mail_servers
+from mailha.services import contents
+from mailha.services.contents import JOBS, MOUNTS_AGENT, SERVICES_AGENT, Contents
+from mailha.site.model import ADDRESS, STORAGE, SYNC
+from mailha.site.places import is_within, topmost
+from mailha.site.programs import DUMPS
+from mailha.sync.profiles import PROFILES
+
+UNIT = "mailha-backup"
+"""The name of the transient service that exists during a backup, and of its constraint."""
+
+DIRECTORY = "/var/backups/mailha/dumps"
+"""On the node's own disk, so that a dump takes no space from the mail."""
+
+CONFIGURATION = ("/etc", "/usr/local")
+
+QUESTION = 30.0
+
+_NO_SERVICE = (FILESYSTEM, MOUNTS_AGENT, STORAGE, ADDRESS, SYNC, "ocf:heartbeat:IPaddr")
+
+_TIME = "%Y-%m-%d %H:%M:%SZ"
+
+
+class Resources(NamedTuple):
+    """The resources that a backup needs to know.
+
+    members: the mail server, what it needs, and what moves with those. disks: the ones that mount
+    its data. services: the ones that --stop stops. jobs: cron and timers. They are not stopped,
+    because one of them may have started the backup.
+    """
+
+    members: list[Resource]
+    disks: list[Resource]
+    services: list[str]
+    jobs: list[str]
+
+
+class Database(NamedTuple):
+    """A database to dump. name: of its unit or resource. script: writes the file."""
+
+    name: str
+    file: str
+    script: str
+
+
+def resources(cib: Cib, server: str) -> Resources:
+    """Return the resources of a mail server. Raises errors.Failed if a backup cannot cover it."""
+    needs = constraints.reverse([*constraints.orders(cib), *constraints.colocations(cib)])
+    single = [resource for resource in every(cib) if not resource.is_cloned]
+    needed = constraints.closure({server}, needs)
+    # A database may have a group of its own, which is only ordered before the mail server.
+    near = {name for resource in single if resource.identifier in needed
+            for name in constraints.on_same_node(cib, resource.identifier)}
+    members = [resource for resource in single if resource.identifier in near]
+    if any(other.identifier not in near for other in mail_servers(cib)):
+        raise errors.Failed("this cluster has several mail servers, which move separately",
+                            remedy="back up each with 'mailha here RESOURCE && PROGRAM'")
+    local = {resource.identifier for resource in filesystems(cib)}
+    disks = [resource for resource in members
+             if resource.identifier in local or resource.agent == MOUNTS_AGENT]
+    if not disks:
+        raise errors.Failed(f"the cluster mounts no disk for '{server}' on its node alone, so the "
+                            "place of the mail is unknown", remedy="use 'mailha here && PROGRAM'")
+    kept = constraints.closure({disk.identifier for disk in disks}, needs)
+    jobs = [resource.identifier for resource in members
+            if resource.agent == SERVICES_AGENT and resource.value("part") == JOBS]
+    services = [resource.identifier for resource in members
+                if resource.identifier not in (*kept, *jobs) and resource.agent not in _NO_SERVICE
+                and resource.type != FENCING_GUARD.name and resource.standard != "stonith"]
+    return Resources(members, disks, services, jobs)
+
+
+def node_with_disks(status: Status, disks: Sequence[Resource]) -> str:
+    """Return the node that has all disks. Raises errors.Failed if there is none."""
+    places = {disk.identifier: status.places.get(disk.identifier, set()) & set(status.online)
+              for disk in disks if not disk.is_stopped}
+    for name, nodes in places.items():
+        if not nodes or name in status.changing:
+            raise errors.Failed(f"'{name}' is {'moving' if nodes else 'mounted on no node'}, so "
+                                "no backup was made", remedy="'mailha status' says why")
+    nodes = set().union(*places.values())
+    if len(nodes) != 1:
+        where = ", ".join(f"'{name}' on {min(place)}" for name, place in places.items())
+        raise errors.Failed(f"no node has all disks of the mail: {where or 'they are stopped'}",
+                            remedy="bring them to one node, or back up each node with "
+                                   "'mailha here RESOURCE && PROGRAM'")
+    return nodes.pop()
+
+
+def listed(machine: Machine) -> Contents:
+    """Return the list of the site; an empty one in a cluster without it. Raises errors.Failed."""
+    try:
+        return contents.read(machine)
+    except errors.NotInstalled:
+        return Contents()
+
+
+def mount_points(machine: Machine, disks: Sequence[Resource], site: Contents) -> dict[str, str]:
+    """Return each directory that the cluster has mounted, with its source if it is a bind mount."""
+    def real(path: str) -> str:
+        return os.path.realpath(machine.root + path)[len(machine.root):]
+
+    points = {real(disk.value("directory")): real(disk.value("device"))
+              if {"bind", "rbind"} & set(disk.value("options").split(",")) else ""
+              for disk in disks if disk.agent == FILESYSTEM and not disk.is_stopped}
+    # What is listed and not mounted yet is read at its place on the disk.
+    mounted = mounts.mounts(machine).points()
+    return {**{point: source for point, source in site.mounts.items() if point in mounted},
+            **points}
+
+
+def data(machine: Machine, points: dict[str, str]) -> list[str]:
+    """Return paths that cover the disks once: each directory at the place where programs use it."""
+    sources = set(filter(None, points.values()))
+
+    def without_sources(path: str) -> Iterator[str]:
+        if not any(mounts.is_at_or_below(source, path) for source in sources):
+            yield path
+        elif path not in sources:
+            for name in sorted(set(machine.files.names(path)) - {"lost+found"}):
+                yield from without_sources(f"{path}/{name}")
+
+    # A mount below another one is named too, for programs that stay on one file system.
+    return sorted(path for point, source in points.items()
+                  for path in ([point] if source else without_sources(point)))
+
+
+def configuration(machine: Machine, members: Sequence[Resource], site: Contents) -> list[str]:
+    """Return the paths with the configuration: /etc, and what else config-sync would copy."""
+    paths = [*CONFIGURATION, *site.files]
+    for resource in members:
+        if resource.provider == "mailha" and resource.type in PROFILES:
+            paths += [*PROFILES[resource.type].directories, *PROFILES[resource.type].files]
+        elif resource.agent == SYNC:
+            paths += resource.value("include").replace(",", " ").split()
+    return sorted(path for path in topmost(path.rstrip("/") for path in paths)
+                  if os.path.lexists(machine.root + path))
+
+
+def paths(machine: Machine, members: Sequence[Resource], site: Contents, points: dict[str, str]
+          ) -> list[str]:
+    """Return all that the backup program gets."""
+    moving = data(machine, points)
+    return [*moving, *(path for path in configuration(machine, members, site)
+                       if not is_within(path, moving)), DIRECTORY]
+
+
+def databases(machine: Machine, members: Sequence[Resource], site: Contents) -> list[Database]:
+    """Return the databases that run here, and those of the site that should."""
+    running = machine.children.run(
+        ["systemctl", "list-units", "--plain", "--no-legend", "--full", "--state=running", "--",
+         *(pattern for dump in DUMPS for pattern in dump.units)], timeout=QUESTION).stdout.decode()
+    units = {*(line.split()[0] for line in running.splitlines() if line.strip()),
+             *(unit.name for unit in site.units if unit.daemon)}
+    if site.group:      # the others belong to the machine
+        units &= {*site.guarded, *(unit.name for unit in site.units)}
+    result = []
+    for dump in DUMPS:
+        names = [unit.removesuffix(".service") for unit in sorted(units)
+                 if any(fnmatch(unit, pattern) for pattern in dump.units)]
+        if not names and any(resource.type in dump.agents for resource in members):
+            names = [dump.name]
+        result += [Database(name, f"{DIRECTORY}/{name}.{dump.ending}", dump.script)
+                   for name in names]
+    return result
+
+
+def ban(services: Collection[str], until: float) -> str:
+    """Return the constraint that keeps some resources off all nodes until a time.
+
+    Unlike target-role it ends by itself, so the mail starts again if this node dies.
+    """
+    references = "".join(f'<resource_ref id="{name}"/>' for name in services)
+    return (f'<rsc_location id="{UNIT}"><resource_set id="{UNIT}-services">{references}'
+            f'</resource_set><rule id="{UNIT}-rule" score="-INFINITY">{ban_end(until)}</rule>'
+            "</rsc_location>")
+
+
+def ban_end(until: float) -> str:
+    """Return the element of that constraint that says when it ends."""
+    return (f'<date_expression id="{UNIT}-end" operation="lt" '
+            f'end="{time.strftime(_TIME, time.gmtime(until))}"/>')
+
+
+def banned(cib: Cib, now: float) -> set[str]:
+    """Return the resources that a backup keeps stopped at this time."""
+    end, services = cib.by_id(f"{UNIT}-end"), cib.by_id(f"{UNIT}-services")
+    if end is None or services is None or end.get("end", "") <= time.strftime(_TIME,
+                                                                              time.gmtime(now)):
+        return set()
+    return {reference.get("id", "") for reference in services}

@@ -1,0 +1,195 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""`mailha backup`: what it covers, stops and refuses in each kind of cluster."""
+
+from __future__ import annotations
+
+import os
+import time
+
+import pytest
+from cli_machine import call
+from configurations import NODES, configuration
+from fake_machine import FakeMachine
+from lxml import etree
+from test_check import CYRUS, GUARD, IP, MAIL, disk, found, group, primitive, situation, status
+
+import sample_sites
+from mailha import errors
+from mailha.cluster import cib
+from mailha.node.commands import Finished
+from mailha.node.machine import Machine
+from mailha.operations import backup as operation
+from mailha.operations import roles
+from mailha.services.contents import Contents, SiteUnit
+from mailha.site import backup, render
+from mailha.status.gather import View
+
+DATABASE = group(disk("db", "/var/lib/mysql", "/dev/db"), primitive("sql", "ocf:heartbeat:mysql"),
+                 name="database")
+ORDER = '<rsc_order id="o" first="database" then="imapd"/>'
+
+
+def resources(members, constraints=""):
+    return backup.resources(cib.parse(configuration(resources=members, constraints=constraints)),
+                            "imapd")
+
+
+def names(members):
+    return [member.identifier for member in members]
+
+
+def test_stop_leaves_disks_address_and_jobs_of_a_pair_running():
+    root = render.new_pair(sample_sites.site("dovecot", "mail"), old=False).root
+    root.append(etree.fromstring(f"<nodes>{NODES}</nodes>"))
+    pair = backup.resources(cib.parse(etree.tostring(root)), "dovecot_imapd")
+    assert set(pair.services) == {"dovecot_site_services", "dovecot_imapd", "mysqld", "postfix"}
+    assert names(pair.disks) == ["dovecot0_disk", "dovecot1_disk", "dovecot_site_mounts"]
+    assert pair.jobs == ["dovecot_site_jobs"]
+
+
+def test_a_database_in_a_group_of_its_own_is_covered_while_it_is_on_the_same_node():
+    both = resources(DATABASE + MAIL, ORDER)
+    assert (names(both.disks), both.services) == (["db", "lib"], ["sql", "imapd"])
+    together, apart = (status(others=f'<resource id="db"><node name="{node}"/></resource>')
+                       for node in ("bob", "alice"))
+    assert backup.node_with_disks(together, both.disks) == "bob"
+    with pytest.raises(errors.Failed, match="no node has all disks.*'db' on alice, 'lib' on bob"):
+        backup.node_with_disks(apart, both.disks)
+
+
+def test_what_a_disk_needs_is_not_stopped():
+    volumes = primitive("vg", "ocf:heartbeat:LVM-activate")
+    assert resources(group(GUARD, volumes, disk("lib"), IP, CYRUS)).services == ["imapd"]
+
+
+@pytest.mark.parametrize("members, words", [
+    (group(IP, CYRUS), "mounts no disk"),
+    (MAIL + primitive("second", "ocf:mailha:cyrus"), "several mail servers")])
+def test_a_cluster_that_a_backup_cannot_cover_is_refused(members, words):
+    with pytest.raises(errors.Failed, match=words):
+        resources(members)
+
+
+def test_each_file_of_the_disks_is_named_once_and_at_its_usual_place(tmp_path):
+    for path in ("disk/var/vmail", "disk/var/lib/retired", "disk/queue", "disk/lost+found", "whole",
+                 "etc/postfix", "opt/filter", "var/vmail/plugin"):
+        (tmp_path / path).mkdir(parents=True)
+    site = Contents(files=["/etc/postfix/", "/opt/filter/", "/opt/gone", "/var/vmail/plugin"])
+    points = {"/disk": "", "/whole": "", "/var/vmail": "/disk/var/vmail"}
+    assert backup.paths(Machine(str(tmp_path)), [], site, points) == [
+        "/disk/queue", "/disk/var/lib", "/var/vmail", "/whole", "/etc", "/opt/filter",
+        backup.DIRECTORY]
+
+
+@pytest.mark.parametrize("running, site, members, files", [
+    ("mariadb postgresql@15-main", Contents(), MAIL, ["mariadb.sql", "postgresql@15-main.sql"]),
+    ("", Contents(), DATABASE + MAIL, ["mariadb.sql"]),
+    # slapd is down, MariaDB belongs to the machine, and postgresql.service has no process.
+    ("mariadb", Contents("mail", units=[SiteUnit("slapd.service", "services", True),
+                                        SiteUnit("postgresql.service", "services")]), MAIL,
+     ["slapd.ldif"])])
+def test_the_databases_of_the_site_are_dumped(running, site, members, files):
+    machine = FakeMachine()
+    machine.children.answer(["systemctl", "list-units"], stdout="".join(
+        f"{name}.service loaded active running\n" for name in running.split()).encode())
+    databases = backup.databases(machine, resources(members, ORDER).members, site)
+    assert [os.path.basename(database.file) for database in databases] == files
+
+
+@pytest.mark.parametrize("seconds, check, words", [
+    (60, "stopped", "is stopped for a backup"), (-60, "not-running", "runs on no node")])
+def test_check_names_a_backup_as_the_cause_until_its_ban_has_ended(seconds, check, words):
+    ban = backup.ban(["imapd"], time.time() + seconds)
+    assert words in found(situation(constraints=ban, seen=status(active="")))[check].found
+
+
+@pytest.fixture
+def on_bob(monkeypatch):
+    def run(seen, *arguments, members=MAIL):
+        where = situation(members, seen=seen)
+        monkeypatch.setattr(os, "geteuid", lambda: 0)
+        monkeypatch.setattr(roles, "look", lambda machine: View(where, where.service))
+        machine = FakeMachine()
+        said = call(machine, "backup", *arguments)
+        assert machine.children.ran == []
+        return said
+
+    return run
+
+
+def test_the_standby_ends_with_0(on_bob):
+    assert on_bob(status(active="alice"), "--stop", "--", "false") == (
+        0, "The mail is on alice, so bob makes no backup.\n", "")
+
+
+@pytest.mark.parametrize("seen, arguments, code, words", [
+    (status(active=""), ["--", "true"], 125, "'lib' is mounted on no node"),
+    (status(active="alice", online=["bob"]), ["--", "true"], 125, "mounted on no node"),
+    (status(), ["--", "no-such-program"], 125, "install it on both nodes"),
+    (status(others='<resource id="imapd" managed="false"/>'), ["--stop", "--", "true"], 125,
+     "does not manage 'imapd'"),
+    (status(), [], 2, "COMMAND' is missing"), (status(), ["--"], 2, "COMMAND' is missing"),
+    (status(), ["--stop", "true", "--dry-run"], 2, "COMMAND' is missing")])
+def test_a_backup_that_cannot_be_made_fails_before_any_change(on_bob, seen, arguments, code, words):
+    said = on_bob(seen, *arguments)
+    assert said.code == code and words in said.err
+
+
+def test_stop_is_refused_where_a_disk_starts_after_the_mail_server(on_bob):
+    said = on_bob(status(), "--stop", "--", "true", members=group(CYRUS, disk("lib")))
+    assert said.code == 125 and "would also unmount a disk" in said.err
+
+
+@pytest.mark.parametrize("pause, words", [
+    (operation.RENEW, ""), (operation.LEASE, "did not stay stopped")])
+def test_the_ban_is_renewed_and_one_that_has_run_out_fails_the_backup(monkeypatch, pause, words):
+    machine = FakeMachine()
+    for program in ("systemctl", operation.CIBADMIN):
+        machine.children.answer([program])
+
+    def slow_stop(machine, timeout):
+        if machine.clock.monotonic() - begin > 2 * operation.LEASE:
+            return status(active="")
+        machine.clock.sleep(pause)
+        return status()
+
+    begin = machine.clock.monotonic()
+    monkeypatch.setattr(operation.pacemaker, "status", slow_stop)
+    running = operation.Backup(machine, operation.BackupPlan("bob", [], [], [], ["imapd"], []),
+                               lambda line: None)
+    if words:
+        with pytest.raises(errors.Failed, match=words):
+            running._stop_services()
+    else:
+        running._stop_services()
+        last = [ran.argv for ran in machine.children.ran if "--modify" in ran.argv][-1]
+        assert last[-1] > backup.ban_end(machine.clock.wall() + operation.LEASE - operation.RENEW)
+
+
+def test_a_program_that_succeeds_while_the_disk_leaves_is_no_backup(tmp_path, monkeypatch):
+    """The program is real; a script stands for systemd-run, and only executes it."""
+    (tmp_path / "systemd-run").write_text(
+        '#!/bin/sh\nuntil [ "$1" = -- ]; do shift; done; shift; exec "$@"\n')
+    (tmp_path / "systemd-run").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.defpath}")
+    monkeypatch.setattr(operation.pacemaker, "status", lambda machine, timeout: status(
+        active="alice" if (tmp_path / "moved").exists() else "bob"))
+    monkeypatch.setattr(operation.mounts, "is_mountpoint", lambda machine, path: True)
+    machine = Machine(str(tmp_path))
+    machine.children, is_guarded = FakeMachine().children, []
+    machine.children.answer(["systemctl", "is-active"],
+                            function=lambda ran: Finished(0 if is_guarded else 3))
+    for prefix, change in ((["systemd-run", "--quiet"], lambda: is_guarded.append(True)),
+                           (["systemctl", "stop"], is_guarded.clear)):
+        machine.children.answer(prefix, function=lambda ran, act=change: act() or Finished(0))
+    for program in ("systemd-run", "rm", operation.CIBADMIN):
+        machine.children.answer([program])
+
+    def run(*command):
+        plan = operation.BackupPlan("bob", ["/"], [str(tmp_path / "moved")], [], [], ["lib"])
+        return operation.Backup(machine, plan, lambda line: None).run(command)
+
+    assert run("test", "-e") == 1 and not is_guarded
+    with pytest.raises(errors.Failed, match="aborted, because Pacemaker stops 'lib' on bob"):
+        run("touch")
+    assert not is_guarded
