@@ -202,3 +202,44 @@ check_sender_access hash:/etc/postfix/senders, check_policy_service inet:127.0.0
 systemctl restart rspamd postgrey dovecot postfix@-
 """
 """Postfix and Dovecot behind Rspamd and greylisting, with quotas. The mailbox "full" is full."""
+
+FOR_OFFICE = Recipe("office", (
+    "sudo", "cron", "postfix", "dovecot-imapd", "dovecot-lmtpd", "mariadb-server", "postgresql",
+    "redis-server", "slapd", "restic"), before=_ARCHIVE, after=_AS_INSTALLED)
+
+OFFICE = f"""
+echo 'postfix postfix/main_mailer_type select Internet Site' | debconf-set-selections
+echo 'slapd slapd/domain string office.example' | debconf-set-selections
+{INSTALL} {" ".join(FOR_OFFICE.packages)}
+useradd --uid 5000 --user-group --shell /usr/sbin/nologin vmail
+install -d -o vmail -g vmail /var/vmail
+for user in anna bert; do
+    echo "$user@office.example:{{PLAIN}}{PASSWORD}:5000:5000::/var/vmail/$user::" \\
+        >>/etc/dovecot/users
+    echo "$user@office.example x" >>/etc/postfix/mailboxes
+done
+sed -i 's/^!include auth-system/#&/; s/^#\\(!include auth-passwdfile\\)/\\1/' \\
+    /etc/dovecot/conf.d/10-auth.conf
+cat >/etc/dovecot/local.conf <<'END'
+mail_location = maildir:~/Maildir
+disable_plaintext_auth = no
+service lmtp {{
+  unix_listener /var/spool/postfix/private/dovecot-lmtp {{
+    user = postfix
+  }}
+}}
+END
+postconf -e myhostname=mail.office.example mydestination=localhost inet_protocols=ipv4 \\
+    virtual_mailbox_domains=office.example virtual_mailbox_maps=texthash:/etc/postfix/mailboxes \\
+    virtual_transport=lmtp:unix:private/dovecot-lmtp
+systemctl restart dovecot postfix@-
+
+mariadb-install-db --user=mysql >/dev/null
+SYSTEMCTL_SKIP_SYSV=1 systemctl enable --quiet --now mariadb
+contacts="CREATE TABLE contacts (name text); INSERT INTO contacts VALUES ('Carla')"
+mariadb -e "CREATE DATABASE webmail; USE webmail; $contacts"
+cd /; runuser -u postgres -- psql -qc 'CREATE DATABASE calendar'
+runuser -u postgres -- psql -qc "$contacts" calendar
+redis-cli set contact Carla
+"""
+"""Postfix and Dovecot next to four kinds of databases, with restic for the backup."""

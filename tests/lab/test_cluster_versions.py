@@ -6,17 +6,15 @@ from __future__ import annotations
 import pytest
 
 import base64
-from pathlib import Path
 
 from serving_cluster import ServingCluster
 
 pytestmark = pytest.mark.matrix     # the unit tests of each agent show the refusals
 
-DATABASE, FILES = Path("/root/backup/kopano.sql"), Path("/root/backup/kopano.tar")
-"""The backup, where the runbook has it."""
+BACKUP = "/var/backups/restore"
+"""Where the runbook has the backup."""
 
-DUMP = f"mariadb-dump --single-transaction --databases kopano >{DATABASE}"
-PACK = f"tar -C /var/lib/kopano -cpf {FILES} attachments"
+FILES = f"{BACKUP}.tar"
 
 OLDER, NEWER = "8.7.20", "9.0.2"
 """Than what the cluster begins with. The newer one upgrades the database."""
@@ -34,7 +32,8 @@ def test_a_node_with_older_software_is_refused_and_a_newer_release_waits_for_the
     cluster.bring_to(node)      # and the database with it
     begin = cluster.run("cat", "/usr/lib/kopano-standin/version", node=node).strip()
 
-    cluster.run("/bin/sh", "-ec", f"mkdir {FILES.parent}; {DUMP}; {PACK}", node=node)
+    cluster.run("mailha", "backup", "--", "tar", "--exclude=/etc", "--exclude=/usr", "-cf", FILES,
+                node=node)
     install(cluster, other, OLDER)
     cluster.run("crm_resource", "-r", "kopano", "--move", "--node", other)
     failure = cluster.await_failure("kopano_services", "start", node=other, code=5)
@@ -70,8 +69,10 @@ def restore(cluster: ServingCluster, version: str, *, database: str, files: str)
 
     database, files: the nodes where MariaDB runs, which has the backup, and where Kopano's disk is.
     """
-    packed = cluster.run("base64", str(FILES), node=database)
-    cluster.lab.copy_in(files, str(FILES), base64.b64decode(packed))
+    packed = cluster.run("base64", FILES, node=database)
+    cluster.lab.copy_in(files, FILES, base64.b64decode(packed))
+    for each in (database, files):
+        cluster.run("/bin/sh", "-ec", f"mkdir {BACKUP}; tar -C {BACKUP} -xpf {FILES}", node=each)
     for block in ("restore.stop.crm", "restore.stop.pcs"):
         cluster.play(block, on=files)
     assert cluster.processes(files) == {} and "/var/lib/kopano" in cluster.mounts(files)
@@ -79,16 +80,17 @@ def restore(cluster: ServingCluster, version: str, *, database: str, files: str)
     for each in cluster.nodes:
         install(cluster, each, version)
 
-    cluster.play("restore.database", on=database)
     cluster.play("restore.files", on=files)
+    cluster.play("restore.database", on=database)
     said = cluster.play("restore.accept", on=files)
     assert f"Accepted: Kopano {version}" in said and f"still names {NEWER}" in said
     for block in ("restore.start.crm", "restore.start.pcs"):
         cluster.play(block, on=files)
     await_kopano(cluster, files)
     assert cluster.failures() == []
-    cluster.run("rm", "-r", str(FILES.parent), node=database)
-    cluster.run("rm", "-r", str(FILES.parent), node=files)
+    cluster.run("/bin/sh", "-ec", "rm -r /var/lib/kopano/.before-restore-*", node=files)
+    for each in (database, files):
+        cluster.run("rm", "-r", BACKUP, FILES, node=each)
 
 
 def await_kopano(cluster: ServingCluster, node: str) -> None:

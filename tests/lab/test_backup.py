@@ -1,0 +1,260 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""`mailha backup` with restic and four databases, and the restores that the manual describes.
+
+Messages arrive during the backups, and none that was acknowledged may be missing afterwards.
+"""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+import runbooks
+from bare_machines import ADDRESS, letter_arrives, set_up_unattended
+from cyrus_disk import CyrusDisk
+from failover import mailboxes
+from failover.mail import Postman, Smtp
+from mailserver.sites import FOR_OFFICE, INSTALL, OFFICE, PASSWORD
+from mirrored import PATIENCE, Traffic, active, other, task
+from waiting import wait_for
+from whole_sites import sh, site, subjects, succeeds, wait_for_pair, wait_for_site, words
+
+pytestmark = pytest.mark.matrix
+
+ANNA, BERT = "anna@office.example", "bert@office.example"
+
+PAGE = Path(__file__).resolve().parents[2] / "docs/backup.md"
+
+DUMPS = "/var/backups/mailha/dumps"
+RESTIC = "restic backup --host mail --one-file-system"
+
+# It holds a file on the disk, ignores SIGTERM, and would report success for an empty directory.
+STUBBORN = """#!/bin/sh
+trap '' TERM HUP INT; exec 3</var/vmail; touch /run/reading
+while [ "$(ls /var/vmail)" ]; do sleep 0.2; done
+touch /run/saw-nothing
+"""
+
+
+def documented(word):
+    """Return the commands of the page that have a word, with the names of this site."""
+    [block] = [block for block in re.findall(r"```sh\n(.*?)```", PAGE.read_text(), re.DOTALL)
+               if word in block]
+    return block.replace("sftp:backup@vault:mail", "/var/backups/vault").replace(
+        "example.org", "office.example")
+
+
+@pytest.fixture(scope="module")
+def lab(image):
+    with site("bk", FOR_OFFICE, OFFICE, mebibytes=1024) as made:
+        assert set_up_unattended(made).returncode == 0
+        sh(made, "alice", documented("restic init") + "mailha sync push")
+        # Each node has a repository of its own in place of the backup server.
+        sh(made, "bob", f"{INSTALL} restic; . /etc/restic/env; restic init")
+        for node in made.plan.nodes:
+            made.copy_in(node, "/root/stubborn", STUBBORN.encode(), 0o755)
+        letter_arrives(made, "old", ANNA, ANNA, PASSWORD)
+        yield made
+
+
+@pytest.fixture
+def node(lab):
+    """The active node of a healthy pair. The test must not fence or fail anything."""
+    wait_for_pair(lab)
+    wait_for("a healthy pair", lambda: task(lab, "alice", "status", "--probe").returncode == 0)
+    for name in lab.plan.nodes:
+        sh(lab, name, "rm -f /run/reading /run/saw-nothing /run/ended")
+    yield active(lab)
+    for name in lab.plan.nodes:
+        wait_for("the cleanup", lambda: not succeeds(
+            lab, name, f"test -e {DUMPS} || pgrep -x stubborn || cibadmin -Q | grep mailha-backup"))
+        assert not succeeds(lab, name, "test -e /run/saw-nothing")
+    assert not re.search("Failed|fail-count|Fencing History", sh(lab, "alice", "crm_mon -1f -m3"))
+
+
+@pytest.fixture
+def traffic(lab, monkeypatch):
+    def port(number):
+        return lambda timeout: lab.connect(ADDRESS, number, timeout)
+
+    sent = Traffic(monkeypatch, Postman(port(25), [BERT], 1, protocol=Smtp),
+                   lambda: mailboxes.by_imap(port(143), [(BERT, PASSWORD)]))
+    sent.flows("at the beginning")
+    yield sent
+    sent.flows("at the end")
+    sent.require_all()
+
+
+def backup(lab, node, arguments):
+    done = lab.execute(node, ["sh", "-c", f". /etc/restic/env; mailha backup {arguments}"],
+                       timeout=PATIENCE, check=False)
+    print(f"{node}# mailha backup {arguments}\n{done.stdout}{done.stderr}")
+    return done
+
+
+def begin_backup(lab, node, options=""):
+    """Return the pid of a backup whose program runs until it is killed."""
+    pid = sh(lab, node, "rm -f /run/reading /run/ended\n"
+             "systemd-run --quiet --collect --unit=caller sh -c "
+             f"'mailha backup {options} -- /root/stubborn >/run/said 2>&1; echo $? >/run/ended'\n"
+             "until [ -e /run/reading ] || [ -e /run/ended ]; do sleep 0.2; done; cat /run/said >&2"
+             "\npgrep -P $(systemctl show --property=MainPID --value caller)")
+    return int(pid)
+
+
+def end_of_backup(lab, node):
+    wait_for("the end of the backup", lambda: succeeds(lab, node, "test -s /run/ended"))
+    return int(sh(lab, node, "cat /run/ended")), sh(lab, node, "cat /run/said")
+
+
+def saved(lab, node, path):
+    return sh(lab, node, f". /etc/restic/env; restic dump latest {path} | tr -cd '[:print:]'")
+
+
+def test_the_nightly_backup_has_mail_configuration_and_dumps(lab, node, traffic):
+    servers = "systemctl show --property=MainPID dovecot postfix@- mariadb"
+    before = sh(lab, node, servers)
+    shown = backup(lab, node, "--dry-run").stdout
+    assert {"/var/vmail", "/var/lib/mailha-disk/postfix", "/etc", DUMPS} <= set(shown.split())
+    line = sh(lab, node, "sed 's/.* root //' /etc/cron.d/backup")
+    done = lab.execute(node, ["env", "-i", "HOME=/root", "PATH=/usr/bin:/bin", "sh", "-c", line],
+                       timeout=PATIENCE, check=False)
+    # 3: a message has left the queue meanwhile.
+    assert done.returncode in (0, 3), words(done)
+    for file, text in (("mariadb.sql", "Carla"), ("postgresql@*-main.sql", "Carla"),
+                       ("redis-server.rdb", "Carla"), ("slapd.ldif", "dc=office,dc=example"),
+                       ("cib.xml", "dovecot_imapd")):
+        file = file.replace("*", sh(lab, node, "ls /etc/postgresql"))
+        assert text in saved(lab, node, f"{DUMPS}/{file}")
+    assert ANNA in saved(lab, node, "/etc/dovecot/users")
+    assert re.search(r"/var/vmail/anna/Maildir/(cur|new)/\d",
+                     sh(lab, node, ". /etc/restic/env; restic ls latest /var/vmail --recursive"))
+    assert sh(lab, node, servers) == before
+
+
+def test_the_standby_says_so_and_runs_nothing(lab, node):
+    done = backup(lab, other(lab, node), "--stop -- false")
+    assert (done.returncode, done.stderr) == (0, "") and f"The mail is on {node}" in done.stdout
+
+
+def test_the_program_gets_environment_and_arguments_and_no_log_has_them(lab, node):
+    program = ("echo \"$0 $BORG_PASSPHRASE\"; stat -c %a " + DUMPS + "; "
+               "systemctl show \"mailha-backup*\" >/run/shown; exit 7")
+    done = lab.execute(node, ["sh"], timeout=PATIENCE, check=False, input=(
+        f"BORG_PASSPHRASE=hush-hush mailha backup -- sh -c '{program}' 'hush$HOME%n'"))
+    assert done.returncode == 7 and "hush$HOME%n hush-hush\n700\n" in done.stdout
+    logged = sh(lab, node, "cat /run/shown; journalctl --quiet --output=verbose --since=-2min")
+    assert "Id=mailha-backup.service" in logged and "hush" not in logged
+
+
+def test_a_dump_that_fails_ends_the_backup(lab, node):
+    sh(lab, node, "printf '[mariadb-dump]\\nuser=x\\npassword=x\\n' >/root/.my.cnf")
+    done, without = (backup(lab, node, f"{options} -- echo ran")
+                     for options in ("--stop", "--no-dump mariadb"))
+    sh(lab, node, "rm /root/.my.cnf")
+    assert done.returncode == 125 and "Access denied" in done.stderr and "ran" not in done.stdout
+    assert without.returncode == 0 and "ran /" in without.stdout
+
+
+def test_a_dump_does_not_fill_its_disk(lab, node):
+    sh(lab, node, "mkdir -p /var/backups/mailha; mount -t tmpfs -o size=1m x /var/backups/mailha")
+    done = backup(lab, node, "-- echo ran")
+    sh(lab, node, "umount /var/backups/mailha")
+    assert done.returncode == 125 and "mariadb would fill the disk" in done.stderr
+
+
+@pytest.mark.parametrize("program, code", [(f"exec {RESTIC} \"$@\"", 0), ("exit 9", 9)])
+def test_stop_runs_the_program_on_stopped_services_and_starts_them(lab, node, traffic, program,
+                                                                   code):
+    done = backup(lab, node, "--stop -- sh -c 'pgrep -xl \"dovecot|mariadbd|postgres|slapd\""
+                  f" || ss -Hltn | grep :25 && exit 99; mailha status; {program}' -")
+    assert done.returncode == code and "is stopped for a backup" in words(done)
+    assert "Mail is accepted" in done.stdout and active(lab) == node
+
+
+@pytest.mark.parametrize("signal, code", [("INT", 130), ("HUP", 130), ("KILL", 137)])
+def test_the_services_start_again_however_the_command_ends(lab, node, traffic, signal, code):
+    pid = begin_backup(lab, node, "--stop")
+    assert "another backup is under way" in backup(lab, node, "-- true").stderr
+    sh(lab, node, f"kill -{signal} {pid}")
+    assert end_of_backup(lab, node)[0] == code
+    wait_for("the end of the ban", lambda: not succeeds(
+        lab, node, "cibadmin -Q | grep mailha-backup"), timeout=60)
+    traffic.flows("after the backup")
+    assert active(lab) == node
+
+
+def test_a_switchover_aborts_a_backup_that_cron_has_started(lab, node, traffic):
+    sh(lab, node, "echo '* * * * * root rm /etc/cron.d/once; /usr/sbin/mailha backup -- "
+       "/root/stubborn >/run/said 2>&1; echo $? >/run/ended' >/etc/cron.d/once")
+    wait_for("the program", lambda: succeeds(lab, node, "test -e /run/reading"))
+    assert task(lab, node, "switchover", "--yes").returncode == 0
+    code, said = end_of_backup(lab, node)
+    assert code == 125 and "the backup was aborted" in said and active(lab) == other(lab, node)
+    assert "does not stop" not in sh(lab, node, "journalctl --quiet --since=-10min")
+
+
+def test_a_node_that_leaves_during_stop_hands_over_the_mail(lab, node, traffic):
+    begin_backup(lab, node, "--stop")
+    sh(lab, node, f"crm_standby --node {node} --update on")
+    assert end_of_backup(lab, node)[0] == 125
+    traffic.flows("on the other node")
+    sh(lab, node, f"crm_standby --node {node} --delete")
+    assert active(lab) == other(lab, node)
+
+
+def test_one_mailbox_is_restored_next_to_the_present_mail(lab, node):
+    assert backup(lab, node, f"-- {RESTIC}").returncode == 0
+    sh(lab, node, f"doveadm expunge -u {ANNA} mailbox '*' all")
+    sh(lab, node, documented("restic restore") + documented("Restored all"))
+    assert sh(lab, node, f"doveadm fetch -u {ANNA} hdr.subject mailbox 'Restored*'"
+              ) == "hdr.subject: old"
+    sh(lab, node, "rm -r /var/backups/restore")
+
+
+def test_everything_is_restored_and_no_mail_of_today_is_deleted(lab, node):
+    letter_arrives(lab, "saved", ANNA, ANNA, PASSWORD)
+    assert backup(lab, node, f"-- {RESTIC}").returncode == 0
+    sh(lab, node, f"doveadm expunge -u {ANNA} mailbox '*' all; "
+       "mariadb -e \"UPDATE contacts SET name='Dora'\" webmail; "
+       "runuser -u postgres -- psql -c \"UPDATE contacts SET name='Dora'\" calendar")
+    letter_arrives(lab, "today", ANNA, ANNA, PASSWORD)
+    sh(lab, node, documented("restic restore"))
+    runbooks.play(lab, node, "restore.stop.crm", "mailha-dovecot")
+    sh(lab, node, f"printf 'Subject: meanwhile\\n\\nx\\n' | sendmail {ANNA}")
+    for block in ("restore.files", "restore.database", "restore.postgresql", "restore.start.crm"):
+        runbooks.play(lab, node, block, "mailha-dovecot")
+    wait_for("the queued message", lambda: subjects(lab, ANNA) == ["meanwhile", "saved"])
+    sh(lab, node, documented(".before-restore"))
+    assert subjects(lab, ANNA) == ["meanwhile", "saved", "today"]
+    assert sh(lab, node, "mariadb -Ne 'SELECT * FROM contacts' webmail; runuser -u postgres -- "
+              "psql -Atc 'SELECT * FROM contacts' calendar") == "Carla\nCarla"
+    assert sh(lab, node, "grep -l Dora /var/backups/before-restore-*.sql | wc -l") == "2"
+    assert task(lab, node, "status", "--probe").returncode == 0
+
+
+def test_the_mail_starts_on_the_other_node_after_a_power_cut_during_stop(lab, traffic):
+    wait_for_pair(lab)
+    node = active(lab)
+    begin_backup(lab, node, "--stop")
+    assert "mailha-backup" in sh(lab, other(lab, node), "cibadmin --query")
+    lab.poweroff(node)
+    wait_for_site(lab, other(lab, node))
+    traffic.flows("after the power cut")
+    assert backup(lab, other(lab, node), "-- true").returncode == 0
+    assert "mailha-backup" not in sh(lab, other(lab, node), "cibadmin --query")
+
+
+def test_a_folder_of_cyrus_is_restored_next_to_the_present_mail(image, mail_layer):
+    with CyrusDisk(image, layers=[mail_layer]) as cyrus:
+        cyrus.make()
+        cyrus.start()
+        cyrus.add("anna")
+        assert not cyrus.deliver("anna", 3)
+        cyrus.sh("mkdir -p /var/backups/restore; cp -a /mail /var/backups/restore")
+        assert not cyrus.deliver("anna", 1, lines=2)
+        cyrus.add("anna/Restored")
+        cyrus.sh(documented("mbpath").replace("user.anna.", "user/anna/").replace("user.", "user/"))
+        assert [len(cyrus.read("anna", folder)[1]) for folder in ("INBOX", "Restored")] == [4, 3]
