@@ -118,3 +118,14 @@ def test_a_service_that_ignores_the_stop_is_killed(make):
     node = make()
     node.units[WEB].program.term_takes = 9999
     assert [node.call("start"), node.call("stop")] == [0, 0] and node.running() == []
+
+
+@pytest.mark.parametrize("state", ["active", "deactivating"])
+def test_services_were_killed_when_systemctl_stopped_pacemaker(make, state):
+    """Their stop jobs waited for that of Pacemaker, which waited for the agent."""
+    node = make()
+    node.call("start")
+    node.machine.systemd.add("pacemaker.service", FakeUnit()).active = state
+    assert node.call("stop") == 0
+    [stop] = [ran.argv for ran in node.machine.children.ran if "stop" in ran.argv]
+    assert ("--job-mode=ignore-dependencies" in stop) == (state == "deactivating")

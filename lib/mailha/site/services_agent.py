@@ -122,14 +122,21 @@ def stop(call: Call, machine: Machine) -> None:
             _order(call, machine, "stop", running, "--job-mode=ignore-dependencies")
             machine.clock.sleep(1)
         elif not is_ordered:
-            # At a shutdown each stop job waits for that of Pacemaker, which waits for this agent.
-            is_shutdown = machine.systemd.state(timeout=call.left() / 4) == "stopping"
+            # Each stop job waits for a stop job of Pacemaker, which waits for this agent.
+            is_blocked = _is_cluster_stopping(call, machine)
             _order(call, machine, "stop", running,
-                   *(["--job-mode=ignore-dependencies"] if is_shutdown else []))
+                   *(["--job-mode=ignore-dependencies"] if is_blocked else []))
             is_ordered = True
         machine.clock.sleep(PAUSE)
     for name in patterns:
         _down(call, machine, name).end()
+
+
+def _is_cluster_stopping(call: Call, machine: Machine) -> bool:
+    """Return whether systemd stops the machine, or Pacemaker alone."""
+    unit = "pacemaker.service"
+    return machine.systemd.state(timeout=call.left() / 4) == "stopping" \
+        or machine.systemd.units([unit], timeout=call.left() / 4)[unit].active == "deactivating"
 
 
 def _to_stop(call: Call, machine: Machine) -> list[str]:
