@@ -19,6 +19,7 @@ import clusterplan
 import sample_sites
 from clusterplan import LIMIT
 from mailha.cluster import cib as cib_model
+from mailha.cluster.constraints import started_after
 from mailha.services.contents import Contents
 from mailha.site import backup, model, render, service
 from mailha.steps import drbd
@@ -265,3 +266,49 @@ def test_a_backup_stops_only_the_services_of_a_pair(machine, server, mirror):
 def test_a_backup_stops_only_the_services_of_an_example(machine, example):
     require_ban_to_stop_only_services(machine, load(
         machine, "crm", f"{example}/cluster", over=clusterplan.empty_cib(machine)).cib)
+
+
+PAIRS = pytest.mark.parametrize("server, mirror", [
+    ("dovecot", ""), ("kopano", drbd.NAME), (sample_sites.GENERAL, ""), ("cyrus", "earlier")])
+
+
+def serving(machine, server, mirror):
+    """Return the site and the CIB of a running pair: a new one, or a converted one."""
+    if mirror == "earlier":
+        site, cib = converted(machine, server)
+        return site, clusterplan.plan(machine, cib).after
+    return sample_sites.site(server, mirror), running(machine, loaded(machine, server, mirror))
+
+
+@pytest.mark.matrix
+@PAIRS
+def test_a_new_address_restarts_only_what_starts_after_it(machine, server, mirror):
+    site, cib = serving(machine, server, mirror)
+    before = cib_model.parse(ElementTree.tostring(
+        ElementTree.fromstring(cib).find("configuration")))
+    patch = render.Patch(old=OF_OLD)
+    render.set_parameters(patch, before, site.address.name, {"ip": "203.0.113.7"})
+    cib = patched(machine, cib, patch)
+    assert read_back(cib, site.contents).address.parameters == {**site.address.parameters,
+                                                                "ip": "203.0.113.7"}
+    touched = {change.split()[0] for change in clusterplan.plan(machine, cib).changed()}
+    assert {site.address.name} <= touched <= started_after(before, site.address.name)
+
+
+@pytest.mark.matrix
+@PAIRS
+def test_an_ipv6_address_follows_the_mail_and_never_restarts_it(machine, server, mirror):
+    site, cib = serving(machine, server, mirror)
+    patch = render.Patch(old=OF_OLD)
+    patch.companion(render.address6("six", "2001:db8::7", 64, ""))
+    render.tie_address6(patch, site, "six")
+    cib = patched(machine, cib, patch)
+    after = read_back(cib, site.contents)
+    assert (after.ip, after.ip6) == (site.ip, "2001:db8::7")
+    plan = clusterplan.plan(machine, cib)
+    assert plan.changed() == {"six start"}
+    [node] = plan.all_placed("start", "six")
+    assert not touches(machine, plan.after, site.server[-1].name, [
+        *[f"six_monitor_10000@{node}=7"] * 4, *[f"six_start_0@{node}=1"] * (not OF_OLD)])
+    assert clusterplan.plan(machine, plan.after, "--node-fail", node).all_placed("start", "six") \
+        == {"alice", "bob"} - {node}

@@ -61,8 +61,9 @@ def test_an_update_and_the_old_answers_change_nothing(lab):
 
 def test_no_new_answer_is_ignored_in_silence(lab):
     for recipient in ("first@example.com", "second@example.com"):
-        done = set_up_unattended(lab, f"tell: {recipient}", "address: 192.0.2.77")
-        assert done.returncode == 0 and "the answer 'address' is ignored" in done.stderr
+        done = set_up_unattended(lab, f"tell: {recipient}", disk="drbd")
+        assert done.returncode == 1 and "the answer 'disk' cannot be applied" in done.stderr
+        assert set_up_unattended(lab, f"tell: {recipient}").returncode == 0
         alerts = sh(lab, "bob", "cibadmin --query --scope alerts")
         assert alerts.count("<recipient") == 1 and recipient in alerts
     sh(lab, "alice", "cibadmin --delete --xml-text '<alert id=\"mailha_alert\"/>'; "

@@ -316,6 +316,8 @@ def test_ordinary_clusters_are_left_alone(resources, more):
         for name, number in (("bob", "1001"), ("alice", "1002"))}),
     ("address-twice", "alice has the address 192.0.2.50 as well as bob", {
         "alice": facts("alice", addresses=["192.0.2.50"])}),
+    ("address-old", "/etc/mailha/exim.conf on alice has 192.0.2.49, which is no floating", {
+        "alice": facts("alice", old_addresses={"/etc/mailha/exim.conf": "192.0.2.49"})}),
     ("address-foreign", "MAC address 52:54:00:12:34:56 answers for 192.0.2.50, too", {
         "strangers": {"192.0.2.50": "52:54:00:12:34:56"}}),
     ("block-list", "zen.example.org says 'listed' of every sender when alice asks", {

@@ -131,13 +131,15 @@ def test_a_slip_in_the_file_of_answers_is_refused_before_anything_is_done(
     (tmp_path / "answers").write_text(f"{lines}\n")
     machine = FakeMachine()
     machine.children.answer(["sh"], code=1)     # there is no cluster
+    machine.children.answer(["systemctl"], code=3)
     monkeypatch.setattr("os.uname", lambda: SimpleNamespace(nodename="MAILA"))
     monkeypatch.setattr("os.chdir", lambda path: None)
     monkeypatch.setattr("signal.signal", lambda *_: None)
     monkeypatch.setattr(setup.Setup, "_other", lambda self: SiteNode(machine, "MAILB"))
     monkeypatch.setattr(preflight, "require_tools", begin)
     options = SimpleNamespace(answers=tmp_path / "answers", answer=False, move=False,
-                              put_back=False, join="", undo=False, debug=False, dry_run=False)
+                              put_back=False, join="", undo=False, debug=False, dry_run=False,
+                              in_unit=False, change=False, yes=False)
     with pytest.raises(errors.Failed if trouble else Begun, match=trouble or None):
         setup.run(machine, terminal.standard(), options)
 

@@ -11,7 +11,9 @@ from fake_machine import FakeMachine
 from scripted_node import ScriptedNode
 
 import sample_sites
+from mailha import errors
 from mailha.cli import questions, setup_running
+from mailha.cli.setup_changes import ChangeQuestions
 from mailha.cli.terminal import Terminal
 from mailha.operations import afterwards
 from mailha.site import render
@@ -50,13 +52,23 @@ def test_the_answers_that_made_a_pair_change_nothing():
 
 
 @pytest.mark.parametrize("line", [
-    "address: 203.0.113.7", "bmc.bob: 192.0.2.7", "bmc-user: root", "bmc-password: other",
-    "disk: drbd", "fence-plug.alice: 4", "tell: nobody", "machine: zabbix-agent",
-    "neighbour.web.service: stays"])
-def test_an_answer_without_effect_is_reported(line):
-    said, recipients = compare(f"{AS_SET_UP}{line}\n")
-    assert f"the answer '{line.partition(':')[0]}' is ignored" in said and not recipients
-    assert said.count("\n") == 1 and "s3cret" not in said
+    "bmc.alice: 192.0.2.7", "disk: drbd", "fence-plug.alice: 4", "fencing: proxmox", "tell: nobody",
+    "machine: zabbix-agent", "neighbour.web.service: stays"])
+def test_an_answer_that_cannot_be_applied_is_an_error(line):
+    with pytest.raises(errors.Failed, match=f"'{line.partition(':')[0]}' cannot be applied"):
+        compare(f"{AS_SET_UP}{line}\n")
+
+
+@pytest.mark.parametrize("line, is_change", [
+    ("", False), ("address6: none", False), ("address: 203.0.113.7", True),
+    ("address6: 2001:db8::7", True), ("bmc.bob: 192.0.2.7", True), ("bmc-user: root", True),
+    ("bmc-password: other", True)])
+def test_only_an_answer_that_differs_from_the_pair_is_a_change(line, is_change):
+    machine = FakeMachine()
+    changes = ChangeQuestions(machine, Terminal(None, None), questions.Questions(
+        machine, questions.parse(f"{AS_SET_UP}{line}\n")))
+    changes.take(sample_sites.site(), ScriptedNode("bob", {"bmc-password": "s3cret"}), ask=False)
+    assert changes.is_wanted == is_change
 
 
 @pytest.mark.parametrize("before", ["", "old@example.com"])
@@ -70,7 +82,8 @@ def test_tell_was_ignored_in_a_running_pair(before):
 def test_old_answers_do_not_bring_back_the_alert_that_a_relay_has_replaced():
     relay = "alert-to: admin@example.com\nalert-relay: smtp.example.net\n"
     assert compare(AS_SET_UP, "", settings=relay) == ("", [])
-    assert "'tell' is ignored: alerts go to" in compare("tell: nobody", "", settings=relay)[0]
+    with pytest.raises(errors.Failed, match="'tell' cannot be applied: alerts go to"):
+        compare("tell: nobody", "", settings=relay)
 
 
 def test_the_command_for_a_new_user_never_has_an_empty_realm():

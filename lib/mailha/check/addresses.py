@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Floating addresses that another node has as well, or a machine outside of the cluster."""
+"""Floating addresses that a second machine has, that leave the mail, or that have changed."""
 
 from __future__ import annotations
 
@@ -11,7 +11,10 @@ from mailha import errors
 from mailha.check import maintenance
 from mailha.check.cluster import Situation
 from mailha.check.finding import CRITICAL, WARNING, Finding
+from mailha.check.neighbours import BY_SETUP
+from mailha.check.nodes import homes
 from mailha.cluster.cib import every
+from mailha.cluster.constraints import on_same_node
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
 
@@ -46,6 +49,35 @@ def ask(machine: Machine, found: Situation) -> dict[str, str]:
 
 
 def examine(found: Situation) -> Iterator[Finding]:
+    """Yield what is wrong with the floating addresses."""
+    yield from _doubled(found)
+    yield from _apart(found)
+    for node, facts in found.facts.items():
+        if facts.old_addresses:
+            yield Finding(
+                "address-old", WARNING, f"{errors.listed(sorted(facts.old_addresses))} on {node} "
+                f"{'has' if len(facts.old_addresses) == 1 else 'have'} "
+                f"{' and '.join(sorted(set(facts.old_addresses.values())))}, which is no floating "
+                "address", "Mail leaves from the node's own address, or the standby's mail sticks.",
+                BY_SETUP, node)
+
+
+def _apart(found: Situation) -> Iterator[Finding]:
+    """Yield the addresses that run without the mail, and are tied to no other service."""
+    active = found.service and found.service.node(found.status)
+    floating = dict(_floating(found))
+    for name, address in floating.items() if active and not found.status.changing else ():
+        places = found.status.places.get(name, set())
+        if places and places.isdisjoint(homes(found)) \
+                and on_same_node(found.cib, name) <= floating.keys():
+            yield Finding(
+                "address-apart", WARNING, f"the floating address {address} ('{name}') runs on "
+                f"{min(places)}, and the mail on {active}", "Clients get no mail at that address.",
+                "mailha setup --change     # name it as the IPv6 address" if ":" in address
+                else f"colocate '{name}' with the mail's address, with crm or pcs")
+
+
+def _doubled(found: Situation) -> Iterator[Finding]:
     """Yield the addresses that two machines have, or that the wrong node has.
 
     Pacemaker looks for them only when a node boots.

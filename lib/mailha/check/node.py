@@ -30,12 +30,14 @@ from mailha.node import documents, drbd, mounts, space, systemd, typed
 from mailha.node.commands import ChildMissing
 from mailha.node.disks import EXT4, name_of, text
 from mailha.node.machine import Machine
+from mailha.node.sockets import canonical
 from mailha.node.space import Space
 from mailha.product import MailboxState, ManagedResource, Product
 from mailha.products import PRODUCTS, in_cluster
 from mailha.services import guards, records
-from mailha.site import service
+from mailha.site import addresses, service
 from mailha.site.watching import LINK
+from mailha.sync.cluster import addresses as floating_addresses
 
 FORMAT = 1
 """Of the JSON document. Members are only added to it."""
@@ -100,6 +102,7 @@ class Facts:
     has. neighbours: what runs beside the cluster's own, None where that is not known. one_node: the
     names of those that are to run on one node alone. dangers: as in mailha.check.settings.
     certificates, block_lists, logins, mailboxes, site, watch: see the modules with these names.
+    old_addresses: by file, an address that setup has written and the cluster no longer has.
     boot_delay: whether Corosync waits after a boot; None from a release without that delay.
     has_timer: whether mailha-watch.timer is enabled; None from a release without it. probe: the
     last one. space: the mail's file systems that are mounted here. own_space: the node's own.
@@ -125,6 +128,7 @@ class Facts:
     mailboxes: dict[str, MailboxState] = field(default_factory=dict)
     logins: Logins = field(default_factory=Logins)
     site: SiteFacts = field(default_factory=SiteFacts)
+    old_addresses: dict[str, str] = field(default_factory=dict)
     boot_delay: bool | None = None
     has_timer: bool | None = None
     probe: ProbeResult | None = None
@@ -168,6 +172,7 @@ def parse(document: str) -> Facts:
                        for name, each in given.get("mailboxes", {}).items()},
             logins=Logins(**_known(Logins, given.get("logins", {}))),
             site=SiteFacts(**_known(SiteFacts, given.get("site", {}))),
+            old_addresses=dict(given.get("old_addresses", {})),
             boot_delay=given.get("boot_delay"), has_timer=given.get("has_timer"),
             probe=documents.load(ProbeResult, given["probe"]) if given.get("probe") else None,
             space=[documents.load(Space, members) for members in given.get("space", [])],
@@ -206,6 +211,7 @@ def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts
         known = cib
         parts += [lambda: _disks(machine, known, facts), lambda: _units(machine, known, facts),
                   lambda: (_site if site.has_site(known) else _neighbours)(machine, known, facts),
+                  lambda: _old_addresses(machine, known, facts),
                   lambda: facts.mailboxes.update(
                       mailboxes.collect(machine, known, used, facts.unknown))]
     return _fill(facts, parts)
@@ -343,6 +349,15 @@ def _neighbours(machine: Machine, cib: Cib, facts: Facts) -> None:
 def _site(machine: Machine, cib: Cib, facts: Facts) -> None:
     """Find out what is not the operating system here, and does not move with the mail."""
     facts.site = site.collect(machine, cib, facts.node)
+
+
+def _old_addresses(machine: Machine, cib: Cib, facts: Facts) -> None:
+    """Find the files that a change of the floating address has left behind."""
+    mail = service.find(cib)
+    if mail and mail.address and len(cib.members()) == 2:
+        facts.old_addresses = addresses.leftovers(
+            machine, [canonical(address) for address in floating_addresses(cib)],
+            is_active=canonical(mail.address) in facts.addresses)
 
 
 # What has to be alike on all nodes

@@ -71,7 +71,7 @@ def collect(machine: Machine, cib: Cib, node: str) -> SiteFacts:
                   if unit.load != "loaded"]
     facts.directories = inventory.directories
     facts.files = [path for path in inventory.files if path not in site.files]
-    own = never.gather(machine, [site.address]).addresses
+    own = never.gather(machine, site.floating).addresses
     facts.bound = [f"{unit.name} listens on {socket}" for unit in inventory.units
                    for socket in unit.listens if socket.rpartition(":")[0].strip("[]") in own]
     return facts

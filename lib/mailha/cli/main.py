@@ -39,7 +39,7 @@ GROUPS = {
         "mailboxes": "open the mailboxes of Cyrus that a power cut has closed",
         "sync": "compare, copy and restore the configuration of the nodes"},
     "setting up": {
-        "setup": "make a cluster of two machines with a mail server",
+        "setup": "make a pair of two machines; change its addresses; undo it",
         "alert": "send a test alert from both nodes",
         "storage": "show if each path of Cyrus is on suitable storage",
         "guards": "let only the cluster start the units of a resource"},

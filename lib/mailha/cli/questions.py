@@ -46,9 +46,12 @@ class Questions:
     """The answers to all questions, by name.
 
     given: those of --answers; with them nobody is asked. What is missing there has its default.
+    agreed: the names of the questions that an option has answered with yes.
     """
 
-    def __init__(self, machine: Machine, given: dict[str, str] | None) -> None:
+    def __init__(self, machine: Machine, given: dict[str, str] | None, agreed: Sequence[str] = ()
+                 ) -> None:
+        self._agreed = agreed
         self._machine = machine
         self._given = None if given is None else \
             {name.lower(): answer for name, answer in given.items()}
@@ -146,7 +149,7 @@ class Questions:
         Raises errors.Failed for an answer that is neither yes nor no.
         """
         if self._given is None:
-            return agrees(text, OTHERWISE)
+            return name in self._agreed or agrees(text, OTHERWISE)
         answer = self._given.get(name.lower(), given)
         wrong = neither_yes_nor_no(answer)
         if wrong:

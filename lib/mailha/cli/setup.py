@@ -8,6 +8,7 @@ this machine for example, is simply repeated.
 from __future__ import annotations
 
 import argparse
+import contextlib
 import ipaddress
 import logging
 import os
@@ -21,13 +22,13 @@ import mailha
 from mailha import errors
 from mailha.check import examine, nodes
 from mailha.check.neighbours import BY_SETUP
-from mailha.cli import questions, setup_running, setup_screen, setup_watching
+from mailha.cli import questions, setup_changes, setup_running, setup_screen, setup_watching, task
 from mailha.cli.questions import Questions
 from mailha.cli.setup_site import SiteQuestions
 from mailha.cli.terminal import Terminal
 from mailha.cluster.cib import CibUnreadable
 from mailha.node.machine import Machine
-from mailha.operations import afterwards, extend, move, preflight, setup
+from mailha.operations import afterwards, change, extend, move, preflight, setup, unit
 from mailha.operations.undo import undo
 from mailha.products import mail_servers
 from mailha.site import model, render
@@ -35,20 +36,22 @@ from mailha.site.devices import BMC_PASSWORD, PASSWORD
 from mailha.site.model import Pair
 from mailha.site.node import (BEFORE, DIRECTORY, KEY, LOG, CommandFailed, SiteNode, admit, answer,
                               fingerprint, introduce, leave, local, public_key)
-from mailha.steps import corosync, runner, watching
+from mailha.steps import addresses, corosync, runner, watching
 from mailha.steps.configuration import AddressOwnMail
 from mailha.steps.corosync import CommonNetwork
 from mailha.steps.fencing import TryFencing
 from mailha.steps.interruptions import SIGNALS
 from mailha.steps.state import COMMITTED
 from mailha.steps.step import Step
+from mailha.sync import peers
 
 DESCRIPTION = """\
 Make this machine and another one a cluster that keeps a mail site available.
 Everything that is not the operating system moves with the mail. The second
 machine needs no mail software: setup installs it, and rehearses a failover
 before it commits. Call it again at any time: it resumes where it was, and
-takes in services and data that are new."""
+takes in services and data that are new. With --change, or with other answers
+in the file, it changes the addresses or the BMCs of a running pair."""
 
 REFUSED = "Permission denied"
 """What ssh says where the other machine answers and lets nobody in yet."""
@@ -61,6 +64,8 @@ The file of --answers has lines "name: answer":
   bmc-user         user of the BMCs, who may switch the power
   bmc-password     the password of that user: let nobody else read the file
   bmc.NODE         address of the BMC of a machine, one line for each
+  bmc-confirm      in a running pair: the new address of a BMC once more, if setup cannot
+                   verify whose it is
   bmc-system.NODE  where one BMC has several machines: which it is, as in
                    /redfish/v1/Systems/1
   fence-NAME       with anything but BMCs: what the agent needs to know, such as
@@ -71,6 +76,7 @@ The file of --answers has lines "name: answer":
   disk             disk for the mail, which both machines see; or drbd
   disk.NODE        with drbd, the disk, partition or volume group of a machine
   address          address for the mail clients
+  address6         an IPv6 address in addition (none)
   tell             email address for alerts, not on this mail server (nobody)
   alert-relay      HOST or HOST:PORT of a mail server outside the cluster for them (none)
   alert-user, alert-password  the login at that server (none)
@@ -113,10 +119,12 @@ def declare(parser: argparse.ArgumentParser) -> None:
                         help="take all answers from a file, and ask nothing; see below")
     parser.add_argument("--join", metavar="KEY",
                         help="on the other machine: let the one that calls 'mailha setup' in")
+    parser.add_argument("--change", action="store_true",
+                        help="in a running pair: ask for a new floating address, an IPv6 address, "
+                             "or a new address, user or password of the BMCs")
     parser.add_argument("--undo", action="store_true",
                         help="before the mail has moved: take back what earlier calls have made")
-    parser.add_argument("--dry-run", action="store_true",
-                        help="ask the questions and show the steps, and change nothing")
+    task.declare(parser)
     parser.add_argument("--debug", action="store_true",
                         help="show every command that runs on either machine")
     # For the calls of setup itself.
@@ -140,18 +148,30 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
         return 0 if move.run(machine, terminal.line) else 1
     elif options.put_back:
         move.put_back(machine, terminal.line)
+    elif options.in_unit:
+        unit.work(machine, lambda: _unit_steps(machine), terminal.line)
     elif options.join:
         found = admit(machine, options.join)
         terminal.say("The other machine may log in here until its setup is done. It has shown one "
                      "of these fingerprints, if it is this machine that it reaches:")
         terminal.line(found)
-    else:
+    elif not task.is_resumed(machine, terminal, options):
         _converse(machine, terminal, options)
     return 0
 
 
+def _unit_steps(machine: Machine) -> list[Step]:
+    """Return the steps of the change that the conversation has recorded."""
+    address = Questions(machine, None).known("other")
+    here, other = local(machine), SiteNode(machine, address, address)
+    other.name = other.run("hostname -s")
+    planned = change.read(machine) or change.Change()
+    return [*change.steps(_pair([here, other]), planned), change.Finish(here, other, planned)]
+
+
 def _converse(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    asked = Questions(machine, questions.load(options.answers) if options.answers else None)
+    asked = Questions(machine, questions.load(options.answers) if options.answers else None,
+                      ["load"] if options.yes else [])
     _require_right(asked)
     if options.undo and options.dry_run:
         raise errors.Failed("--undo has no dry run", remedy="leave one of the options out")
@@ -164,7 +184,7 @@ def _converse(machine: Machine, terminal: Terminal, options: argparse.Namespace)
         if options.undo:
             conversation.undo()
         else:
-            conversation.run()
+            conversation.run(ask_changes=options.change)
     except KeyboardInterrupt as error:
         # A second Ctrl-C must not cut the way back short.
         for number in SIGNALS:
@@ -187,6 +207,9 @@ def _require_right(asked: Questions) -> None:
     for name in AGREED:
         asked.require_right(name, lambda _, text: questions.neither_yes_nor_no(text))
     asked.require_right(f"{setup_screen.EARLIER}NAME", setup_screen.earlier_trouble)
+    asked.require_right("address", lambda _, text: text and setup_changes.trouble(text, 4))
+    asked.require_right("address6", lambda _, text: "" if text in ("", setup_changes.NONE)
+                        else setup_changes.trouble(text, 6))
 
 
 class Setup:
@@ -202,18 +225,27 @@ class Setup:
         self._debug = debug
         self._here = local(machine)
         self._moving: SiteNode | None = None
+        self._changes = setup_changes.ChangeQuestions(machine, terminal, questions)
 
-    def run(self) -> None:
+    def run(self, *, ask_changes: bool = False) -> None:
         """Go from what is there to a cluster with the whole site. Raises errors.MailhaError."""
-        is_running = self._has_mail()
+        is_running, changes = self._has_mail(), self._changes
         if is_running:
-            setup_running.compare_answers(self._terminal, self._ask, self._here,
-                                          dry_run=self._dry_run)
-        has_work = not is_running or self._machine.files.exists(KEY) or self._has_work()
-        if not has_work and not setup_watching.is_wanted(self._terminal, self._ask, self._here,
-                                                         self._can_log_in):
+            self._compare(ask_changes)
+        elif ask_changes:
+            raise errors.Failed("this machine is in no running pair, so there is nothing to change",
+                                remedy="'mailha status' says why; 'mailha setup' makes a pair")
+        if ask_changes and not changes.is_wanted and not self._ask.is_unattended:
+            self._say("The pair has these values already.")
             return
-        both = [self._here, self._other()]
+        # At a terminal, a change is all that this call does.
+        is_only_change = changes.is_wanted and not self._ask.is_unattended
+        has_work = not is_only_change and (
+            not is_running or self._machine.files.exists(KEY) or self._has_work())
+        if not has_work and not changes.is_wanted and not setup_watching.is_wanted(
+                self._terminal, self._ask, self._here, self._can_log_in):
+            return
+        both = [self._here, self._partner() if changes.is_wanted else self._other()]
         self._ask.require_known(QUESTIONS, [node.name for node in both])
         preflight.require_tools(both)
         original = next((node for node in both
@@ -224,11 +256,7 @@ class Setup:
         elif original:
             self._finish(original, both)
         elif is_running:
-            if has_work:
-                setup_running.update(self._terminal, self._ask, _pair(both), dry_run=self._dry_run)
-            setup_watching.update(self._terminal, self._ask, _pair(both), dry_run=self._dry_run)
-            if not self._dry_run:
-                leave(both)
+            self._update(both, has_work=has_work, is_only_change=is_only_change)
         else:
             self._new_pair(both)
 
@@ -267,6 +295,32 @@ class Setup:
         except (CommandFailed, CibUnreadable):
             return False
 
+    def _compare(self, ask_changes: bool) -> None:
+        """Find out which answers differ from the running pair. Raises errors.Failed."""
+        try:
+            site = model.read(self._here)
+        except errors.Failed:
+            if ask_changes or self._ask.is_unattended:
+                raise
+            return      # _has_work() says why
+        self._ask.require_known(QUESTIONS, [name.partition(".")[0] for name in site.nodes])
+        setup_running.compare_answers(self._terminal, self._ask, self._here, dry_run=self._dry_run)
+        self._changes.take(site, self._here, ask=ask_changes)
+
+    def _update(self, both: Sequence[SiteNode], *, has_work: bool, is_only_change: bool) -> None:
+        """Apply the changes, and take in what is new. Raises errors.Failed."""
+        is_changed = self._changes.apply(_pair(both), dry_run=self._dry_run)
+        # At a terminal, the unit of a change ends the login on the other node.
+        if self._ask.is_unattended or not is_changed:
+            if has_work:
+                setup_running.update(self._terminal, self._ask, _pair(both), dry_run=self._dry_run)
+            if not is_only_change:
+                setup_watching.update(self._terminal, self._ask, _pair(both), dry_run=self._dry_run)
+            if not self._dry_run and not change.read(self._machine):
+                leave(both)
+        if is_changed:
+            task.conclude(self._machine, self._terminal)
+
     def _has_work(self) -> bool:
         """Return whether a running pair needs anything, as far as is seen without a login."""
         running = model.configuration(self._here)
@@ -278,6 +332,8 @@ class Setup:
         except errors.Failed as error:
             self._say(f"Setup changes nothing here: {error}.")
             return False
+        if not self._ask.is_unattended:
+            self._say(setup_changes.HINT)
         if not extend.is_whole(running, site) and setup_running.offer_conversion(
                 self._terminal, self._ask, site):
             return True
@@ -306,6 +362,9 @@ class Setup:
                                 remedy="give both an address in one")
         for node in both:
             corosync.require_no_resources(node)
+        if (address6 := self._ask.given("").get("address6", "")) not in ("", setup_changes.NONE):
+            addresses.require_free(both, address6)
+            addresses.place(both, address6)
         mark = public_key(self._machine).split()[1]
         joining = setup.cluster_steps(both, links)
         asked = SiteQuestions(self._machine, self._terminal, self._ask, both, links, mark,
@@ -409,17 +468,39 @@ class Setup:
         self._terminal.items(afterwards.advice(pair))
         self._ask.forget(setup_screen.MACHINE)
         original.run(f"rm -f {COMMITTED}")
+        if self._ask.given("address6"):
+            self._changes.take(pair.site, self._here, ask=False)
+            self._changes.apply(pair, dry_run=False)
         leave(both)
 
     # Both machines
 
     def _other(self) -> SiteNode:
-        """Return the other machine, as soon as root may log in there."""
-        key = public_key(self._machine)
+        """Ask for the other machine, and return it as soon as root may log in there."""
+        public_key(self._machine)
         address = self._ask.known("other")
         reached = bool(address) and not self._login_trouble(address)
-        address = self._ask.ask("other", "the other machine, by name or address",
-                                check=self._trouble_with_other, settled=reached)
+        return self._log_in(self._ask.ask("other", "the other machine, by name or address",
+                                          check=self._trouble_with_other, settled=reached))
+
+    def _partner(self) -> SiteNode:
+        """Return the other node of the pair without a question. Raises errors.Failed."""
+        address = self._ask.proposed("other")
+        if not address:
+            address = next(name for name in model.read(self._here).nodes
+                           if name.partition(".")[0].lower() != self._here.name.lower())
+            with contextlib.suppress(errors.Failed):
+                address = peers.find(self._machine, address).address
+        public_key(self._machine)
+        if trouble := self._trouble_with_other(address):
+            raise errors.Failed(f"nothing was changed, because the other node ({address}) is "
+                                f"needed: {trouble}", remedy="switch it on; if it has another "
+                                "address, write 'other: ADDRESS' into a file of --answers")
+        return self._log_in(self._ask.remember("other", address))
+
+    def _log_in(self, address: str) -> SiteNode:
+        """Return the machine at an address, as soon as root may log in there."""
+        key = public_key(self._machine)
         host = SiteNode(self._machine, address, address)
         while True:
             try:

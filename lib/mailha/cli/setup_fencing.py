@@ -157,7 +157,7 @@ class FencingQuestions:
 
     def _controller(self, host: SiteNode) -> str:
         """Return the address of a machine's BMC as far as it can be found out."""
-        return host.ask("ipmitool lan print 2>/dev/null | sed -n 's/^IP Address  *: //p'") \
+        return bmc.own_address(host) \
             or self._hosts[0].ask(f"getent hosts {host.name}-bmc | cut -d ' ' -f 1")
 
     # Everything else

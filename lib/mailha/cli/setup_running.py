@@ -3,21 +3,23 @@
 
 from __future__ import annotations
 
+import shlex
 from typing import Iterator
 
 from mailha import errors
 from mailha.check import node as facts
 from mailha.check import postfix as postfix_check
 from mailha.check.neighbours import STAYS
-from mailha.cli import setup_screen, setup_watching
+from mailha.cli import setup_changes, setup_screen, setup_watching
 from mailha.cli.questions import YES, Questions
+from mailha.cli.setup_changes import NONE
 from mailha.cli.terminal import Terminal
 from mailha.cluster.cib import Cib
+from mailha.cluster.fence_agents import BMC, SETUP_OFFERS, setup_offer
 from mailha.node import typed
-from mailha.operations import extend, preflight
+from mailha.operations import change, extend, preflight
 from mailha.products import mail_servers, of_resource
-from mailha.site import model
-from mailha.site.devices import BMC_PASSWORD, PASSWORD
+from mailha.site import devices, model
 from mailha.site.inventory import Inventory
 from mailha.site.model import Pair, Site
 from mailha.site.node import SiteNode
@@ -36,9 +38,9 @@ def title(running: Cib) -> str:
 
 def compare_answers(terminal: Terminal, questions: Questions, node: SiteNode, *, dry_run: bool
                     ) -> None:
-    """Apply the address for alerts in a file of answers, and report the answers without effect.
+    """Apply the address for alerts in a file of answers.
 
-    Raises errors.Failed.
+    Raises errors.Failed, also for an answer that the pair does not fulfil and setup cannot apply.
     """
     if not questions.is_unattended:
         return
@@ -48,11 +50,15 @@ def compare_answers(terminal: Terminal, questions: Questions, node: SiteNode, *,
         return      # not a pair; the caller says so
     answers = questions.given("")
     settings = setup_watching.settings_after(questions, node, site.recipient)
+    if answers.get(alerts.ANSWER) == alerts.NOBODY and settings.alert_to:
+        raise errors.Failed(f"the answer '{alerts.ANSWER}' cannot be applied: alerts go to "
+                            f"{settings.alert_to}", remedy=f"'alert-relay: {NONE}' ends that")
     setup_watching.warn(terminal, questions, node, settings)
     if settings.has_alerts:
         answers.pop(alerts.ANSWER, "")      # setup_watching.update() applies it
-    for name, why in _ignored(answers, site, node):
-        terminal.warn(f"the answer '{name}' is ignored: {why}")
+    for name, why in _impossible(answers, site, node):
+        raise errors.Failed(f"the answer '{name}' cannot be applied: {why}",
+                            remedy="nothing was changed; correct the file of --answers")
     recipient = answers.get(alerts.ANSWER) or alerts.NOBODY
     step = alerts.SetRecipient(node, site, recipient)
     if recipient == alerts.NOBODY or step.done():
@@ -64,28 +70,25 @@ def compare_answers(terminal: Terminal, questions: Questions, node: SiteNode, *,
         runner.run([step], terminal.line)
 
 
-def _ignored(answers: dict[str, str], site: Site, node: SiteNode) -> Iterator[tuple[str, str]]:
+def _impossible(answers: dict[str, str], site: Site, node: SiteNode) -> Iterator[tuple[str, str]]:
     """Yield name and reason of each answer that the pair does not fulfil, and setup cannot."""
-    fixed = "setup does not change that in a running pair"
-    present = {"address": {site.ip}}
-    for target, devices in site.fencing.items():
-        name = target.partition(".")[0].lower()
-        addresses = {device.parameters.get("ip", "") for device in devices}
-        present.update({f"bmc.{name}": addresses, f"fence-ip.{name}": addresses,
-                        f"fence-plug.{name}": {device.plug for device in devices}})
-        for device in devices:
-            present.setdefault("bmc-user", set()).add(device.parameters.get("username", ""))
-            for parameter, value in device.parameters.items():
-                present.setdefault(f"fence-{parameter.lower()}", set()).add(value)
-    for name, values in present.items():
+    for name, values in _fixed_fencing(answers, site, node).items():
         answer = answers.get(name, "")
         if answer not in values and not set(answer.split()) <= values:
-            yield name, f"the cluster has {' and '.join(sorted(values - {''})) or 'none'}; {fixed}"
-    if answers.get("disk") and (answers["disk"] == "drbd") != bool(site.mirror):
-        yield "disk", f"the mail is on {site.volumes[0].device}; {fixed}"
-    for name, program in ("bmc-password", BMC_PASSWORD), ("fence-password", PASSWORD):
-        if answers.get(name) and node.ask(program) not in ("", answers[name]):
-            yield name, f"{program} has another password; edit it on both nodes"
+            yield name, f"the cluster has {' and '.join(sorted(values - {'', NONE})) or NONE}, " \
+                "and only crm or pcs can change that"
+    programs = {device.parameters.get("password_script") for several in site.fencing.values()
+                for device in several}
+    for name, program in setup_changes.PASSWORDS.items():
+        # A first setup does not ask for the password of the other kind of device.
+        if answers.get(name) and not programs & set(setup_changes.PASSWORDS.values()) \
+                and node.ask(program) not in ("", answers[name]):
+            yield name, f"no fencing device takes its password from {program}"
+    if answers.get("address6") == NONE and site.address6:
+        yield "address6", f"setup removes no address; delete the resource {site.address6.name} " \
+            "with crm or pcs first"
+    if answers.get("disk") and not _is_mail_disk(answers["disk"], site, node):
+        yield "disk", f"the mail is on {site.volumes[0].device}, and setup does not move it"
     if answers.get(alerts.ANSWER) == alerts.NOBODY and site.recipient:
         yield alerts.ANSWER, f"alerts go to {site.recipient}; to end that, delete the alert " \
             f"{model.ALERT} with crm or pcs"
@@ -97,6 +100,49 @@ def _ignored(answers: dict[str, str], site: Site, node: SiteNode) -> Iterator[tu
                 and answer not in ("", setup_screen.NOTHING) or answer == setup_screen.STAYS \
                 and name.removeprefix(setup_screen.EARLIER) not in (name, *staying):
             yield name, f"it needs '{CONVERT}: yes'; {STAYS} lists what stays in this pair"
+
+
+def _fixed_fencing(answers: dict[str, str], site: Site, node: SiteNode) -> dict[str, set[str]]:
+    """Return the values that the fencing has, by the answers with which setup cannot change it."""
+    present: dict[str, set[str]] = {}
+    bmcs = change.bmcs(site)
+    for target, several in site.fencing.items():
+        name = target.partition(".")[0].lower()
+        for device in several:
+            kinds = [BMC] if name in bmcs else [
+                kind for kind, offer in SETUP_OFFERS.items() if offer.agent == device.agent]
+            present.setdefault("fencing", set()).update(kinds, [device.agent])
+            values = {f"fence-ip.{name}": device.parameters.get("ip", ""),
+                      f"fence-plug.{name}": device.plug,
+                      **{f"fence-{key.lower()}": value for key, value in device.parameters.items()}}
+            if "systems_uri" in device.parameters:
+                values[f"bmc-system.{name}"] = device.parameters["systems_uri"]
+            if name not in bmcs:
+                values.update({f"bmc.{name}": device.parameters.get("ip", ""),
+                               "bmc-user": device.parameters.get("username", "")})
+            for key, value in values.items():
+                present.setdefault(key, set()).add(value)
+    unset = [name for name in answers if name.startswith("fence-") and name not in present
+             and name != "fence-password" and "." not in name]
+    offer = setup_offer(answers.get("fencing", ""))
+    if unset and offer and offer.agent:
+        needs = devices.needs([node], offer)
+        defaults = {**dict.fromkeys(needs.further, ""),
+                    **{name: asked.default for name, asked in needs.asked.items() if name != "ip"}}
+        present.update({f"fence-{name.lower()}": {default, NONE}
+                        for name, default in defaults.items() if f"fence-{name.lower()}" in unset})
+    return present
+
+
+def _is_mail_disk(answer: str, site: Site, node: SiteNode) -> bool:
+    """Return whether the mail is on the disks of an answer, as far as they are devices here."""
+    if site.mirror or answer == "drbd":
+        return bool(site.mirror) and answer == "drbd"
+    used = node.ask("lsblk --noheadings --list --inverse --output KNAME "
+                    + shlex.join(volume.device for volume in site.volumes)).split()
+    named = [node.ask(f"lsblk --noheadings --nodeps --output KNAME {shlex.quote(word)}")
+             for word in answer.split()]
+    return not used or all(name in ("", *used) for name in named)
 
 
 def offer_conversion(terminal: Terminal, questions: Questions, site: Site) -> bool:

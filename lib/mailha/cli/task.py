@@ -43,7 +43,8 @@ def is_resumed(machine: Machine, terminal: Terminal, options: argparse.Namespace
         raise errors.Failed(f"'{command}' is under way on this node",
                             remedy=f"'mailha {arguments[0]}' shows how far it is")
     terminal.say(f"'{command}' is under way.")
-    _follow(machine, terminal, arguments)
+    follow(machine, terminal, arguments)
+    conclude(machine, terminal)
     return True
 
 
@@ -75,7 +76,8 @@ def is_agreed(terminal: Terminal, options: argparse.Namespace, introduction: str
 def launch(machine: Machine, terminal: Terminal, arguments: Sequence[str]) -> None:
     """Start the unit, follow it, and show the status. Raises errors.Failed."""
     unit.start(machine, arguments)
-    _follow(machine, terminal, arguments)
+    follow(machine, terminal, arguments)
+    conclude(machine, terminal)
 
 
 def conclude(machine: Machine, terminal: Terminal) -> None:
@@ -88,7 +90,8 @@ def conclude(machine: Machine, terminal: Terminal) -> None:
                             remedy="the status above has the cause")
 
 
-def _follow(machine: Machine, terminal: Terminal, arguments: Sequence[str]) -> None:
+def follow(machine: Machine, terminal: Terminal, arguments: Sequence[str]) -> None:
+    """Show the output of the unit until it has ended. Raises errors.Failed."""
     # The stop of a mail disk would end this process, too.
     os.chdir("/")
     try:
@@ -96,4 +99,3 @@ def _follow(machine: Machine, terminal: Terminal, arguments: Sequence[str]) -> N
     except KeyboardInterrupt:
         raise KeyboardInterrupt(f"The task goes on by itself; 'mailha {arguments[0]}' shows how "
                                 "far it is.") from None
-    conclude(machine, terminal)

@@ -84,7 +84,7 @@ def _first_list(pair: Pair, running: Cib) -> Contents:
     site = pair.site
     server = in_cluster(running)[site.server[-1].name].agent.name
     stays = typed.names(typed.decode(os.fsencode(pair.active.ask(f"cat {neighbours.STAYS}"))))
-    return Contents(server, server, site.ip, site.nodes, machine=stays)
+    return Contents(server, server, site.ip, site.nodes, machine=stays, address6=site.ip6)
 
 
 def _claim(found: Survey, running: Cib, before: Contents) -> None:

@@ -46,7 +46,8 @@ class Contents(NamedTuple):
     """What moves with the mail.
 
     group: the prefix of the resource names. server: the agent of the mail server, "" if mailha has
-    none for it. address: the floating address. nodes: the names of both nodes.
+    none for it. address: the floating address. nodes: the names of both nodes. address6: the
+    floating IPv6 address, "" for none.
 
     units: what the site starts. guarded: every unit that must not start on the standby, which
     includes templates and the services of timers, each with the resource that lets it start.
@@ -76,6 +77,12 @@ class Contents(NamedTuple):
     machine: Sequence[str] = ()
     both: Sequence[str] = ()
     local: Mapping[str, Sequence[str]] = {}
+    address6: str = ""
+
+    @property
+    def floating(self) -> list[str]:
+        """The floating addresses."""
+        return [address for address in (self.address, self.address6) if address]
 
     def of_part(self, part: str) -> list[SiteUnit]:
         """Return the units that the resource of one part starts."""
@@ -88,6 +95,8 @@ class Contents(NamedTuple):
     def to_json(self) -> str:
         """Return the text of FILE."""
         members = {**self._asdict(), "units": [unit._asdict() for unit in self.units]}
+        if not self.address6:
+            del members["address6"]     # `mailha check` compares the text with an earlier release's
         return json.dumps({"format": FORMAT, **members}, indent=1) + "\n"
 
 

@@ -14,6 +14,7 @@ from mailha.cluster.cib import Cib, Resource, every
 from mailha.cluster.constraints import on_same_node
 from mailha.cluster.disks import filesystems
 from mailha.mariadb.product import PRODUCT as MARIADB
+from mailha.node.sockets import canonical
 from mailha.postfix.product import PRODUCT as POSTFIX
 from mailha.product import Primitive, Volume
 from mailha.products import mail_servers, of_resource
@@ -35,7 +36,8 @@ class Site:
 
     title: the name of the mail server. nodes: their names. active: the one with the mail, "" while
     it runs nowhere. address: the resource of the floating address. address_last: whether that
-    starts after the mail server. volumes: the mail disks.
+    starts after the mail server. address6: the resource of an IPv6 address in addition. volumes:
+    the mail disks.
 
     server: the resources of the mail server in start order, the server itself last. database: the
     resource of MariaDB. needs_database: whether the mail depends on it; only then may its failure
@@ -66,11 +68,17 @@ class Site:
     recipient: str = ""
     contents: Contents = Contents()
     address_last: bool = False
+    address6: Primitive | None = None
 
     @property
     def ip(self) -> str:
         """The floating address."""
         return self.address.parameters["ip"]
+
+    @property
+    def ip6(self) -> str:
+        """The floating IPv6 address, "" for none."""
+        return canonical(self.address6.parameters["ip"]) if self.address6 else ""
 
     @property
     def standby(self) -> str:
@@ -86,8 +94,8 @@ class Site:
         """Return the site that to_json() has described."""
         members: dict[str, Any] = json.loads(text)
         members.update(
-            {name: members[name] and Primitive(**members[name])
-             for name in ("address", "database", "mta")},
+            {name: members.get(name) and Primitive(**members[name])
+             for name in ("address", "address6", "database", "mta")},
             volumes=[Volume(**volume) for volume in members["volumes"]],
             server=[Primitive(**primitive) for primitive in members["server"]],
             fencing={node: [FencingDevice(**device) for device in devices]
@@ -147,7 +155,8 @@ def of_configuration(running: Cib, listed: Contents) -> Site:
     # A database may have a disk and an address of its own on the same node.
     members = sorted((resource for resource in every(running) if resource.identifier in near),
                      key=lambda resource: resource.containers != server.containers)
-    addresses = [resource for resource in members if resource.agent == ADDRESS]
+    addresses = sorted((resource for resource in members if resource.agent == ADDRESS),
+                       key=lambda resource: ":" in resource.value("ip"))
     mounts = [resource for resource in filesystems(running) if resource.identifier in near]
     if len(nodes) != 2 or not addresses or not mounts \
             or not {resource.identifier for resource in servers} <= near:
@@ -172,7 +181,9 @@ def of_configuration(running: Cib, listed: Contents) -> Site:
                         if alert.get("id") == ALERT for element in alert.iter("recipient")), ""),
         contents=listed,
         address_last=addresses[0].containers == server.containers
-        and names.index(addresses[0].identifier) > names.index(server.identifier))
+        and names.index(addresses[0].identifier) > names.index(server.identifier),
+        address6=next((_primitive(resource) for resource in addresses[1:]
+                       if ":" in resource.value("ip")), None))
 
 
 def is_mta(resource: Resource) -> bool:
@@ -215,12 +226,17 @@ def _parameter(running: Cib, agent: str, name: str) -> str:
                 "")
 
 
+def fence_target(resource: Resource) -> str:
+    """Return the nodes of a fencing device, each with its plug if it has one: "NODE:PLUG"."""
+    return resource.value("pcmk_host_map") or resource.value("pcmk_host_list")
+
+
 def _fencing(running: Cib) -> dict[str, list[FencingDevice]]:
     """Return the devices that are configured for exactly one node."""
     devices: dict[str, list[FencingDevice]] = {}
     for resource in every(running):
         parameters = resource.parameters()
-        target = parameters.get("pcmk_host_map") or parameters.get("pcmk_host_list", "")
+        target = fence_target(resource)
         if resource.standard == "stonith" and target and not re.search(r"[ ,;]", target):
             node, _, plug = target.partition(":")
             devices.setdefault(node, []).append(FencingDevice(resource.type, node, {

@@ -53,7 +53,8 @@ done
     queues=[f"/var/spool/postfix*/{part}"
             for part in ("maildrop", "incoming", "active", "deferred", "hold")])
 
-STANDBY_POSTFIX = "/etc/mailha/postfix"
+STANDBY_POSTFIX, STANDBY_EXIM = "/etc/mailha/postfix", "/etc/mailha/exim.conf"
+TRUSTED = "/etc/postfix/mailha-nodes.cidr"
 
 READ_ORIGIN = """\
 origin=$(postconf -xh myorigin)
@@ -72,7 +73,7 @@ postconf -c {STANDBY_POSTFIX} -e "myorigin = $origin" "recipient_canonical_maps 
 
 POSTFIX = Program(
     agent="postfix",
-    files=(*POSTFIX_FILES, "/etc/postfix-*/master.cf", "/etc/postfix/mailha-nodes.cidr"),
+    files=(*POSTFIX_FILES, "/etc/postfix-*/master.cf", TRUSTED),
     configure="""\
 # Other mail servers check the address from which mail comes. A relay on this machine, such as a
 # second instance, trusts only the loopback address.

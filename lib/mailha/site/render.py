@@ -11,6 +11,7 @@ import re
 from typing import Any, Mapping, Sequence
 
 from mailha import errors
+from mailha.cluster.cib import Cib, every
 from mailha.cluster.guard import AGENT as FENCING_GUARD
 from mailha.loading import FENCE_AGENTS
 from mailha.product import Primitive, Volume, operations
@@ -136,6 +137,16 @@ def address(group: str, ip: str, prefix: int, card: str) -> Primitive:
                      {"cidr_netmask": str(prefix), "ip": ip, **({"nic": card} if card else {})})
 
 
+def address6(name: str, ip: str, prefix: int, card: str) -> Primitive:
+    """Return the floating IPv6 address.
+
+    It is "deprecated", or the kernel would choose it for all connections of the node, and a
+    switchover would cut them.
+    """
+    plain = address("", ip, prefix, card)
+    return Primitive(name, ADDRESS, plain.operations, {**plain.parameters, "preferred_lft": "0"})
+
+
 def disk(volume: Volume) -> Primitive:
     """Return the resource that mounts a mail disk."""
     return Primitive(volume.resource, "ocf:heartbeat:Filesystem",
@@ -249,6 +260,33 @@ def add_mta(patch: Patch, site: Site) -> None:
     patch.primitive(site.mta)
     patch.follow(site.mta.name, site.address.name)
     patch.order(site.server[-1].name, site.mta.name, "Optional")
+
+
+def tie_address6(patch: Patch, site: Site, name: str) -> None:
+    """Let the IPv6 address follow the other one. In the group it would restart the mail."""
+    patch.follow(name, site.address.name)
+    if site.mta:
+        patch.order(name, site.mta.name, "Optional")
+
+
+def set_parameters(patch: Patch, running: Cib, name: str, values: Mapping[str, str]) -> None:
+    """Change parameters of a resource. Raises errors.Failed unless it has one plain set of them."""
+    resource = next(resource for resource in every(running) if resource.identifier == name)
+    parent: Any = "resources"
+    for identifier in (*resource.containers, name):
+        element = running.by_id(identifier)
+        assert element is not None
+        parent = patch.add(parent, element.tag, identifier)
+    sets = element.findall("instance_attributes") if element is not None else []
+    if len(sets) != 1 or any(child.tag != "nvpair" or child.get("id-ref") for child in sets[0]) \
+            or sets[0].get("id-ref"):
+        raise errors.Failed(f"the parameters of '{name}' have rules or references",
+                            remedy="change them with crm or pcs")
+    known = {pair.get("name"): pair.get("id", "") for pair in sets[0]}
+    parent = patch.add(parent, "instance_attributes", sets[0].get("id", ""))
+    for key, value in values.items():
+        patch.add(parent, "nvpair", known.get(key, f"{sets[0].get('id')}-{key}"), name=key,
+                  value=value)
 
 
 def add_database(patch: Patch, site: Site) -> None:

@@ -69,7 +69,7 @@ def is_own_host(pair: Pair, host: str) -> bool:
     """Return whether a name or address is that of a node, or the floating address."""
     names = {host.lower(), *(line.split()[0] for line in pair.active.ask(
         f"timeout 20 getent ahosts -- {shlex.quote(host)}").splitlines())}
-    own = {pair.site.ip, "localhost", "::1", "::", "0.0.0.0",
+    own = {pair.site.ip, pair.site.ip6, "localhost", "::1", "::", "0.0.0.0",
            *(node.name.lower() for node in pair.nodes),
            *(address for node in pair.nodes for address in re.findall(
                r"\binet6? ([^/\s]+)", node.ask("ip -oneline address show")))}

@@ -47,7 +47,7 @@ def reach(by: SiteNode, node: str, address: str, user: str, system: str = "") ->
     login = {"ip": address, "username": user}
     known = {"password_script": BMC_PASSWORD, "node": node}
     if system:
-        return _with_certificate(by, FencingDevice(
+        return with_certificate(by, FencingDevice(
             REDFISH, node, {**login, "systems_uri": system, **known}))
     failures: dict[str, str] = {}
     for name, device in (
@@ -56,7 +56,7 @@ def reach(by: SiteNode, node: str, address: str, user: str, system: str = "") ->
             ("IPMI", FencingDevice(IPMI, node, {**login, "privlvl": "administrator", **known}))):
         try:
             if name == "Redfish":
-                return _with_certificate(by, device)
+                return with_certificate(by, device)
             devices.require_on(by, device)
             return device
         except (SaysOff, Unreachable):
@@ -76,7 +76,7 @@ def reach(by: SiteNode, node: str, address: str, user: str, system: str = "") ->
                                "Redfish in the BMC")
 
 
-def _with_certificate(by: SiteNode, device: FencingDevice) -> FencingDevice:
+def with_certificate(by: SiteNode, device: FencingDevice) -> FencingDevice:
     """Return a device that knows the certificate of its controller, and says "on".
 
     Most controllers have made theirs themselves, so the first one that is seen is taken. That it
@@ -110,10 +110,16 @@ def identity(who: Login) -> str:
 
 
 @remote
-def ask_identity(machine: Machine, address: str, user: str, privilege: str) -> str:
-    """Return identity() of a BMC, with the password that this node has for it."""
-    password = machine.children.run([BMC_PASSWORD], timeout=TIMEOUT).stdout.decode().rstrip("\n")
+def ask_identity(machine: Machine, address: str, user: str, privilege: str,
+                 program: str = BMC_PASSWORD) -> str:
+    """Return identity() of a BMC, with the password that a program of this node prints."""
+    password = machine.children.run([program], timeout=TIMEOUT).stdout.decode().rstrip("\n")
     return identity(login(address, user, password, privilege))
+
+
+def own_address(node: SiteNode) -> str:
+    """Return the address of a machine's BMC as the machine itself reads it, "" if it cannot."""
+    return node.ask("ipmitool lan print 2>/dev/null | sed -n 's/^IP Address  *: //p'")
 
 
 def is_of(identity: str, machine: str) -> bool:

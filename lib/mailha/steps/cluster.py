@@ -8,10 +8,12 @@ administrator has added.
 from __future__ import annotations
 
 import re
-from typing import Callable, Sequence
+from typing import Callable, Collection, Mapping, Sequence
 from xml.etree import ElementTree
 
 from mailha import errors
+from mailha.cluster.cib import every
+from mailha.cluster.constraints import started_after
 from mailha.prove import scheduler
 from mailha.site import model, render
 from mailha.site.model import Pair, Site
@@ -62,9 +64,9 @@ def draft(node: SiteNode, patch: Patch) -> str:
     return document
 
 
-def require_harmless(node: SiteNode, patch: Patch) -> None:
+def require_harmless(node: SiteNode, patch: Patch, expected: Collection[str] = ()) -> None:
     """Raise errors.Failed if, with a patch, Pacemaker would touch anything that it has already,
-    or could not move the mail away from this node."""
+    or could not move the mail away from this node. expected: the resources that it may touch."""
     draft(node, patch)
     if "invalid transition" in node.ask(f"crm_simulate --quiet --simulate --xml-file {DRAFT} "
                                         '--node-fail "$(crm_node --name)" 2>&1 || :',
@@ -79,7 +81,7 @@ def require_harmless(node: SiteNode, patch: Patch) -> None:
     others = {action.resource or f"{action.operation} {action.node}"
               for action in scheduler.parse(said.encode()).actions
               if not action.pseudo and action.operation not in ("monitor", "notify", "cancel")
-              } - set(patch.resources())
+              } - {*patch.resources(), *expected}
     if others:
         raise errors.Failed(
             f"Pacemaker would also start, stop or move {errors.listed(sorted(others))}",
@@ -115,6 +117,39 @@ class ApplyPatch(Step):
         patch = self._patch()
         require_harmless(self.node, patch)
         self.node.run(MODIFY, stdin=str(patch), timeout=SIMULATION)
+        settle(self.node)
+
+
+class ChangeResources(Step):
+    """Change parameters in one transaction. values: by resource, the new ones."""
+
+    def __init__(self, node: SiteNode, title: str, values: Mapping[str, Mapping[str, str]]) -> None:
+        super().__init__(node)
+        self.title = title
+        self._values = values
+
+    def done(self) -> bool:
+        """Return whether the resources have the values."""
+        return all(resource.value(name) == value
+                   for resource in every(model.configuration(self.node))
+                   for name, value in self._values.get(resource.identifier, {}).items())
+
+    def simulate(self) -> Patch:
+        """Return the patch. Raises errors.Failed if it restarts more than what starts after them.
+        """
+        running, patch = model.configuration(self.node), Patch(old=is_old(self.node))
+        for name, values in self._values.items():
+            render.set_parameters(patch, running, name, values)
+        # A fencing device that fails is restarted at any time.
+        require_harmless(self.node, patch, [
+            *(later for name in self._values for later in started_after(running, name)),
+            *(resource.identifier for resource in every(running)
+              if resource.standard == "stonith")])
+        return patch
+
+    def apply(self) -> None:
+        """Simulate the patch, apply it, and wait for Pacemaker."""
+        self.node.run(MODIFY, stdin=str(self.simulate()), timeout=SIMULATION)
         settle(self.node)
 
 

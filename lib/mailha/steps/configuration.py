@@ -73,7 +73,7 @@ def bound_files(machine: Machine, listed: str, others: Sequence[str], running: S
         sources = {package.source for package in database.generators(path)}
         return bool(sources) and sources.isdisjoint(running)
 
-    own = never.Identity("", never.gather(machine, [contents.parse(listed).address]).addresses)
+    own = never.Identity("", never.gather(machine, contents.parse(listed).floating).addresses)
     other = never.Identity("", others)
     # With a prefix length other than /32 it means a whole network.
     return {path: address for path, text in _texts(machine, listed)
@@ -85,7 +85,7 @@ def bound_files(machine: Machine, listed: str, others: Sequence[str], running: S
 def own_files(machine: Machine, listed: str) -> list[str]:
     """Return the files outside of the site's packages that have an address of this node."""
     site = contents.parse(listed)
-    own = never.Identity("", never.gather(machine, [site.address]).addresses)
+    own = never.Identity("", never.gather(machine, site.floating).addresses)
     return [path for path, text in _texts(machine, listed)
             if not is_within(path, site.owned) and own.found_in(text)]
 

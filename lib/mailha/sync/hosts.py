@@ -67,7 +67,8 @@ def _shared_fields(line: str, contents: Contents) -> list[str]:
 
 
 def _exported(fields: list[str], fixed: Collection[str], contents: Contents) -> str:
-    address = contents.address if contents.address and canonical(fields[0]) in fixed else fields[0]
+    floating = ":" in fields[0] and contents.address6 or contents.address
+    address = floating if floating and canonical(fields[0]) in fixed else fields[0]
     return " ".join([address, *fields[1:]])
 
 
