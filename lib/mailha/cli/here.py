@@ -8,7 +8,7 @@ import argparse
 from mailha import errors
 from mailha.cli.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.services import guards, records
+from mailha.services import contents, guards, records
 
 DESCRIPTION = """\
 End with 0 on the node with the mail, and with 1 on the other one. It prints
@@ -54,6 +54,9 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
                for each in machine.files.names(guards.DIRECTORY) if each.endswith(".d")} - {""}
     if name in guarded if name else guarded:
         return 1
+    # Backups and certbot go on after 'mailha setup --undo'.
+    if machine.files.exists(contents.SINGLE_FILE):
+        return 0
     raise errors.Failed(f"no resource {f'{name} ' if name else ''}of mailha is known on this node",
                         remedy="name one that 'mailha guards show' lists; 'mailha guards on' makes "
                                "it known on a node where it has never run")

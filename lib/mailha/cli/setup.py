@@ -22,13 +22,14 @@ import mailha
 from mailha import errors
 from mailha.check import examine, nodes
 from mailha.check.neighbours import BY_SETUP
-from mailha.cli import questions, setup_changes, setup_running, setup_screen, setup_watching, task
+from mailha.cli import (questions, setup_changes, setup_running, setup_screen, setup_undo,
+                        setup_watching, task)
 from mailha.cli.questions import Questions
 from mailha.cli.setup_site import SiteQuestions
 from mailha.cli.terminal import Terminal
 from mailha.cluster.cib import CibUnreadable
 from mailha.node.machine import Machine
-from mailha.operations import afterwards, change, extend, move, preflight, setup, unit
+from mailha.operations import afterwards, change, dissolve, extend, move, preflight, setup, unit
 from mailha.operations.undo import undo
 from mailha.products import mail_servers
 from mailha.site import model, render
@@ -123,7 +124,8 @@ def declare(parser: argparse.ArgumentParser) -> None:
                         help="in a running pair: ask for a new floating address, an IPv6 address, "
                              "or a new address, user or password of the BMCs")
     parser.add_argument("--undo", action="store_true",
-                        help="before the mail has moved: take back what earlier calls have made")
+                        help="go back to one machine; after a finished setup, the active node "
+                             "keeps the mail disk and the address")
     task.declare(parser)
     parser.add_argument("--debug", action="store_true",
                         help="show every command that runs on either machine")
@@ -149,22 +151,26 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
     elif options.put_back:
         move.put_back(machine, terminal.line)
     elif options.in_unit:
-        unit.work(machine, lambda: _unit_steps(machine), terminal.line)
+        unit.work(machine, lambda: _unit_steps(machine, undoes=options.undo), terminal.line)
     elif options.join:
         found = admit(machine, options.join)
         terminal.say("The other machine may log in here until its setup is done. It has shown one "
                      "of these fingerprints, if it is this machine that it reaches:")
         terminal.line(found)
+    elif unit.running(machine) == setup_undo.ARGUMENTS and not options.dry_run:
+        setup_undo.follow(machine, terminal)
     elif not task.is_resumed(machine, terminal, options):
         _converse(machine, terminal, options)
     return 0
 
 
-def _unit_steps(machine: Machine) -> list[Step]:
-    """Return the steps of the change that the conversation has recorded."""
+def _unit_steps(machine: Machine, *, undoes: bool) -> list[Step]:
+    """Return the steps of the change or the undo that the conversation has recorded."""
     address = Questions(machine, None).known("other")
     here, other = local(machine), SiteNode(machine, address, address)
     other.name = other.run("hostname -s")
+    if undoes and (single := dissolve.read(machine)):
+        return dissolve.steps([here, other], single)
     planned = change.read(machine) or change.Change()
     return [*change.steps(_pair([here, other]), planned), change.Finish(here, other, planned)]
 
@@ -173,8 +179,11 @@ def _converse(machine: Machine, terminal: Terminal, options: argparse.Namespace)
     asked = Questions(machine, questions.load(options.answers) if options.answers else None,
                       ["load"] if options.yes else [])
     _require_right(asked)
-    if options.undo and options.dry_run:
-        raise errors.Failed("--undo has no dry run", remedy="leave one of the options out")
+    if options.undo and options.change:
+        raise errors.Failed("--undo and --change exclude each other", remedy="leave one out")
+    if not options.undo and dissolve.read(machine):
+        raise errors.Failed("the way back to one machine is not finished",
+                            remedy="call 'mailha setup --undo' again")
     # The stop of /home would end a process that has its directory there.
     os.chdir("/")
     conversation = Setup(machine, terminal, asked, dry_run=options.dry_run, debug=options.debug)
@@ -182,7 +191,7 @@ def _converse(machine: Machine, terminal: Terminal, options: argparse.Namespace)
     signal.signal(signal.SIGHUP, _hang_up)
     try:
         if options.undo:
-            conversation.undo()
+            conversation.undo(options)
         else:
             conversation.run(ask_changes=options.change)
     except KeyboardInterrupt as error:
@@ -225,6 +234,7 @@ class Setup:
         self._debug = debug
         self._here = local(machine)
         self._moving: SiteNode | None = None
+        self._is_undoing = False
         self._changes = setup_changes.ChangeQuestions(machine, terminal, questions)
 
     def run(self, *, ask_changes: bool = False) -> None:
@@ -260,11 +270,36 @@ class Setup:
         else:
             self._new_pair(both)
 
-    def undo(self) -> None:
-        """Take back what was made before the mail has moved. Raises errors.MailhaError."""
-        if not self._machine.files.exists(KEY):
-            raise errors.Failed("no setup is under way on this machine", remedy="'man mailha', "
-                                "Back to one machine, has the way back from one that is finished")
+    def undo(self, options: argparse.Namespace) -> None:
+        """Go back to one machine. Raises errors.MailhaError."""
+        if dissolve.read(self._machine) or self._has_mail():
+            self._dissolve(options)
+        elif not self._machine.files.exists(KEY):
+            raise errors.Failed("this machine is in no running pair, and no setup is under way",
+                                remedy="if Pacemaker is stopped here: systemctl start corosync "
+                                       "pacemaker")
+        elif self._dry_run:
+            self._say("--undo would remove the cluster, the mirrored disks, the password for the "
+                      "fencing and the new settings for alerts, unless the mail has moved. Nothing "
+                      "was changed.")
+        else:
+            self._undo_unfinished()
+
+    def _dissolve(self, options: argparse.Namespace) -> None:
+        """Let the active node of a finished pair run the site alone."""
+        begun = dissolve.read(self._machine)
+        if not begun:
+            dissolve.require_possible(model.configuration(self._here))
+        both = [self._here, self._partner(begun.nodes if begun else ())]
+        preflight.require_tools(both)
+        if any(move.is_under_way(node) or node.exists(change.RECORD) for node in both):
+            raise errors.Failed("a setup of this pair is not finished",
+                                remedy="call 'mailha setup' first")
+        self._is_undoing = True
+        setup_undo.run(self._machine, self._terminal, options, both, None if begun else _pair(both))
+
+    def _undo_unfinished(self) -> None:
+        """Take back what was made before the mail has moved."""
         other = self._other()
         undo([self._here, other])
         leave([self._here, other])
@@ -275,6 +310,8 @@ class Setup:
 
     def interrupt(self, *, cancel: bool) -> str:
         """Return what the state is after an interruption. cancel: take back a move, if possible."""
+        if self._is_undoing:
+            return "The steps that are done stay; 'mailha setup --undo' goes on."
         if self._moving is None:
             return "The steps that are done stay; 'mailha setup' goes on." if self._has_mail() \
                 else "The mail server runs as before; 'mailha setup' goes on."
@@ -483,11 +520,14 @@ class Setup:
         return self._log_in(self._ask.ask("other", "the other machine, by name or address",
                                           check=self._trouble_with_other, settled=reached))
 
-    def _partner(self) -> SiteNode:
-        """Return the other node of the pair without a question. Raises errors.Failed."""
+    def _partner(self, names: Sequence[str] = ()) -> SiteNode:
+        """Return the other node of the pair without a question. Raises errors.Failed.
+
+        names: of both nodes, if the cluster cannot be asked for them.
+        """
         address = self._ask.proposed("other")
         if not address:
-            address = next(name for name in model.read(self._here).nodes
+            address = next(name for name in names or model.read(self._here).nodes
                            if name.partition(".")[0].lower() != self._here.name.lower())
             with contextlib.suppress(errors.Failed):
                 address = peers.find(self._machine, address).address

@@ -37,8 +37,8 @@ def undo(hosts: Sequence[SiteNode]) -> None:
                             "the cluster has resources")):
             if host.test(sign):
                 raise errors.Failed(f"on {host.name}: {what}",
-                                    remedy="'mailha setup' goes on; 'man mailha', Back to one "
-                                           "machine, has the way back from there")
+                                    remedy="'mailha setup' finishes the pair; 'mailha setup "
+                                           "--undo' then goes back to one machine")
     for host, other in zip(hosts, hosts[::-1]):
         host.run(f"""ours() {{ grep -qs "{OURS}" "$1"; }}
 mailha sync pair {other.name} --remove >/dev/null 2>&1 || :

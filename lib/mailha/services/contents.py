@@ -20,6 +20,10 @@ LARGEST = 16 << 20
 
 MOUNTS_AGENT, SERVICES_AGENT = "ocf:mailha:site-mounts", "ocf:mailha:site-services"
 
+SINGLE_UNIT = "mail-site.service"
+SINGLE_FILE = f"/etc/systemd/system/{SINGLE_UNIT}"
+"""Exists on the machine that has kept the site after `mailha setup --undo`."""
+
 REHEARSAL = "/run/mailha/rehearsal"
 """Exists on a node while `mailha setup` runs the site there from a copy that it will discard."""
 

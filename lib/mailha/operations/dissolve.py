@@ -1,0 +1,186 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A finished pair goes back to one machine: what is refused, what stays, and the steps.
+
+The cluster is gone half way. So all that the steps need is recorded first, on both nodes.
+"""
+
+from __future__ import annotations
+
+import json
+import shlex
+from dataclasses import asdict
+from typing import Iterator, Sequence
+
+from mailha import errors
+from mailha.check.cluster import is_on
+from mailha.cluster.cib import Cib, Resource, every
+from mailha.cluster.disks import FILESYSTEM
+from mailha.node import documents, mounts
+from mailha.node.machine import Machine
+from mailha.postfix.agent import INSTANCE, PLAIN
+from mailha.postfix.product import PRODUCT as POSTFIX
+from mailha.products import in_cluster
+from mailha.services import contents, guards, records
+from mailha.site import model
+from mailha.site.model import ADDRESS, PING, Pair
+from mailha.site.node import DIRECTORY, SiteNode, leave, remote
+from mailha.steps import addresses, cluster, single, units
+from mailha.steps.single import SingleMachine
+from mailha.steps.step import Step
+
+RECORD = f"{DIRECTORY}/undo.json"
+
+BY_HAND = "follow the runbook 'Back to one machine' in /usr/share/doc/mailha/docs/runbooks.md"
+
+
+def read(machine: Machine) -> SingleMachine | None:
+    """Return the record of an undo that is not finished."""
+    return documents.read(machine, RECORD, SingleMachine)
+
+
+def record(nodes: Sequence[SiteNode], planned: SingleMachine) -> None:
+    """Give both nodes the record, so that either one can resume. Raises errors.Failed."""
+    for node in nodes:
+        node.write(RECORD, json.dumps(asdict(planned)), 0o600)
+
+
+def require_possible(running: Cib) -> None:
+    """Raise errors.Failed for a cluster with anything that the single machine would lack."""
+    site = model.of_configuration(running, contents.Contents())
+    if site.mirror:
+        raise errors.Failed("the mail is on DRBD, which --undo does not take out of a cluster; "
+                            "nothing was changed", remedy=BY_HAND)
+    if is_on(running, "have-watchdog"):
+        raise errors.Failed("this cluster has a watchdog (SBD), which --undo does not switch off; "
+                            "nothing was changed", remedy=BY_HAND)
+    for resource in every(running):
+        if not (resource.standard in ("stonith", "systemd") or resource.provider == "mailha"
+                or resource.agent in (ADDRESS, PING)
+                or resource.agent == FILESYSTEM and resource.value("device").startswith("/")):
+            raise errors.Failed(f"--undo cannot run '{resource.identifier}' ({resource.agent}) "
+                                "without the cluster; nothing was changed", remedy=BY_HAND)
+
+
+def plan(pair: Pair) -> SingleMachine:
+    """Return what the active node is to run alone. Changes nothing. Raises errors.Failed."""
+    site, active = pair.site, pair.active
+    running = model.configuration(active)
+    require_possible(running)
+    if 'managed="false"' in active.run("crm_mon -1r --output-as=xml"):
+        raise errors.Failed("Pacemaker does not manage all resources, and would not stop them; "
+                            "nothing was changed", remedy="'mailha check' says how to end that")
+    used = [resource for resource in every(running) if not resource.is_stopped]
+    names = [resource.identifier for resource in used if resource.identifier in in_cluster(running)]
+    for name in names:
+        if model.locate(active, name) != site.active:
+            raise errors.Failed(f"'{name}' does not run on {active.name}; nothing was changed",
+                                remedy="'mailha status' says why")
+    started = [*active.call(_recorded_units, resources=names),
+               *(unit.name for unit in site.contents.units),
+               *(resource.type if "." in resource.type else f"{resource.type}.service"
+                 for resource in used if resource.standard == "systemd")]
+    started += [PLAIN] if INSTANCE in started else []
+    guarded = active.run(f"cd {guards.DIRECTORY}; ls */{guards.NAME} 2>/dev/null || :").split()
+    return SingleMachine(
+        active.name, site.title, _script(pair, used), site.ip, site.nodes,
+        list(dict.fromkeys(started)),
+        sorted(name for name in {*started, *(path.rpartition(".d/")[0] for path in guarded)}
+               if name.endswith(".service")),
+        [volume.place for volume in site.volumes],
+        sorted(single.listening(active).intersection(addresses.MAIL_PORTS)))
+
+
+@remote
+def _recorded_units(machine: Machine, resources: list[str]) -> list[str]:
+    """Return the units that some resources have started here."""
+    groups = filter(None, (records.read(machine, name) for name in resources))
+    return [service.unit for group in groups for service in group.services if service.unit]
+
+
+@remote
+def _mounted_below(machine: Machine, directory: str) -> list[str]:
+    return [mount.mount_point for mount in mounts.mounts(machine).below(directory)]
+
+
+def _script(pair: Pair, used: Sequence[Resource]) -> str:
+    """Return the script that mounts what the cluster has mounted, and adds its addresses."""
+    start: list[str] = []
+    stop: list[str] = []
+    for words, undo in (*_mounts(pair, used), *_addresses(pair, used)):
+        start.append(f"    {shlex.join(words)}\n")
+        stop.insert(0, f"    {shlex.join(undo)} || :\n")
+    return f"{single.FUNCTIONS}\ncase $1 in\nstart)\n{''.join(start)}    ;;\n" \
+        f"stop)\n{''.join(stop)}    ;;\nesac\n"
+
+
+def _mounts(pair: Pair, used: Sequence[Resource]) -> Iterator[tuple[list[str], list[str]]]:
+    """Yield the commands that make and remove each mount, disks first."""
+    binds = []
+    for resource in used:
+        if resource.agent == FILESYSTEM:
+            device, place, options = map(resource.value, ("device", "directory", "options"))
+            if "bind" in options.split(","):
+                binds.append(("directory", device, place))
+            else:
+                yield ["disk", device, place, resource.value("fstype") or "auto",
+                       options or "defaults"], ["umount", "--recursive", place]
+    binds += [("directory", source, place) for place, source in pair.site.contents.mounts.items()]
+    binds += [("queue", resource.value("queue_dir"), pair.active.run("postconf -h queue_directory"))
+              for resource in used if POSTFIX.runs(resource)]
+    for function, source, place in binds:
+        kept = {*(path[len(source) + 1:] for path in pair.active.call(_mounted_below,
+                                                                      directory=source)),
+                *(path[len(place) + 1:] for path in pair.site.contents.machine
+                  if path.startswith(f"{place}/"))}
+        yield [function, source, place, *sorted(kept)], ["umount", "--recursive", place]
+
+
+def _addresses(pair: Pair, used: Sequence[Resource]) -> Iterator[tuple[list[str], list[str]]]:
+    """Yield the commands that add and remove each floating address, as the node has it now."""
+    for resource in used:
+        if resource.agent == ADDRESS:
+            ip = resource.value("ip")
+            row = pair.active.run(f"ip -oneline address show to {shlex.quote(ip)}").split()
+            if not row:
+                raise errors.Failed(f"{pair.active.name} does not have the address {ip}; nothing "
+                                    "was changed", remedy="'mailha check' says why")
+            words = [row[3], "dev", row[1]]
+            # Until the kernel has tested an IPv6 address, no service can bind to it.
+            yield ["ip", "address", "replace", *words, *(["nodad"] if ":" in ip else [])], \
+                ["ip", "address", "delete", *words]
+
+
+def guard_steps(pair: Pair) -> list[Step]:
+    """Return the steps that complete the guards of the standby. They need the cluster."""
+    products = list(in_cluster(model.configuration(pair.active)))
+    return [*([units.GuardStandby(pair)] if pair.site.contents.group else []),
+            cluster.GuardProducts(pair.standby, products)]
+
+
+def steps(nodes: Sequence[SiteNode], planned: SingleMachine) -> list[Step]:
+    """Return the steps. nodes: this machine first."""
+    active, standby = sorted(nodes, key=lambda node: node.name != planned.node)
+    return [single.StopTimer(standby), single.StopTimer(active),
+            single.LeaveCluster(standby, planned), single.LeaveCluster(active, planned),
+            single.KeepSite(active, planned), single.StartSite(active, planned), Forget(nodes)]
+
+
+class Forget(Step):
+    """Remove what is left of the pair. nodes: this machine first."""
+
+    title = "remove the list of the site, and the keys of both machines"
+
+    def __init__(self, nodes: Sequence[SiteNode]) -> None:
+        super().__init__(nodes[0])
+        self._nodes = nodes
+
+    def done(self) -> bool:
+        """Return False: it removes the record, and so is the last thing that happens."""
+        return False
+
+    def apply(self) -> None:
+        """Remove the files, those of this machine last."""
+        for node, other in zip(self._nodes[::-1], self._nodes):
+            node.run(f"mailha sync pair {other.name} --remove >/dev/null 2>&1 || :\n"
+                     f"rm -f {contents.FILE} {DIRECTORY}/answers {RECORD}")
+        leave(self._nodes)

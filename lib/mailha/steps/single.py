@@ -1,0 +1,224 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A pair becomes one machine, which keeps the mail disk and the floating addresses.
+
+One unit does at each boot what the cluster did before it started the services. Lines in /etc/fstab
+could not: a path of the machine below a directory that moves is bound before it is covered. The
+unit and its script need no part of mailha, so the package can be removed.
+"""
+
+from __future__ import annotations
+
+import shlex
+from dataclasses import dataclass, field
+
+from mailha import errors
+from mailha.check.fencing import TRIED
+from mailha.cluster import boot
+from mailha.cluster.fence_agents import KEY
+from mailha.services import contents, guards
+from mailha.services.contents import SINGLE_UNIT
+from mailha.site import programs, watching
+from mailha.site.devices import BMC_PASSWORD, PASSWORD
+from mailha.site.node import SiteNode, in_time
+from mailha.steps import corosync, units
+from mailha.steps.step import Step
+
+SCRIPT = "/usr/local/sbin/mail-site"
+DROP_IN = "mail-site.conf"
+
+KEPT = "/var/backups/mailha"
+"""Where each machine keeps the last configuration of the cluster."""
+
+LISTENING = 300.0
+
+UNIT_TEXT = f"""\
+# Made by 'mailha setup --undo'.
+[Unit]
+Description=Disk, directories and address of the mail site
+Wants=network-online.target
+After=network-online.target remote-fs.target iscsi.service open-iscsi.service multipathd.service
+
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart={SCRIPT} start
+ExecStop={SCRIPT} stop
+
+[Install]
+WantedBy=multi-user.target
+"""
+
+DROP_IN_TEXT = f"""\
+# Made by 'mailha setup --undo': without the mail disk, this service would use empty or old data.
+[Unit]
+Requires={SINGLE_UNIT}
+After={SINGLE_UNIT}
+"""
+
+FUNCTIONS = """\
+#!/bin/sh
+# Made by 'mailha setup --undo': the disk, the directories and the address of the mail site.
+set -eu
+
+disk() {    # DEVICE DIRECTORY TYPE OPTIONS
+    for second in $(seq 60); do [ -e "$1" ] || sleep 1; done
+    findmnt --source "$1" --mountpoint "$2" >/dev/null || mount -t "$3" -o "$4" "$1" "$2"
+}
+
+directory() {    # SOURCE DIRECTORY [PATH BELOW IT THAT STAYS ON THIS MACHINE]...
+    source=$1 target=$2; shift 2
+    [ ! "$source" -ef "$target" ] || return 0
+    for path; do
+        [ ! -e "$target/$path" ] || [ ! -e "$source/$path" ] || mountpoint -q "$source/$path" ||
+            mount --rbind --make-rslave "$target/$path" "$source/$path"
+    done
+    mount --rbind "$source" "$target"
+}
+
+queue() {    # the same for Postfix; mail that was submitted before the mount goes along
+    [ "$1" -ef "$2" ] || find "$2/maildrop" -type f -perm -u+x -exec mv -n -t "$1/maildrop" {} +
+    directory "$@"
+}
+"""
+
+
+@dataclass
+class SingleMachine:
+    """What the active node runs without the cluster. It is read while the cluster still runs.
+
+    node: its name. title: of the mail server. script: the text of SCRIPT. units: what starts at
+    boot. guarded: the services that need the mail disk. places: where the disks are mounted.
+    address: the floating one. nodes: the names of both. ports: those of mail on which it listens.
+    """
+
+    node: str
+    title: str
+    script: str
+    address: str
+    nodes: list[str] = field(default_factory=list)
+    units: list[str] = field(default_factory=list)
+    guarded: list[str] = field(default_factory=list)
+    places: list[str] = field(default_factory=list)
+    ports: list[int] = field(default_factory=list)
+
+
+class StopTimer(Step):
+    """End the probes and alerts of a node."""
+
+    title = "stop the timer that probes the mail and sends alerts"
+
+    def done(self) -> bool:
+        """Return whether the timer is disabled."""
+        return not self.node.exists(watching.LINK)
+
+    def apply(self) -> None:
+        """Disable it."""
+        self.node.run(f"systemctl stop {watching.TIMER}\n"
+                      f"systemctl disable --quiet {watching.TIMER}")
+
+
+class LeaveCluster(Step):
+    """Stop the cluster on a node for good. Pacemaker stops the resources in their order."""
+
+    def __init__(self, node: SiteNode, single: SingleMachine) -> None:
+        super().__init__(node)
+        self._single = single
+        self._is_active = node.name == single.node
+        self.title = "stop and disable the cluster; " + (
+            "the mail stops for a moment" if self._is_active else "the guards stay")
+
+    def done(self) -> bool:
+        """Return whether the node has no configuration of Corosync."""
+        return not self.node.exists(corosync.FILE)
+
+    def apply(self) -> None:
+        """Stop it, and set its files aside. Raises errors.Failed if a mail disk stays mounted."""
+        if self._is_active:
+            # The stop of Postfix's resource would start the relay, which has another queue.
+            self.node.run("systemctl disable --quiet --now mailha-postfix mailha-exim\n"
+                          f"rm -rf {programs.STANDBY_POSTFIX} {programs.STANDBY_EXIM}")
+        self.node.run("systemctl stop pacemaker corosync", timeout=2 * units.STOP)
+        for place in self._single.places:
+            if not self._is_active and self.node.test(f"mountpoint -q {shlex.quote(place)}"):
+                raise errors.Failed(f"{place} is still mounted on {self.node.name}",
+                                    remedy="unmount it, and call 'mailha setup --undo' again")
+        self.node.run(f"""\
+for unit in {boot.UNIT} corosync-qdevice pacemaker corosync; do
+    SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet $unit 2>/dev/null || :
+    systemctl disable --quiet $unit 2>/dev/null || :
+done
+mkdir -p -m 700 {KEPT}
+[ ! -e {corosync.CIB}/cib.xml ] || cp {corosync.CIB}/cib.xml {KEPT}
+rm -f {corosync.CIB}/cib* {corosync.KEY} {BMC_PASSWORD} {PASSWORD} {KEY} {KEY}.pub {TRIED}
+mv {corosync.FILE} {KEPT}; sync""", timeout=units.RELOAD)
+
+
+class KeepSite(Step):
+    """Let the machine mount the disk and take the address at each boot."""
+
+    title = f"write {SINGLE_UNIT}, which mounts the mail disk and adds the address at each boot"
+
+    def __init__(self, node: SiteNode, single: SingleMachine) -> None:
+        super().__init__(node)
+        self._single = single
+
+    def done(self) -> bool:
+        """Return whether the unit is enabled."""
+        return self.node.test(f"systemctl is-enabled --quiet {SINGLE_UNIT}")
+
+    def apply(self) -> None:
+        """Write the script, the unit, and the drop-in of each service."""
+        self.node.write(SCRIPT, self._single.script, 0o755)
+        self.node.write(contents.SINGLE_FILE, UNIT_TEXT)
+        self.node.run(f"""umask 022; text=$(cat); cd {guards.DIRECTORY}
+for unit in {shlex.join(self._single.guarded)}; do
+    mkdir -p "$unit.d"; printf '%s\\n' "$text" >"$unit.d/{DROP_IN}"
+done
+sync; systemctl enable --quiet {SINGLE_UNIT}""", stdin=DROP_IN_TEXT, timeout=units.RELOAD)
+
+
+class StartSite(Step):
+    """Let systemd run the site, as it will after each boot."""
+
+    title = "remove the guards, and start the site without the cluster"
+
+    def __init__(self, node: SiteNode, single: SingleMachine) -> None:
+        super().__init__(node)
+        self._single = single
+
+    def done(self) -> bool:
+        """Return False: all of it may be repeated."""
+        return False
+
+    def apply(self) -> str | None:
+        """Enable and start the units. Raises errors.Failed if a port of mail stays closed."""
+        single = self._single
+        self.node.run(f"""mailha guards off --all >/dev/null
+for unit in {shlex.join(single.units)}; do
+    ! systemctl is-enabled "$unit" 2>/dev/null | grep -qx enabled || continue
+    # An init script gets its links only where a service has nothing else.
+    SYSTEMCTL_SKIP_SYSV=1 systemctl enable --quiet --no-reload -- "$unit" 2>/dev/null ||
+        systemctl enable --quiet --no-reload -- "$unit" || :
+    ! systemctl is-enabled "$unit" 2>/dev/null | grep -qx static ||
+        systemctl add-wants --quiet --no-reload multi-user.target "$unit"
+done
+sync; systemctl daemon-reload""", timeout=units.STOP)
+        if units.start(self.node, [SINGLE_UNIT]):
+            raise errors.Failed(f"the mail is down: {SINGLE_UNIT} fails on {self.node.name}",
+                                remedy=f"'{SCRIPT} start' there shows why; then call 'mailha setup "
+                                       "--undo' again")
+        failed = units.start(self.node, single.units)
+        if not in_time(LISTENING, lambda: not self._closed()):
+            raise errors.Failed(
+                f"nothing listens on port {self._closed()[0]} of {self.node.name}",
+                remedy="see 'systemctl --failed' there; then call 'mailha setup --undo' again")
+        return "\n".join(f"warning: {name} does not start; see 'journalctl -u {name}'"
+                         for name in failed) or None
+
+    def _closed(self) -> list[int]:
+        return sorted(set(self._single.ports) - listening(self.node))
+
+
+def listening(node: SiteNode) -> set[int]:
+    """Return the TCP ports on which anything listens."""
+    return {int(row.split()[3].rpartition(":")[2]) for row in node.run("ss -Hltn").splitlines()}
