@@ -1,0 +1,296 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""`mailha setup` changes the addresses and the BMCs of a running pair, and --undo ends the pair."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from bare_machines import ADDRESS, booted, set_up_unattended
+from failover import mail, mailboxes
+from failover.mail import Postman, Smtp
+from mailserver.sites import FOR_TOWN, PASSWORD, TOWN
+from mirrored import Traffic
+from twonode import bmc
+from twonode.plan import BMC_PASSWORD, BMC_USER
+from waiting import wait_for
+from whole_sites import check, sh, site, succeeds, wait_for_pair, words
+
+pytestmark = pytest.mark.matrix
+
+ANNA = "anna@town.example"
+NEW, NEW6, OUTSIDE6 = "198.51.100.120", "2001:db8::100", "2001:db8::1"
+MOVED_BMC, ALIAS_OF_ALICE = "192.0.2.112", "192.0.2.111"
+
+MAIL = "systemctl show --property=MainPID --value dovecot postfix@-"
+STATE = "cibadmin -Q -o resources; cat /etc/mailha/bmc-password /etc/mailha/site.json; " \
+    "ls /etc/mailha"
+
+# Another mail server, which says from where the first client has come.
+PEER = """
+import socket, sys
+server = socket.create_server((sys.argv[1], 2525), family=socket.AF_INET6 if ":" in sys.argv[1]
+                              else socket.AF_INET)
+open("/tmp/listening", "w").close()
+open("/tmp/source", "w").write(server.accept()[1][0])
+"""
+
+
+class Dns:
+    """The address that the clients use."""
+
+    address = ADDRESS
+
+
+def add_ipv6(lab, node):
+    sh(lab, node, f"ip address replace 2001:db8::1{lab.plan.number(node) + 1}/64 dev eth0 nodad")
+
+
+@pytest.fixture(scope="module")
+def lab(image):
+    with site("a", FOR_TOWN, TOWN) as made:
+        assert set_up_unattended(made).returncode == 0
+        yield made
+
+
+@pytest.fixture(scope="module", autouse=True)
+def traffic(lab):
+    def port(number):
+        return lambda timeout: lab.connect(Dns.address, number, timeout)
+
+    with pytest.MonkeyPatch.context() as monkeypatch:
+        sent = Traffic(monkeypatch, Postman(port(25), [ANNA], 1, protocol=Smtp),
+                       lambda: mailboxes.by_imap(port(143), [(ANNA, PASSWORD)]))
+        yield sent
+        sent.require_all()
+
+
+def call_setup(lab, node, *options, typed="", answers=()):
+    """Call setup; do on the other node what it asks for, and call it again."""
+    if answers:
+        lab.copy_in(node, "/root/again", "\n".join([*answers, ""]).encode(), 0o600)
+        options += ("--answers", "/root/again")
+    for _ in range(2):
+        done = lab.execute(node, ["mailha", "setup", *options], input=typed, timeout=900,
+                           check=False)
+        line = re.search(r"mailha setup --join '.*'", done.stdout)
+        if not line:
+            break
+        sh(lab, "bob" if node == "alice" else "alice", line.group())
+    print(done.stdout, done.stderr)
+    return done
+
+
+def refused(lab, *answers):
+    """Return what setup says of answers that must fail and change nothing."""
+    before = [sh(lab, node, STATE) for node in lab.plan.nodes]
+    done = call_setup(lab, "alice", answers=answers)
+    assert done.returncode == 1 and [sh(lab, node, STATE) for node in lab.plan.nodes] == before
+    return words(done)
+
+
+def kill_task_at(lab, node, text):
+    """Kill the next task of a node as soon as it begins a step."""
+    log = "/run/mailha/task/log"
+    sh(lab, node, f"rm -f {log}; systemd-run --quiet --collect sh -c 'until grep -qs \"{text}\" "
+       f"{log}; do sleep 0.1; done; systemctl kill --signal=KILL mailha-task'")
+
+
+def source_of_mail(lab, node, peer):
+    """Return the address from which the site's outgoing instance connects to another server."""
+    lab.client("sh", "-c", 'rm -f /tmp/listening /tmp/source; setsid timeout 300 python3 -c "$1" '
+               '"$2" >/dev/null 2>&1 &', "sh", PEER, peer)
+    wait_for("the peer", lambda: not lab.client("ls", "/tmp/listening", check=False).returncode)
+    out = "-c /etc/postfix-out"
+    sh(lab, node, f"postsuper {out} -d ALL; postconf {out} -e defer_transports= "
+       f"'relayhost=[{'ipv6:' if ':' in peer else ''}{peer}]:2525'; "
+       # Not by a reload: master must have read the addresses already.
+       "kill $(pgrep -P $(cat /var/spool/postfix-out/pid/master.pid)); "
+       "echo x | sendmail far@elsewhere.example")
+    wait_for("the connection", lambda: lab.client("cat", "/tmp/source", check=False).stdout)
+    return lab.client("cat", "/tmp/source").stdout
+
+
+def own_mail_arrives(lab, standby, active, subject):
+    sh(lab, standby, f"printf 'Subject: {subject}\\n\\nx\\n' | sendmail {ANNA}")
+    wait_for("the standby's message",
+             lambda: sh(lab, active, f"doveadm search -u {ANNA} subject {subject}"))
+
+
+def serve_bmc(lab, node, address):
+    """Let the BMC of a node answer at a second address."""
+    first, copy = f"{bmc.DIRECTORY}/{node}", f"/tmp/bmc-{address}"
+    lab.client("sh", "-euc", f"""cp -a {first} {copy}
+sed -i 's/addr [0-9.]* 623/addr {address} 623/' {copy}/lan.conf
+card=$(ip -o address show to {lab.plan.bmc_address(node)} | awk '{{print $2}}')
+ip address add {address}/24 dev $card
+setsid {' '.join(bmc.command(node)).replace(first, copy)} >/dev/null 2>&1 </dev/null &""")
+    wait_for("the BMC", lambda: not lab.client(
+        *bmc.client_command(address, ["power", "status"]), check=False,
+        environment={"IPMI_PASSWORD": BMC_PASSWORD}).returncode)
+
+
+def test_the_answers_that_made_the_pair_change_nothing(lab):
+    before = sh(lab, "alice", f"{MAIL}; {STATE}")
+    assert set_up_unattended(lab).returncode == 0
+    assert sh(lab, "alice", f"{MAIL}; {STATE}") == before
+
+
+def test_an_answer_that_cannot_be_applied_is_an_error(lab):
+    assert "the answer 'disk' cannot be applied" in refused(lab, "disk: drbd", f"address: {NEW}")
+    assert "a machine answers at 198.51.100.1;" in refused(lab, "address: 198.51.100.1")
+    assert "is in no network of alice" in refused(lab, "address: 10.1.1.1")
+    assert "which has no IPv6 address" in refused(lab, f"address6: {NEW6}")
+    sh(lab, "alice", f"systemd-run --unit=bound python3 -m http.server -b {ADDRESS} 8099")
+    wait_for("the listener", lambda: sh(lab, "alice", "ss -Hltn sport = :8099"))
+    assert f"python3 listens on {ADDRESS}:8099" in refused(lab, f"address: {NEW}")
+    sh(lab, "alice", "systemctl stop bound")
+
+
+def test_a_new_address_is_applied_in_every_place_also_after_an_interruption(lab):
+    sh(lab, "alice", f"echo 'server = {ADDRESS}' >/etc/webmail.conf; "
+       f"echo '{ADDRESS} imap.town.example' >>/etc/hosts; mailha sync push")
+    before = sh(lab, "bob", STATE)
+    said = words(call_setup(lab, "bob", "--change", "--dry-run", typed=f"1\n{NEW}\n"))
+    assert f"[open] alice: change the floating address to {NEW}" in said
+    assert f"does not change {ADDRESS} in /etc/webmail.conf; edit" in said
+    assert sh(lab, "bob", STATE) == before
+    kill_task_at(lab, "bob", "bob: write the floating address")
+    assert "interrupted" in call_setup(lab, "bob", "--change", typed=f"1\n{NEW}\ny\n").stderr
+    done = call_setup(lab, "bob", typed="y\n")
+    Dns.address = NEW
+    assert done.returncode == 0 and "Mail is accepted, and bob can take over" in words(done)
+    for node in lab.plan.nodes:
+        assert sh(lab, node, f"grep -rlwF {ADDRESS} /etc; ip -o address show to {ADDRESS}; "
+                  "grep mailha-setup /root/.ssh/authorized_keys || :") == "/etc/webmail.conf"
+    assert source_of_mail(lab, "alice", "198.51.100.1") == NEW
+    own_mail_arrives(lab, "bob", "alice", "relayed")
+    assert check(lab, "bob").returncode == 0
+
+
+def test_an_address_that_was_changed_by_hand_is_found_and_setup_completes_it(lab):
+    sh(lab, "alice", f"crm_resource -r dovecot_ip -p ip -v {ADDRESS}; crm_resource --wait")
+    Dns.address = ADDRESS
+    said = words(check(lab, "bob"))
+    assert said.count("[address-old]") == 2 and "/etc/postfix-out/master.cf" in said
+    assert call_setup(lab, "alice", "--yes", typed="bob\n").returncode == 0
+    assert source_of_mail(lab, "alice", "198.51.100.1") == ADDRESS
+    own_mail_arrives(lab, "bob", "alice", "completed")
+    assert check(lab, "bob").returncode == 0
+
+
+def test_an_ipv6_address_is_added_without_a_restart(lab):
+    for node in lab.plan.nodes:
+        add_ipv6(lab, node)
+    lab.client("sh", "-euc", f"ip address add {OUTSIDE6}/64 nodad dev "
+               "$(ip -o address show to 198.51.100.1 | awk '{print $2}')")
+    before = sh(lab, "alice", MAIL)
+    done = call_setup(lab, "alice", answers=[f"address6: {NEW6}"])
+    assert done.returncode == 0 and "nothing listens for IPv6 on port 25," in words(done)
+    assert sh(lab, "alice", MAIL) == before
+    assert [bool(sh(lab, node, f"ip -o address show to {NEW6}")) for node in ("alice", "bob")] \
+        == [True, False]
+    assert mailboxes.by_imap(lambda timeout: lab.connect(NEW6, 143, timeout), [(ANNA, PASSWORD)])
+    assert call_setup(lab, "alice", answers=[f"address6: {NEW6.upper()}"]).returncode == 0
+    sh(lab, "alice", "postconf -e inet_protocols=all; "
+       "postconf -c /etc/postfix-out -e inet_protocols=all")
+
+
+def test_an_ipv6_address_that_runs_apart_is_found_and_setup_ties_it_to_the_mail(lab):
+    sh(lab, "alice", "cibadmin --delete-all --force --xpath "
+       "'//constraints/*[contains(@id, \"dovecot_ip6\")]'; "
+       "crm_resource -r dovecot_ip6 --move -N bob; crm_resource --wait; "
+       "crm_resource -r dovecot_ip6 --clear")
+    assert "[address-apart]" in check(lab, "alice").stdout
+    assert call_setup(lab, "alice", "--change", "--yes", typed=f"2\n{NEW6}\n").returncode == 0
+    assert sh(lab, "alice", f"ip -o address show to {NEW6}")
+    assert check(lab, "alice").returncode == 0
+
+
+def test_a_wrong_value_for_a_bmc_changes_nothing_and_switches_nothing_off(lab):
+    serve_bmc(lab, "alice", ALIAS_OF_ALICE)
+    serve_bmc(lab, "bob", MOVED_BMC)
+    boots = [sh(lab, node, "systemctl show -p UserspaceTimestamp") for node in lab.plan.nodes]
+    assert "has another password" in refused(lab, "bmc-password: mistyped")
+    assert "is that of alice, and not of bob" in refused(
+        lab, f"bmc.bob: {lab.plan.bmc_address('alice')}")
+    assert "the same GUID as the BMC of alice" in refused(
+        lab, f"bmc.bob: {ALIAS_OF_ALICE}", f"bmc-confirm: {ALIAS_OF_ALICE}")
+    assert "is not known to be that of bob" in refused(lab, f"bmc.bob: {MOVED_BMC}")
+    assert boots == [sh(lab, node, "systemctl show -p UserspaceTimestamp")
+                     for node in lab.plan.nodes]
+
+
+def test_the_bmcs_get_a_new_address_user_and_password(lab):
+    for address in (lab.plan.bmc_address("alice"), MOVED_BMC):
+        lab.client(*bmc.client_command(address, ["user", "set", "password", "2", "rotated"]),
+                   environment={"IPMI_PASSWORD": BMC_PASSWORD})
+    before = sh(lab, "alice", MAIL)
+    done = call_setup(lab, "alice", answers=[f"bmc.bob: {MOVED_BMC}", f"bmc-confirm: {MOVED_BMC}",
+                                             f"bmc-user: {BMC_USER}", "bmc-password: rotated"])
+    assert done.returncode == 0 and "rotated" not in words(done)
+    resources = sh(lab, "alice", "cibadmin --query")
+    assert MOVED_BMC in resources and "rotated" not in resources
+    assert resources.count(f'name="username" value="{BMC_USER}"') == 2
+    assert sh(lab, "alice", MAIL) == before and check(lab, "bob").returncode == 0
+    sh(lab, "alice", "stonith_admin --reboot bob")
+    wait_for_pair(lab)
+    add_ipv6(lab, "bob")
+
+
+def test_both_addresses_follow_a_switchover(lab):
+    wait_for("a safe pair", lambda: check(lab, "alice").returncode == 0)
+    sh(lab, "alice", "mailha switchover --yes")
+    assert mail.accepts(lambda timeout: lab.connect(NEW6, 25, timeout), ANNA)
+    assert source_of_mail(lab, "bob", OUTSIDE6) == NEW6
+    assert not sh(lab, "alice", f"ip -o address show to {NEW6}")
+    own_mail_arrives(lab, "alice", "bob", "switched")
+
+
+def test_undo_asks_first_and_needs_the_other_node(lab):
+    assert "[open] alice: stop and disable the cluster" in call_setup(
+        lab, "bob", "--undo", "--dry-run").stdout
+    assert call_setup(lab, "bob", "--undo", typed="n\n").returncode == 1
+    sh(lab, "alice", "systemctl stop ssh")
+    done = call_setup(lab, "bob", "--undo", "--yes")
+    sh(lab, "alice", "systemctl start ssh")
+    assert done.returncode == 1 and "nothing was changed, because the other node" in words(done)
+    assert lab.online("bob") == {"alice", "bob"}
+
+
+def test_undo_leaves_one_machine_that_serves_after_a_reboot(lab, traffic):
+    sh(lab, "bob", "redis-cli set learnt late; postconf -e defer_transports=lmtp; postfix reload; "
+       "printf 'Subject: queued\\n\\nx\\n' | sendmail bert@town.example")
+    wait_for("the queued message", lambda: "bert@" in sh(lab, "bob", "postqueue -j"))
+    kill_task_at(lab, "bob", "bob: stop and disable the cluster")
+    assert "interrupted" in call_setup(lab, "bob", "--undo", typed="y\n").stderr
+    done = call_setup(lab, "alice", "--undo", "--yes")
+    assert done.returncode == 0 and "Dovecot runs on bob alone" in words(done)
+    assert "is killed" not in sh(lab, "bob", "journalctl --quiet"), "a service was not stopped"
+    traffic.flows("without the cluster")
+    for node in lab.plan.nodes:
+        lab.shutdown(node)
+        lab.poweron(node)
+        wait_for(f"the boot of {node}", lambda: booted(lab, node))
+        assert not succeeds(lab, node, "systemctl is-active corosync pacemaker mailha-watch.timer")
+        assert not succeeds(lab, node, "grep mailha /root/.ssh/authorized_keys")
+    traffic.flows("after the reboot")
+    sh(lab, "bob", "postconf -e defer_transports=; postfix reload; postqueue -f")
+    wait_for("the queued message",
+             lambda: sh(lab, "bob", "doveadm search -u bert@town.example subject queued"))
+    assert sh(lab, "bob", "redis-cli get learnt; curl -s localhost:8080") == "late\nopen today"
+    assert sh(lab, "bob", "systemctl is-active cron; mailha here; ls /srv/debian/Packages")
+    assert "san-mail" in sh(lab, "bob", "findmnt -no SOURCE /var/spool/postfix")
+    assert mail.accepts(lambda timeout: lab.connect(NEW6, 25, timeout), ANNA)
+    sh(lab, "alice", "systemctl start dovecot cron")
+    assert not succeeds(lab, "alice", "systemctl is-active dovecot cron || mailha here || "
+                        "findmnt -S /dev/san-mail")
+    own_mail_arrives(lab, "alice", "bob", "retired")
+
+
+def test_no_service_of_the_single_machine_starts_without_the_mail_disk(lab):
+    sh(lab, "bob", "systemctl stop mail-site; mv /dev/san-mail /dev/away; mkdir /dev/san-mail")
+    assert not succeeds(lab, "bob", "findmnt /var/vmail")
+    assert not succeeds(lab, "bob", "systemctl start dovecot")
+    sh(lab, "bob", "rmdir /dev/san-mail; mv /dev/away /dev/san-mail; systemctl start dovecot")
