@@ -227,6 +227,19 @@ def test_a_monitor_that_notices_the_repair_late_causes_no_third_alert(pair, monk
     assert pair.minutes(3) == [ALL_CLEAR] and len(pair.sent) == 2
 
 
+def test_a_slow_restart_after_a_failure_was_treated_as_planned_work(pair):
+    pair.show(degraded=True)
+    pair.minutes(1)
+    pair.machine.children.answer(pacemaker.MONITOR, stdout=f"""<r><nodes>
+<node name="alice" online="true"/><node name="bob" online="true"/></nodes><resources>
+<resource id="imapd" role="Starting"><node name="alice"/></resource></resources><failures>
+<failure op_key="imapd_monitor_30000" node="alice" exitcode="1" exitreason="no database"
+ last-rc-change="{time.ctime(pair.machine.clock.wall())}"/></failures></r>""".encode())
+    [subject] = pair.minutes(1)
+    assert subject.startswith("mail is down") and "no database" in subject
+    assert pair.status().code == 4 and not pair.minutes(3)
+
+
 def test_a_disk_that_stays_at_about_90_percent_sends_one_alert(pair, monkeypatch):
     for free in (49, 56, 49, 56):
         fill(monkeypatch, free << 20)

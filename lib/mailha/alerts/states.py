@@ -158,9 +158,9 @@ def _is_new(problem: Problem, ledger: Ledger, runs: Sequence[Run]) -> bool:
     known = ledger.reported.get(problem.topic)
     if problem.is_fading or known and known.severity >= problem.severity:
         return False
-    is_repeated = len(runs) > 1 and runs[-2].severities.get(problem.topic, 0) >= problem.severity
-    # The grace of a known problem begins when it gets worse.
+    # A known problem counts from the run in which it got worse.
     lowest = known.severity + 1 if known else 1
+    is_repeated = len(runs) > 1 and runs[-2].severities.get(problem.topic, 0) >= lowest
     return (is_repeated or problem.is_confirmed) \
         and _age(runs, problem.topic, lowest, DANGER) >= problem.grace
 
