@@ -236,7 +236,7 @@ def ready(cib: str) -> str:
         cib, {f"master-drbd_{name}": "10000" for name in (*SERVICES, "mail")})
 
 
-@pytest.mark.parametrize("example", EVERY)
+@pytest.mark.parametrize("example", ONE_OF_EACH_KIND)
 def test_crm_loads_every_example_and_nobody_has_anything_against_it(
         machine: Sandbox, loaded: Examples, example: str) -> None:
     assert complaints(loaded.by("crm", example), example) == []

@@ -82,6 +82,7 @@ def install(node: Node, made: Path) -> None:
     node.sandbox.run([*package.INSTALL, f"/root/{made.name}"], timeout=package.LIMIT, check=True)
 
 
+@pytest.mark.matrix     # test_sync_protocol has the messages of each release
 def test_configuration_follows_in_both_directions_between_releases(image: Path) -> None:
     old = package.ensure(SUITE, commit=FIRST_OF_PROTOCOL_2.commit)
     with Pair(image) as sandboxes:
