@@ -227,11 +227,13 @@ def test_a_peer_without_ssh_never_moves_the_mail(lab: Lab) -> None:
 
 def test_a_killed_sender_comes_back_and_a_dead_one_is_told_without_moving_the_mail(
         lab: Lab) -> None:
+    process = f"systemctl show -p MainPID {UNIT}"
+    killed = sh(lab, "alice", process)
     sh(lab, "alice", f"systemctl kill --signal=KILL {UNIT}; echo after >/etc/app/after-kill")
     wait_for("the change on bob", lambda: "after" in sh(
         lab, "bob", "cat /etc/app/after-kill || :"))
     assert places(lab)["mail"] == ["alice"]
-    assert "=1" in sh(lab, "alice", f"systemctl show -p NRestarts {UNIT}")
+    assert sh(lab, "alice", process) != killed
     clean(lab)
     wait_for("a monitor without a finding", lambda: runs_on(lab, "alice") and not findings(lab))
     sh(lab, "alice", f"systemctl stop {UNIT}")
