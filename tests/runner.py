@@ -31,12 +31,12 @@ sys.path.insert(0, str(CHECKOUT / "lab"))
 from twonode import image  # noqa: E402
 
 WAITING = {
-    "lab": (["tests/lab"], "not matrix and not tools and not kernels"),
+    "lab": (["tests/lab"], "not matrix and not slow and not tools and not kernels"),
     "kernels": (["tests/lab"], "kernels"),
     "tools": (["tests/lab"], "tools"),
     "contract": (["tests/contract"], "not matrix"),
     "anywhere": (["tests/contract"], "anywhere"),
-    "matrix": (["tests/lab", "tests/contract"], "matrix or releases"),
+    "matrix": (["tests/lab", "tests/contract"], "matrix or releases or slow"),
 }
 """The parts that mostly wait: their folders, and the marks of their tests (see setup.cfg). What
 takes longest comes first, or it would run alone at the end."""

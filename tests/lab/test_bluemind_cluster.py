@@ -28,7 +28,7 @@ from failover.product import places
 from failover.products.bluemind import SERVICES, BlueMind
 from twonode.lab import LabError
 
-pytestmark = pytest.mark.releases
+pytestmark = [pytest.mark.releases, pytest.mark.slow]
 
 FIRMWARE_SECONDS = 5.0
 

@@ -346,6 +346,7 @@ another name, with the configuration that its package brings.
 """
 
 
+@pytest.mark.slow
 def test_a_node_that_is_replaced_is_a_full_member_after_the_runbook(lab: Lab) -> None:
     gone, survivor = "alice", "bob"
     play = functools.partial(runbooks.play, lab, bob=gone, alice=survivor)

@@ -353,6 +353,7 @@ def fingerprint(lab: Lab, node: str) -> str:
     return found[1]
 
 
+@pytest.mark.slow
 def test_redfish_fences_and_where_it_is_gone_ipmi_does(
         empty: Lab, redfish: Dict[str, "subprocess.Popen[bytes]"]) -> None:
     text = (EXAMPLES / "fencing/redfish.crm").read_text().replace(

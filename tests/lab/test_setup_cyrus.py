@@ -19,7 +19,7 @@ from twonode.bmc import OPERATORS_NUMBER
 from twonode.plan import BMC_PASSWORD
 from waiting import wait_for
 
-pytestmark = pytest.mark.releases
+pytestmark = [pytest.mark.releases, pytest.mark.slow]
 
 USER, PASSWORD = "anna", "s3cret"
 

@@ -24,6 +24,8 @@ from sync_nodes import APP, SyncNodes
 from twonode.pair import Pair
 from waiting import wait_for
 
+pytestmark = pytest.mark.slow
+
 # <linux/fs.h>
 FS_IOC_GETFLAGS = 0x80086601
 FS_IOC_SETFLAGS = 0x40086602
