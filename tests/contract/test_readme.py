@@ -28,7 +28,8 @@ def node() -> Iterator[BareSandbox]:
     if os.geteuid():
         pytest.skip("the sandbox needs root")
     with machine_with_tools() as sandbox:
-        for folder in ("agents", "bin", "docs", "examples", "fence", "lib", "man", "units"):
+        for folder in ("agents", "bin", "completions", "docs", "examples", "fence", "lib", "man",
+                       "units"):
             shutil.copytree(CHECKOUT / folder, sandbox.path("/checkout") / folder,
                             ignore=shutil.ignore_patterns("__pycache__"))
         for file in ("Makefile", "README.md", "CHANGELOG.md", "CONTRIBUTING.md"):

@@ -23,6 +23,8 @@ from twonode.enter import CommandFailed
 from twonode.lab import Lab, LabError
 from twonode.plan import BMC_USER
 
+pytestmark = pytest.mark.slow
+
 LIMIT = 240.0
 
 FIRMWARE_SECONDS = 5.0
