@@ -16,7 +16,6 @@ from mailha.alerts import delivery, records, states
 from mailha.alerts.delivery import Alert
 from mailha.alerts.records import AlertRecord
 from mailha.check.finding import Finding
-from mailha.cluster.pacemaker import DEGRADED
 from mailha.flow import result
 from mailha.node import documents
 from mailha.node.machine import Machine
@@ -63,9 +62,8 @@ def _record_failover(machine: Machine, view: View) -> None:
     since, last = view.service.since(status), history.last_failover(machine)
     if since is None or last and last.time >= since:
         return
-    members = {member.identifier for member in view.service.members}
-    faults = [*view.fencings(), *((failure.time, failure.node) for failure in status.failures
-                                  if failure.resource in members and failure.code not in DEGRADED)]
+    faults = [*view.fencings(),
+              *((failure.time, failure.node) for failure in view.service.failures(status))]
     for moment, node in faults:
         if node != here and -5 <= since - moment <= FAULT_TO_START:
             with contextlib.suppress(errors.Failed):        # the node's own disk may be full
@@ -103,7 +101,7 @@ def _seen(machine: Machine, view: View | Finding, report: StatusReport, topics: 
           ledger: states.Ledger) -> states.Seen:
     """Return a report as the decision about alerts needs it."""
     problems = topics.problems([finding for finding in report.findings
-                                if finding.check != gather.ALERT_FAILED])
+                                if finding.check != parts.ALERT_FAILED])
     all_well = f"{parts.how_mail_flows(report)} on {report.mail.node}"
     if report.takeover.state == result.OK:
         all_well += f", and {report.takeover.text}"

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from mailha.cluster.cib import Cib, Resource, every
 from mailha.cluster.constraints import on_same_node
 from mailha.cluster.disks import filesystems
-from mailha.cluster.pacemaker import Status
+from mailha.cluster.pacemaker import DEGRADED, Failure, Status
 from mailha.postfix.product import PRODUCT as POSTFIX
 from mailha.products import mail_servers, of_resource
 from mailha.site.model import ADDRESS, is_mta
@@ -36,6 +36,12 @@ class MailService(NamedTuple):
     def is_changing(self, status: Status) -> bool:
         """Return whether one of its resources is starting or stopping."""
         return any(member.identifier in status.changing for member in self.members)
+
+    def failures(self, status: Status) -> list[Failure]:
+        """Return the failed actions of its resources. A degraded resource has not failed."""
+        names = {member.identifier for member in self.members}
+        return [failure for failure in status.failures
+                if failure.resource in names and failure.code not in DEGRADED]
 
     def since(self, status: Status) -> float | None:
         """Return when the mail came to the active node. A cleanup makes Pacemaker forget that."""

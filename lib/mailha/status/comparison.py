@@ -60,7 +60,7 @@ def read(machine: Machine) -> Comparison | None:
     return documents.read(machine, FILE, Comparison)
 
 
-def run(machine: Machine, service: MailService) -> Comparison:
+def run(machine: Machine, service: MailService) -> None:
     """Compare the nodes, and record the result. Raises errors.Failed."""
     report, situation = examine.compare(machine)
     facts = situation.facts.values()
@@ -70,4 +70,3 @@ def run(machine: Machine, service: MailService) -> Comparison:
         max(filter(None, (node.watch.drill for node in facts)), default=None),
         max(filter(None, (node.watch.failover for node in facts)), default=None))
     documents.write(machine, FILE, result)
-    return result

@@ -14,7 +14,6 @@ from mailha.alerts import records
 from mailha.check import examine, flow, watching
 from mailha.check.cluster import Situation
 from mailha.check.finding import CRITICAL, WARNING, Finding
-from mailha.cluster.pacemaker import DEGRADED
 from mailha.flow import probe
 from mailha.node.machine import Machine
 from mailha.site.model import is_mta
@@ -24,12 +23,6 @@ from mailha.status import comparison, hardware, parts
 from mailha.status.report import StatusReport
 from mailha.status.topics import GRACE, Topics
 from mailha.why.record import moment
-
-ALERT_FAILED = "alert-failed"
-
-
-class NoMailServer(errors.Failed):
-    """The cluster is not one for `mailha status`."""
 
 
 class View(NamedTuple):
@@ -61,7 +54,7 @@ class View(NamedTuple):
 
 
 def look(machine: Machine) -> View | Finding:
-    """Return the view of this node, or why it has none. Raises NoMailServer."""
+    """Return the view of this node, or why it has none. Raises errors.Failed without mail."""
     try:
         situation = examine.quickly(machine)
     except errors.MailhaError as error:
@@ -72,8 +65,8 @@ def look(machine: Machine) -> View | Finding:
                        f"{error.reason}", "Nothing watches the mail here, and nothing takes over.",
                        "'journalctl -u pacemaker -u corosync' shows why", node)
     if situation.service is None:
-        raise NoMailServer("this cluster runs no mail server", remedy="'mailha setup' adds one; "
-                           "'mailha check' works for every cluster")
+        raise errors.Failed("this cluster runs no mail server", remedy="'mailha setup' adds one; "
+                            "'mailha check' works for every cluster")
     if situation.here not in situation.status.online:
         # Until then crm_mon shows every node as lost, and the mail nowhere.
         return Finding("no-cluster", WARNING, f"{situation.here} has not joined the cluster yet",
@@ -102,7 +95,7 @@ def report(machine: Machine, view: View | Finding, settings: WatchSettings
     waiting = records.read(machine)
     if waiting.outbox and waiting.error:
         made.findings.append(Finding(
-            ALERT_FAILED, WARNING, f"an alert cannot be sent: {waiting.error}",
+            parts.ALERT_FAILED, WARNING, f"an alert cannot be sent: {waiting.error}",
             "The timer tries again each minute.", "mailha alert test", made.node))
     made.alerts = parts.alerts(made.findings, settings,
                                None if isinstance(view, Finding) else view.situation)
@@ -127,12 +120,10 @@ def _topics(view: View, now: float) -> Topics:
 def _recovery(view: View, now: float) -> Iterator[Finding]:
     """Yield a restart of the mail server or the MTA after a failure. It is no planned work."""
     status, service = view.situation.status, view.service
-    members = {member.identifier for member in service.members}
     restarting = [member.identifier for member in service.members
                   if member.identifier in status.changing
                   and (member.identifier == service.server or is_mta(member))]
-    failure = max((failure for failure in status.failures if failure.resource in members
-                   and failure.code not in DEGRADED and now - failure.time < GRACE),
+    failure = max((failure for failure in service.failures(status) if now - failure.time < GRACE),
                   default=None, key=lambda failure: failure.time)
     if restarting and failure:
         yield Finding("not-running", CRITICAL, f"Pacemaker restarts '{restarting[0]}', because "

@@ -29,6 +29,8 @@ from mailha.status.report import (ACTIVE, LOST, OFFLINE, STANDBY, CopyPart, Disk
                                   MailPart, NodePart, Part, StatusReport, TimedPart)
 from mailha.status.topics import FENCING, Topics
 
+ALERT_FAILED = "alert-failed"
+
 _STATE = {levels.CRITICAL: CRITICAL, levels.WARNING: WARNING, levels.NOTE: OK}
 
 
@@ -177,7 +179,7 @@ def certificate(compared: Comparison | None, findings: Sequence[Finding]) -> Tim
 def alerts(findings: Sequence[Finding], settings: WatchSettings, situation: Situation | None
            ) -> Part:
     """Return where alerts go. Without any it is unknown: a monitoring system may send them."""
-    worst = _first(findings, "alert-failed", SETTINGS, "watch-differs")
+    worst = _first(findings, ALERT_FAILED, SETTINGS, "watch-differs")
     if worst:
         return Part(WARNING, worst.found)
     if settings.has_alerts and (situation is None or situation.facts[situation.here].has_timer):
