@@ -10,13 +10,13 @@ import pytest
 from agent_node import KOPANO_IP, Node
 from waiting import wait_for
 
+pytestmark = pytest.mark.slow
+
 MANAGERS = ["systemd", pytest.param("direct", marks=pytest.mark.matrix)]
 
 # Takes a port of the floating address away from a service.
 SQUATTER = """python3 -c "
 import socket, sys, time
-
-pytestmark = pytest.mark.slow
 taken = socket.socket()
 taken.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
 taken.bind(('""" + KOPANO_IP + """', %d))
