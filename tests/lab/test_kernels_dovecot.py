@@ -33,11 +33,13 @@ RECOVER = DISK + "dmsetup load $disk /run/table; dmsetup resume $disk"
 @pytest.fixture(scope="module")
 def lab(image):
     """The pair, with a logical volume of each node below DRBD."""
-    with machines("kd", dovecot_site.package_defaults, disks={"mail": 128}, layers=(DOVECOT,),
+    with machines("kd", dovecot_site.package_defaults, disks={"mail": 256}, layers=(DOVECOT,),
                   kind=Kernels) as made:
         made.execute("alice", ["sh", "-eux"], input=dovecot_site.VIRTUAL, timeout=120)
         for node in made.plan.nodes:
-            made.execute(node, ["vgcreate", "--yes", "data", "/dev/ubdb"], timeout=60)
+            # Half of the disk is left for the test in which it grows.
+            sh(made, node, "pvcreate --yes --setphysicalvolumesize 128M /dev/ubdb\n"
+               "vgcreate data /dev/ubdb")
         let_in(made)
         done = set_up_unattended(made, "disk.alice: data", "disk.bob: data", disk="drbd")
         assert done.returncode == 0 and "Dovecot runs in the cluster, on alice" in done.stdout
