@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from alert_relay import AlertRelay
-from bare_machines import let_in, set_up_unattended
+from bare_machines import set_up_unattended
 from mailserver.sites import FOR_TOWN, TOWN
 from waiting import wait_for
 from whole_sites import power_cut, sh, site, subjects, succeeds, wait_for_pair, wait_for_site
@@ -68,7 +68,6 @@ def test_setup_repairs_the_standby_of_an_earlier_release(lab):
         sh(lab, node, "postconf -c /etc/mailha/postfix -X myorigin recipient_canonical_maps; "
            "postconf -c /etc/mailha/postfix -e delay_warning_time=9h; "
            "systemctl try-restart mailha-postfix")
-    let_in(lab)
     before = sh(lab, "alice", "systemctl show --property=MainPID postfix@-")
     assert set_up_unattended(lab).returncode == 0
     mail(lab, "bob", "repaired")

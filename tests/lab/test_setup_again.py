@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import re
 
 import pytest
 
@@ -67,17 +66,11 @@ def traffic(lab):
 
 
 def call_setup(lab, node, *options, typed="", answers=()):
-    """Call setup; do on the other node what it asks for, and call it again."""
+    """Call setup on a node of the pair."""
     if answers:
         lab.copy_in(node, "/root/again", "\n".join([*answers, ""]).encode(), 0o600)
         options += ("--answers", "/root/again")
-    for _ in range(2):
-        done = lab.execute(node, ["mailha", "setup", *options], input=typed, timeout=900,
-                           check=False)
-        line = re.search(r"mailha setup --join '.*'", done.stdout)
-        if not line:
-            break
-        sh(lab, "bob" if node == "alice" else "alice", line.group())
+    done = lab.execute(node, ["mailha", "setup", *options], input=typed, timeout=900, check=False)
     print(done.stdout, done.stderr)
     return done
 

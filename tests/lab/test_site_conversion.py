@@ -72,8 +72,6 @@ def test_no_new_answer_is_ignored_in_silence(lab):
 
 def test_the_conversion_adds_resources_and_ends_with_a_switchover(lab):
     group = sh(lab, "alice", "cibadmin --query --xpath //group")
-    asked = set_up_unattended(lab, "convert: yes")
-    sh(lab, "bob", next(line for line in asked.stdout.splitlines() if "--join" in line))
     done = set_up_unattended(lab, "convert: yes")
     assert done.returncode == 0 and "It runs on bob" in words(done)
     assert sh(lab, "bob", "cibadmin --query --xpath //group") == group

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from bare_machines import ADDRESS, let_in, letter_arrives, set_up_unattended
+from bare_machines import ADDRESS, letter_arrives, set_up_unattended
 from mailserver.sites import FOR_TOWN, INSTALL, PASSWORD, TOWN
 from waiting import wait_for
 from whole_sites import (check, power_cut, sh, site, subjects, succeeds, switchover, wait_for_pair,
@@ -231,7 +231,6 @@ def test_a_new_service_is_a_finding_and_setup_takes_it_in_while_the_mail_runs(la
     assert "memcached.service" in said.stdout and "/var/lib/counter" in said.stdout
     mail = "systemctl show --property=MainPID --value dovecot postfix@- redis-server"
     before = sh(lab, "alice", mail)
-    let_in(lab)
     assert set_up_unattended(lab).returncode == 0
     assert sh(lab, "alice", mail) == before
     wait_for("a clean check", lambda: check(lab, "alice").returncode == 0)

@@ -80,7 +80,6 @@ def test_a_new_pair_is_probed_and_a_dead_relay_is_a_warning(lab):
 
 def test_a_working_relay_replaces_the_alert_of_pacemaker(lab, relay):
     lines = (f"tell: {ADMIN}", f"alert-relay: {relay.address}")
-    join(lab, set_up_unattended(lab, *lines))
     done = set_up_unattended(lab, *lines)
     assert done.returncode == 0 and words(done).count("has sent a test alert") == 2
     assert {message["From"].addresses[0].display_name for message in relay.messages} \
@@ -96,8 +95,6 @@ def test_a_running_pair_without_them_is_offered_timer_alerts_and_mailbox(lab, re
         sh(lab, node, f"systemctl disable --now {TIMER}; rm {FILE}")
     done = set_up_unattended(lab)
     assert done.returncode == 0 and f"systemctl enable --now {TIMER}" in words(done)
-    join(lab, lab.execute("alice", ["mailha", "setup"], input="yes\nbob\n", timeout=120,
-                          check=False))
     done = answer(lab, ["email address for alerts", ADMIN], ["relays the alerts", relay.address],
                   ["address of the test mailbox", PROBE], ["IMAP password", "wrong"],
                   ["IMAP password", PASSWORD], ["address of the test mailbox", PROBE])

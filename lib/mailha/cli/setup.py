@@ -32,7 +32,7 @@ from mailha.node.machine import Machine
 from mailha.operations import afterwards, change, dissolve, extend, move, preflight, setup, unit
 from mailha.operations.undo import undo
 from mailha.products import mail_servers
-from mailha.site import model, render
+from mailha.site import access, model, render
 from mailha.site.devices import BMC_PASSWORD, PASSWORD
 from mailha.site.model import Pair
 from mailha.site.node import (BEFORE, DIRECTORY, KEY, LOG, CommandFailed, SiteNode, admit, answer,
@@ -53,9 +53,6 @@ machine needs no mail software: setup installs it, and rehearses a failover
 before it commits. Call it again at any time: it resumes where it was, and
 takes in services and data that are new. With --change, or with other answers
 in the file, it changes the addresses or the BMCs of a running pair."""
-
-REFUSED = "Permission denied"
-"""What ssh says where the other machine answers and lets nobody in yet."""
 
 ANSWERS = """\
 The file of --answers has lines "name: answer":
@@ -130,7 +127,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--debug", action="store_true",
                         help="show every command that runs on either machine")
     # For the calls of setup itself.
-    for name in ("--answer", "--move", "--put-back"):
+    for name in ("--answer", "--join-task", "--move", "--put-back"):
         parser.add_argument(name, action="store_true", help=argparse.SUPPRESS)
 
 
@@ -146,6 +143,8 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
         LOG.setLevel(logging.DEBUG)
     if options.answer:
         terminal.line(answer(machine, sys.stdin.read()))
+    elif options.join_task:
+        access.accept(machine, sys.stdin.read(peers.LARGEST))
     elif options.move:
         return 0 if move.run(machine, terminal.line) else 1
     elif options.put_back:
@@ -190,10 +189,11 @@ def _converse(machine: Machine, terminal: Terminal, options: argparse.Namespace)
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     signal.signal(signal.SIGHUP, _hang_up)
     try:
-        if options.undo:
-            conversation.undo(options)
-        else:
-            conversation.run(ask_changes=options.change)
+        with conversation.logins:
+            if options.undo:
+                conversation.undo(options)
+            else:
+                conversation.run(ask_changes=options.change)
     except KeyboardInterrupt as error:
         # A second Ctrl-C must not cut the way back short.
         for number in SIGNALS:
@@ -235,6 +235,7 @@ class Setup:
         self._here = local(machine)
         self._moving: SiteNode | None = None
         self._is_undoing = False
+        self.logins = contextlib.ExitStack()
         self._changes = setup_changes.ChangeQuestions(machine, terminal, questions)
 
     def run(self, *, ask_changes: bool = False) -> None:
@@ -255,7 +256,8 @@ class Setup:
         if not has_work and not changes.is_wanted and not setup_watching.is_wanted(
                 self._terminal, self._ask, self._here, self._can_log_in):
             return
-        both = [self._here, self._partner() if changes.is_wanted else self._other()]
+        both = [self._here, self._partner() if changes.is_wanted
+                or is_running and peers.peers(self._machine) else self._other()]
         self._ask.require_known(QUESTIONS, [node.name for node in both])
         preflight.require_tools(both)
         original = next((node for node in both
@@ -384,11 +386,12 @@ class Setup:
 
     def _can_log_in(self) -> bool:
         """Return whether root can log in to the other node already, and finds this release."""
-        address = self._ask.proposed("other")
-        self._machine.files.make_directory(DIRECTORY, 0o700)
-        return bool(address) and not self._login_trouble(address) and SiteNode(
-            self._machine, address, address).ask("mailha --version").endswith(
-                f" {mailha.__version__}")
+        address = self._ask.proposed("other") or next(
+            (peer.address for peer in peers.peers(self._machine)), "")
+        with access.granted(self._machine, address):
+            return bool(address) and not self._login_trouble(address) and SiteNode(
+                self._machine, address, address).ask("mailha --version").endswith(
+                    f" {mailha.__version__}")
 
     # A new pair
 
@@ -532,6 +535,7 @@ class Setup:
             with contextlib.suppress(errors.Failed):
                 address = peers.find(self._machine, address).address
         public_key(self._machine)
+        self.logins.enter_context(access.granted(self._machine, address))
         if trouble := self._trouble_with_other(address):
             raise errors.Failed(f"nothing was changed, because the other node ({address}) is "
                                 f"needed: {trouble}", remedy="switch it on; if it has another "
@@ -571,7 +575,8 @@ class Setup:
                for address in found):
             return f"'{text}' is this machine"
         trouble = self._login_trouble(text)
-        return f"nobody can log in there: {trouble}" if trouble and REFUSED not in trouble else ""
+        return f"no login is possible there: {trouble}" \
+            if trouble and access.REFUSED not in trouble else ""
 
     def _login_trouble(self, address: str) -> str:
         """Return why root cannot log in at an address, "" if it can."""

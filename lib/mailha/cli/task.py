@@ -35,8 +35,11 @@ def is_resumed(machine: Machine, terminal: Terminal, options: argparse.Namespace
 
     Raises errors.Failed if another task is under way, or if this one fails.
     """
-    arguments = [] if options.in_unit else unit.running(machine)
+    if options.in_unit:
+        return False
+    arguments = unit.running(machine)
     if not arguments:
+        unit.require_none_elsewhere(machine)
         return False
     command = shlex.join(["mailha", *arguments])
     if arguments[0] != options.command or options.dry_run:

@@ -7,6 +7,7 @@ An answer takes about 10 ms (Pacemaker 2.1.5).
 from __future__ import annotations
 
 import os
+import re
 import time
 from typing import Iterator, NamedTuple, Sequence
 from xml.etree import ElementTree
@@ -16,6 +17,7 @@ from mailha import errors
 from mailha.node.machine import Machine
 
 MONITOR = ("/usr/sbin/crm_mon", "-1", "--output-as=xml")
+ATTRIBUTES = "/usr/sbin/attrd_updater"
 OWN_NAME = ("/usr/sbin/crm_node", "--name")
 NODE_STATES = ("/usr/sbin/cibadmin", "--query", "--local", "--no-children", "--xpath",
                "//node_state")
@@ -63,6 +65,25 @@ def node_states(machine: Machine, timeout: float) -> dict[str, str]:
 def own_name(machine: Machine, timeout: float) -> str:
     """Return the name of this node in the cluster. Raises errors.Failed."""
     return ask(machine, OWN_NAME, timeout).decode("utf-8", "replace").strip()
+
+
+def attributes(machine: Machine, name: str, timeout: float) -> dict[str, str]:
+    """Return the value of a node attribute by node; none while Pacemaker does not answer."""
+    try:
+        said = ask(machine, [ATTRIBUTES, "--name", name, "--query", "--all"], timeout)
+    except errors.Failed:
+        return {}
+    return dict(re.findall(r'host="([^"]+)" value="([^"]+)"', said.decode("utf-8", "replace")))
+
+
+def set_attribute(machine: Machine, name: str, value: str, timeout: float) -> None:
+    """Set an attribute of this node, or delete it with "". Raises errors.Failed.
+
+    All nodes can read it until this node leaves the cluster. It is private: Pacemaker does not
+    write it to the CIB, so it starts no transition.
+    """
+    ask(machine, [ATTRIBUTES, "--name", name,
+                  *(["--private", "--update", value] if value else ["--delete"])], timeout)
 
 
 DEGRADED = ("190", "191")

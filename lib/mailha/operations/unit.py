@@ -7,10 +7,12 @@ the floating address. The command only starts the unit and shows its output.
 
 from __future__ import annotations
 
+import contextlib
 from dataclasses import dataclass
 from typing import Callable, Sequence
 
 from mailha import errors
+from mailha.cluster import pacemaker
 from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.steps import runner
@@ -24,6 +26,9 @@ LOG, RECORD = f"{DIRECTORY}/log", f"{DIRECTORY}/record.json"
 
 IN_UNIT = "--in-unit"
 """The option with which the unit calls the command."""
+
+LOCK = "mailha-task"
+"""The node attribute with the command that is under way. It ends with the unit, or the node."""
 
 TIMEOUT, POLL = 30.0, 0.5
 
@@ -45,6 +50,14 @@ def running(machine: Machine) -> list[str]:
     return record.arguments if record and state in (b"active", b"activating") else []
 
 
+def require_none_elsewhere(machine: Machine) -> None:
+    """Raise errors.Failed if a task is under way on another node."""
+    for node, command in pacemaker.attributes(machine, LOCK, TIMEOUT).items():
+        if node != pacemaker.own_name(machine, TIMEOUT):
+            raise errors.Failed(f"'mailha {command}' is under way on {node}",
+                                remedy="call that command there to see how far it is")
+
+
 def start(machine: Machine, arguments: Sequence[str]) -> None:
     """Start the unit. Raises errors.Failed, also if one runs already."""
     documents.write(machine, RECORD, TaskRecord(list(arguments)))
@@ -52,14 +65,20 @@ def start(machine: Machine, arguments: Sequence[str]) -> None:
     machine.children.run(
         ["systemd-run", "--quiet", "--collect", f"--unit={UNIT}", "--working-directory=/",
          f"--description=mailha {arguments[0]}", f"--property=StandardOutput=append:{LOG}",
-         f"--property=StandardError=append:{LOG}", "/usr/sbin/mailha", arguments[0], IN_UNIT,
-         *arguments[1:]], timeout=TIMEOUT)
+         f"--property=StandardError=append:{LOG}",
+         f"--property=ExecStopPost=-/bin/sh -c '{pacemaker.ATTRIBUTES} --name {LOCK} --delete "
+         "2>/dev/null'", "/usr/sbin/mailha", arguments[0], IN_UNIT, *arguments[1:]],
+        timeout=TIMEOUT)
 
 
 def work(machine: Machine, steps: Callable[[], Sequence[Step]], say: Say) -> None:
     """Apply the steps, as the unit, and record the result."""
     record = documents.read(machine, RECORD, TaskRecord) or TaskRecord([])
     try:
+        # Of two tasks that begin at once, at least one sees the other. An undo may have no cluster.
+        with contextlib.suppress(errors.Failed):
+            pacemaker.set_attribute(machine, LOCK, "".join(record.arguments[:1]), TIMEOUT)
+        require_none_elsewhere(machine)
         runner.run(steps(), say)
         record.is_done = True
     except errors.MailhaError as error:

@@ -205,13 +205,19 @@ def in_time(seconds: float, condition: Callable[[], object]) -> bool:
     return True
 
 
+def task_key() -> str:
+    """Return the path of the key that this process may have: see mailha.site.access."""
+    return f"/run/mailha/task/key-{os.getpid()}"
+
+
 def login(address: str) -> list[str]:
     """Return the command that logs in as root, with our own key or one of the administrator's."""
     # Where one key is named, ssh does not think of the usual ones any more.
     usual = [path for name in ("id_ed25519", "id_ecdsa", "id_rsa")
              for path in [os.path.expanduser(f"~/.ssh/{name}")] if os.path.exists(path)]
+    keys = [*filter(os.path.exists, [task_key()]), KEY, *usual]
     return ["ssh", "-T", "-l", "root", "-o", "BatchMode=yes", "-o", "ConnectTimeout=10",
-            *(word for path in [KEY, *usual] for word in ("-o", f"IdentityFile={path}")),
+            *(word for path in keys for word in ("-o", f"IdentityFile={path}")),
             "-o", "StrictHostKeyChecking=accept-new",
             "-o", f"UserKnownHostsFile={KNOWN_HOSTS} /root/.ssh/known_hosts",
             # A node that has lost its power does not close the connection.

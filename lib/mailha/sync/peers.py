@@ -20,7 +20,7 @@ import hashlib
 import json
 import os
 import shlex
-from typing import Any, NamedTuple
+from typing import Any, Callable, NamedTuple
 
 from mailha import errors
 from mailha.agent.values import Host, Invalid
@@ -161,8 +161,8 @@ class Offer(NamedTuple):
         if not isinstance(host_keys, list) or not 0 < len(host_keys) <= MOST_HOST_KEYS:
             raise errors.Failed("the offer brings no host key",
                                 remedy="look for /etc/ssh/ssh_host_*_key.pub on that node")
-        return cls(check_node(str(found.get("node", ""))), _checked(found.get("key")),
-                   [_checked(key) for key in host_keys], str(found.get("release", ""))[:40])
+        return cls(check_node(str(found.get("node", ""))), checked_key(found.get("key")),
+                   [checked_key(key) for key in host_keys], str(found.get("release", ""))[:40])
 
 
 def node_name(machine: Machine) -> str:
@@ -248,7 +248,7 @@ def _public_key(machine: Machine) -> str:
         return ""
     except OSError as error:
         raise errors.Failed(f"cannot read {KEY}.pub: {error.strerror}", remedy="use sudo") from None
-    return _checked(" ".join(words[:2]))
+    return checked_key(" ".join(words[:2]))
 
 
 def _own_host_keys(machine: Machine) -> list[str]:
@@ -259,7 +259,7 @@ def _own_host_keys(machine: Machine) -> list[str]:
             words = machine.files.read(f"{SSH_DIRECTORY}/{name}", LARGEST_FILE).decode(
                 "ascii", "replace").split()
             if words and words[0] in ALLOWED_TYPES:
-                found.append(_checked(" ".join(words[:2])))
+                found.append(checked_key(" ".join(words[:2])))
     if not found:
         raise errors.Failed(f"this node has no host key in {SSH_DIRECTORY}",
                             remedy="install and start OpenSSH's server; 'ssh-keygen -A' makes them")
@@ -273,15 +273,20 @@ def _let_in(machine: Machine, node: str, key: str, program: str) -> bool:
     """
     comment = f"mailha-sync@{node}"
     lines = [] if not key else [f'restrict,command="{program} sync receive" {key} {comment}']
+    return authorize(machine, lambda line: line.split()[-1:] == [comment], lines)
+
+
+def authorize(machine: Machine, ours: Callable[[str], bool], lines: list[str]) -> bool:
+    """Replace some lines of root's authorized_keys; return whether there were any."""
     # Some keep it elsewhere and leave a link, which must not become a file.
     path = os.path.join(os.path.dirname(AUTHORIZED_KEYS), machine.files.link(AUTHORIZED_KEYS)
                         or AUTHORIZED_KEYS)
     if lines:
         machine.files.make_directory(os.path.dirname(path), 0o700)
-    return _replace(machine, path, lambda line: line.split()[-1:] == [comment], lines)
+    return _replace(machine, path, ours, lines)
 
 
-def _replace(machine: Machine, path: str, ours: Any, lines: list[str]) -> bool:
+def _replace(machine: Machine, path: str, ours: Callable[[str], bool], lines: list[str]) -> bool:
     """Put lines in the place of those of a file that are ours; tell whether there were any."""
     try:
         text = machine.files.read(path, LARGEST_FILE).decode("utf-8", "surrogateescape")
@@ -298,7 +303,7 @@ def _replace(machine: Machine, path: str, ours: Any, lines: list[str]) -> bool:
     return len(kept) != len(old)
 
 
-def _checked(key: Any) -> str:
+def checked_key(key: Any) -> str:
     """Return a public key if it is one, "type base64" and nothing else. Raises errors.Failed."""
     words = key.split(" ") if isinstance(key, str) else []
     if len(words) == 2 and words[0] in ALLOWED_TYPES and len(words[1]) < LARGEST:

@@ -36,7 +36,10 @@ ALERT = "mailha alert test --for-peer"
 PUSH = "mailha sync push"
 """And to send its configuration now, before a switchover that is called on the standby."""
 
-QUESTIONS = (PUSH, FACTS, VISIT, RECORD, STATUS, PROBE, ALERT)
+JOIN = "mailha setup --join-task"
+"""And to accept the key of a task, if the cluster has its hash: see mailha.site.access."""
+
+QUESTIONS = (PUSH, FACTS, VISIT, RECORD, STATUS, PROBE, ALERT, JOIN)
 """All commands that the key of config-sync may run."""
 
 PROGRAM = "/usr/bin/ssh"
