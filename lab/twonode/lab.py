@@ -6,6 +6,7 @@ from __future__ import annotations
 import array
 import json
 import os
+import shutil
 import socket
 import subprocess
 import sys
@@ -218,6 +219,14 @@ class Lab:
                 self.copy_in(node, arrived, made.read_bytes())
                 self.execute(node, [*package.INSTALL, arrived], timeout=package.LIMIT)
 
+    def renew(self, node: str) -> None:
+        """Give a node that is off the disk that it had before its first boot.
+
+        Only the object that has brought the lab up can do that.
+        """
+        shutil.rmtree(self.places.machine_disk(node))
+        self._write_disk(node)
+
     def door(self, machine: str) -> Door:
         """Return the way into a machine, a node or "outside". Raises LabError if it is off."""
         descriptors = self._ask_with_descriptors(do="enter", machine=machine)[1]
@@ -320,20 +329,23 @@ class Lab:
                     progress)
         progress("preparing disks")
         with BareSandbox(Path(plan.image)) as sandbox:
-            secrets = idracaccess.make_secrets(sandbox, plan)
-        authkey = os.urandom(256)
+            secrets = self._secrets = idracaccess.make_secrets(sandbox, plan)
+        self._authkey = os.urandom(256)
         for node in plan.nodes:
-            disk_root = places.machine_disk(node)
-            configuration.write_node(disk_root, node, plan, authkey)
-            idracaccess.write_client(disk_root, plan, secrets)
-            for provision in self._provision:
-                provision(node, disk_root)
-            rootfs.adopt_directories(disk_root, Path(plan.image),
-                                     [Path(each) for each in plan.layers])
+            self._write_disk(node)
         outside = places.machine_disk(OUTSIDE)
         configuration.write_machine(outside, OUTSIDE, plan)
         idracaccess.write_servers(outside, plan, secrets)
         idracaccess.write_client(outside, plan, secrets)
+
+    def _write_disk(self, node: str) -> None:
+        """Write the own disk of a node."""
+        plan, disk_root = self._wanted, self.places.machine_disk(node)
+        configuration.write_node(disk_root, node, plan, self._authkey)
+        idracaccess.write_client(disk_root, plan, self._secrets)
+        for provision in self._provision:
+            provision(node, disk_root)
+        rootfs.adopt_directories(disk_root, Path(plan.image), [Path(each) for each in plan.layers])
 
     def _start_supervisor(self) -> None:
         """Start the launcher, which starts the supervisor, and wait until that is ready."""

@@ -79,10 +79,21 @@ def machines(letter, provision, *, disks, layers=(), kind=Lab):
     with keep(lab):
         lab.up(wait=False)
         for node in lab.plan.nodes:
-            wait_for(f"the boot of {node}", lambda: booted(lab, node))
-            lab.execute(node, ["sh", "-euc", "ssh-keygen -A; systemctl enable --now ssh"],
-                        timeout=60)
+            _start_ssh(lab, node)
         yield lab
+
+
+def _start_ssh(lab, node):
+    wait_for(f"the boot of {node}", lambda: booted(lab, node))
+    lab.execute(node, ["sh", "-euc", "ssh-keygen -A; systemctl enable --now ssh"], timeout=60)
+
+
+def install_again(lab, node):
+    """Put a freshly installed machine in the place of one that is off."""
+    lab.renew(node)
+    lab.plug_in(node)
+    lab.poweron(node)
+    _start_ssh(lab, node)
 
 
 def booted(lab, node):

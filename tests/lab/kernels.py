@@ -117,6 +117,10 @@ class Kernels(Lab):
             place = "/etc" if unit == "cards" else "/lib"
             (wants / f"{unit}.service").symlink_to(f"{place}/systemd/system/{unit}.service")
 
+    def renew(self, node):
+        """Let a machine that is off begin again with what the node has; its second disk stays."""
+        (self.places.machine_disk(node) / "var/lib/copied").unlink()
+
     def execute(self, node, argv, *, environment={}, **options):
         """Run a command on a machine, as root; see Lab."""
         # It is ten times slower than a node.

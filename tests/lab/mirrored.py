@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import time
 
@@ -33,6 +34,15 @@ def task(lab, node, *arguments, answer=""):
     """Call `mailha` on a node with what the administrator types; return the call."""
     done = lab.execute(node, ["mailha", *arguments], input=answer, timeout=PATIENCE, check=False)
     print(f"{node}# mailha", *arguments, f"\n{done.stdout}{done.stderr}")
+    return done
+
+
+def replace(lab, node, new, *options, answer=""):
+    """Call `mailha replace` on a node; if it asks for that, let it in on the new one first."""
+    done = task(lab, node, "replace", new, "--yes", *options, answer=answer)
+    if line := re.search(r"mailha setup --join '.*'", done.stdout):
+        lab.execute(new, ["sh", "-euc", line.group()], timeout=60)
+        return task(lab, node, "replace", new, "--yes", *options, answer=answer)
     return done
 
 

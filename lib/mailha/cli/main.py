@@ -36,6 +36,7 @@ GROUPS = {
         "accept-version": "allow a new release to upgrade the data"},
     "when something has failed": {
         "takeover": "start the mail on a node that is alone",
+        "replace": "take a new machine into the pair in the place of a node",
         "mailboxes": "open the mailboxes of Cyrus that a power cut has closed",
         "sync": "compare, copy and restore the configuration of the nodes"},
     "setting up": {

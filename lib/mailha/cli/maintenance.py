@@ -9,7 +9,7 @@ from mailha import errors
 from mailha.cli import switchover, task
 from mailha.cli.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.operations import roles
+from mailha.operations import replace, roles
 from mailha.status.gather import View
 from mailha.steps.roles import SetService
 
@@ -63,6 +63,9 @@ def _off(machine: Machine, terminal: Terminal, options: argparse.Namespace, view
     nodes = [roles.node_named(view, options.node)] if options.node else status.standby
 
     def introduce() -> str:
+        if begun := replace.read(machine):
+            raise errors.Failed(f"the new {begun.node} is not complete, and could not serve",
+                                remedy=f"mailha replace {begun.node}")
         for node in nodes:
             if node not in status.online:
                 raise errors.Failed(f"{node} is not online yet", remedy="wait for its boot; if it "

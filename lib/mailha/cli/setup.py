@@ -22,7 +22,7 @@ import mailha
 from mailha import errors
 from mailha.check import examine, nodes
 from mailha.check.neighbours import BY_SETUP
-from mailha.cli import (questions, setup_changes, setup_running, setup_screen, setup_undo,
+from mailha.cli import (joining, questions, setup_changes, setup_running, setup_screen, setup_undo,
                         setup_watching, task)
 from mailha.cli.questions import Questions
 from mailha.cli.setup_site import SiteQuestions
@@ -36,7 +36,7 @@ from mailha.site import access, model, render
 from mailha.site.devices import BMC_PASSWORD, PASSWORD
 from mailha.site.model import Pair
 from mailha.site.node import (BEFORE, DIRECTORY, KEY, LOG, CommandFailed, SiteNode, admit, answer,
-                              fingerprint, introduce, leave, local, public_key)
+                              introduce, leave, local, public_key)
 from mailha.steps import addresses, corosync, runner, watching
 from mailha.steps.configuration import AddressOwnMail
 from mailha.steps.corosync import CommonNetwork
@@ -406,9 +406,9 @@ class Setup:
             addresses.require_free(both, address6)
             addresses.place(both, address6)
         mark = public_key(self._machine).split()[1]
-        joining = setup.cluster_steps(both, links)
+        forming = setup.cluster_steps(both, links)
         asked = SiteQuestions(self._machine, self._terminal, self._ask, both, links, mark,
-                              settled=all(step.done() for step in joining[:2]))
+                              settled=all(step.done() for step in forming[:2]))
         had = {node: [path for path in (BMC_PASSWORD, PASSWORD) if not node.exists(path)]
                for node in both}
         try:
@@ -416,9 +416,9 @@ class Setup:
         finally:
             for node, paths in had.items() if self._dry_run else ():
                 node.run(f"rm -f {' '.join(paths)}")
-        changes = _changes(pair, asked)
+        changes = setup_running.standby_changes(pair, asked.inventory, asked.conflicts)
         preparing = [*watching.files(pair, asked.watch_answers),
-                     *setup.standby_steps(pair, asked.inventory, asked.conflicts), *joining]
+                     *setup.standby_steps(pair, asked.inventory, asked.conflicts), *forming]
         trying = setup.fencing_steps(self._machine, pair.site, both)
         formatting = setup.disk_steps(pair, both, mark, asked.disks.resource)
         plan = move.Plan(pair.site, *_addresses(pair, both, links), mark, asked.inventory.network)
@@ -432,7 +432,7 @@ class Setup:
         self._prepare(pair, links, changes, preparing)
         for step in trying:
             self._try_fencing(step)
-        runner.run(joining[2:], self._terminal.line)
+        runner.run(forming[2:], self._terminal.line)
         self._confirm_move(pair, asked)
         for guest, host in (both, both[::-1]):
             introduce(guest, host)
@@ -544,21 +544,8 @@ class Setup:
 
     def _log_in(self, address: str) -> SiteNode:
         """Return the machine at an address, as soon as root may log in there."""
-        key = public_key(self._machine)
-        host = SiteNode(self._machine, address, address)
-        while True:
-            try:
-                host.name = host.run("hostname -s")
-                break
-            except errors.Failed as error:
-                seen = fingerprint(self._machine, address)
-                shown = f"it has to print the fingerprint {seen}, and " if seen else ""
-                self._say(f"Root cannot log in there yet ({error.reason}). Call this on the other "
-                          f"machine, as root; {shown}the key is taken away again in the end:")
-                self._terminal.line(f"    mailha setup --join '{key}'")
-                if not self._ask.agree("", "is it done", "no"):
-                    raise errors.Failed("the other machine cannot be reached",
-                                        remedy="call 'mailha setup' again when it can") from None
+        host = joining.log_in(self._machine, self._terminal, address,
+                              lambda: self._ask.agree("", "is it done", "no"))
         if host.name == self._here.name:
             raise errors.Failed(f"both machines are called {host.name}",
                                 remedy="give them different names: hostnamectl set-hostname")
@@ -603,10 +590,3 @@ def _addresses(pair: Pair, both: Sequence[SiteNode], links: Sequence[CommonNetwo
     """Return the address of the original node, and that at which it logs in to the standby."""
     own, other = (str(links[0].cards[both.index(node)].interface.ip) for node in pair.nodes)
     return own, pair.standby.address or other
-
-
-def _changes(pair: Pair, asked: SiteQuestions) -> list[tuple[str, str]]:
-    """Return what happens to the standby. Raises errors.Failed if it cannot be done."""
-    return [*setup_running.standby_changes(pair, asked.inventory),
-            *([("  Masks", f"{' '.join(asked.conflicts)}, which would take a port of the site")]
-              if asked.conflicts else [])]

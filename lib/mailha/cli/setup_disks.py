@@ -22,9 +22,6 @@ NONE = "none"
 PLACE = "/var/lib/mailha-disk"
 """Where the first mail disk is mounted. /srv would not do, because it moves as a whole."""
 
-LOOK = 30.0
-"""Seconds for which a disk without a known signature is read while somebody waits."""
-
 
 class Disks:
     """The disks of both machines.
@@ -95,7 +92,7 @@ class Disks:
         self.confirm(0)
         return found
 
-    def confirm(self, seconds: float = LOOK) -> None:
+    def confirm(self, seconds: float = disk.LOOK) -> None:
         """Let somebody type the name of each disk again on which there may be anything.
 
         seconds: how long a disk without a signature is read; with 0 some places are looked at.

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import shlex
-from typing import Iterator
+from typing import Iterator, Sequence
 
 from mailha import errors
 from mailha.check import node as facts
@@ -169,8 +169,12 @@ def is_answered(questions: Questions, site: Site) -> bool:
         setup_screen.NOTHING, *site.contents.machine, *site.contents.mounts}
 
 
-def standby_changes(pair: Pair, inventory: Inventory) -> list[tuple[str, str]]:
-    """Return the users and packages that the standby gets. Raises errors.Failed if it cannot."""
+def standby_changes(pair: Pair, inventory: Inventory, conflicts: Sequence[str] = ()
+                    ) -> list[tuple[str, str]]:
+    """Return the users and packages that the standby gets. Raises errors.Failed if it cannot.
+
+    conflicts: see units.GuardStandby.
+    """
     accounts = users.plan(pair.active, pair.standby)
     software = packages.plan(pair.active, pair.standby, inventory.packages, inventory.reassigned)
     installs = [name.partition("=")[0] for name in software.install]
@@ -180,7 +184,8 @@ def standby_changes(pair: Pair, inventory: Inventory) -> list[tuple[str, str]]:
             ("New ids", ", ".join(accounts.renumber)),
             ("Installs", installs and f"{len(installs)} packages in the versions of "
              f"{pair.active.name}, among them {' '.join(chief or installs[:12])}"),
-            ("Removes", " ".join(software.remove))]
+            ("Removes", " ".join(software.remove)),
+            ("Masks", conflicts and f"{' '.join(conflicts)}, which would take a port of the site")]
     return [(f"  {heading}", str(text)) for heading, text in rows if text]
 
 

@@ -99,7 +99,8 @@ class SiteQuestions:
         pair.site.recipient, self.watch_answers = watch.recipient, watch.answers
         pair.site.fencing = FencingQuestions(self._machine, self._terminal, self._ask,
                                              self._nodes).choose()
-        cluster.require_agents(self._nodes, render.new_pair(pair.site, old=cluster.is_old(active)))
+        cluster.require_agents(self._nodes,
+                               render.new_pair(pair.site, old=cluster.is_old(active)).agents())
         return pair
 
     def _original(self, surveys: dict[str, Survey]) -> SiteNode:
@@ -159,11 +160,7 @@ class SiteQuestions:
     def _with_standby(self, listed: Contents, standby: SiteNode, own: Inventory) -> Contents:
         """Note what only the standby has. It stays there, unless it holds a port of the site."""
         site = self.inventory
-        families = {unit.family for unit in site.units}
-        ports = {port for unit in site.units for port in unit.ports}
-        extra = [unit for unit in own.units if unit.family not in families
-                 and unit.name not in {staying.name for staying in site.staying}]
-        self.conflicts = [unit.name for unit in extra if unit.ports & ports]
+        extra, self.conflicts = survey.only_there(site, own), survey.conflicts(site, own)
         paths = [path for path in own.directories if path != "/home"
                  and not is_within(path, [*site.directories, *survey.OF_POSTFIX])]
         return listed._replace(local={standby.name: [*(unit.name for unit in extra), *paths]})

@@ -90,6 +90,13 @@ def trust(machine: Machine, address: str, keys: Sequence[str]) -> None:
         stdin="".join(f"{address} {key}\n" for key in keys))
 
 
+def scan(machine: Machine, address: str) -> list[str]:
+    """Return the host keys that a machine shows, the one that ssh prefers first."""
+    lines = local(machine).ask(f"ssh-keyscan -T 20 -- {shlex.quote(address)}").splitlines()
+    return sorted((line.partition(" ")[2] for line in lines if not line.startswith("#")),
+                  key=lambda key: (not key.startswith("ssh-ed25519"), key))
+
+
 def _host_keys(machine: Machine, node: str) -> list[str]:
     """Return the host keys that the pairing has recorded."""
     lines = local(machine).run(f"cat {peers.KNOWN_HOSTS}").splitlines()

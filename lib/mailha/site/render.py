@@ -58,10 +58,9 @@ class Patch:
         return str(etree.tostring(self.root, encoding="unicode", pretty_print=True))
 
     def agents(self) -> list[str]:
-        """Return the paths of the programs that the resources need on each node."""
-        return sorted({f"/usr/sbin/{element.get('type')}" if element.get("class") == "stonith" else
-                       f"/usr/lib/ocf/resource.d/{element.get('provider')}/{element.get('type')}"
-                       for element in self.root.iter("primitive") if element.get("class")})
+        """Return the agents of the resources."""
+        return [":".join(filter(None, map(element.get, ("class", "provider", "type"))))
+                for element in self.root.iter("primitive")]
 
     def resources(self) -> list[str]:
         """Return the names of the resources."""

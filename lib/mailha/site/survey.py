@@ -74,6 +74,19 @@ def rule(listed: Contents, running: Cib, node: str) -> dict[str, Any]:
             "stays": [*listed.machine, *listed.local.get(node, ())]}
 
 
+def only_there(site: Inventory, standby: Inventory) -> list[FoundUnit]:
+    """Return the units that only the standby has."""
+    families = {unit.family for unit in site.units}
+    return [unit for unit in standby.units if unit.family not in families
+            and unit.name not in {staying.name for staying in site.staying}]
+
+
+def conflicts(site: Inventory, standby: Inventory) -> list[str]:
+    """Return those of them that listen on a port of the site."""
+    ports = {port for unit in site.units for port in unit.ports}
+    return [unit.name for unit in only_there(site, standby) if unit.ports & ports]
+
+
 def of_node(node: SiteNode, **arguments: Any) -> Survey:
     """Return the survey of a node. arguments: those of take(). Raises errors.Failed."""
     members = node.call(describe, timeout=LONGEST, **arguments)

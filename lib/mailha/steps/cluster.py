@@ -40,13 +40,17 @@ def is_old(node: SiteNode) -> bool:
     return version is not None and (int(version[1]), int(version[2])) < (2, 1)
 
 
-def require_agents(nodes: Sequence[SiteNode], patch: Patch) -> None:
-    """Raise errors.Failed if a node lacks a resource agent or fence agent of a patch."""
+def require_agents(nodes: Sequence[SiteNode], agents: Collection[str]) -> None:
+    """Raise errors.Failed if a node lacks a resource agent or fence agent, such as "stonith:X"."""
+    paths = {f"/usr/sbin/{name}" if standard == "stonith" else
+             f"/usr/lib/ocf/resource.d/{name.replace(':', '/')}" for agent in agents
+             for standard, _, name in [agent.partition(":")] if standard in ("stonith", "ocf")}
     for node in nodes:
-        for path in patch.agents():
+        for path in sorted(paths):
             if not node.test(f"[ -x {path} ]"):
                 package = "mailha" if "/mailha/" in path else "drbd-utils" if "/linbit/" in path \
-                    else "pacemaker" if "/pacemaker/" in path else "resource-agents"
+                    else "pacemaker" if "/pacemaker/" in path \
+                    else "fence-agents" if "/sbin/" in path else "resource-agents"
                 raise errors.Failed(
                     f"{node.name} has no {path}", remedy=f"{how_to_install(node, package)} (Ubuntu "
                     "has resource-agents-extra, and LINBIT drbd-pacemaker)")

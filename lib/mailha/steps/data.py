@@ -239,7 +239,7 @@ class Commit(Uncommitted):
     def apply(self) -> None:
         """Mark the disks, leave them to Pacemaker, and write the mark on the node's own disk."""
         with mounted(self.pair):
-            _add_own_homes(self.pair)
+            add_own_homes(self.pair)
             for volume in self.site.volumes:
                 self.node.write(f"{volume.place}/{MOVED}", f"{self._mark}\n")
         if self.site.mirror:
@@ -247,7 +247,7 @@ class Commit(Uncommitted):
         self.node.write(COMMITTED, "")
 
 
-def _add_own_homes(pair: Pair) -> None:
+def add_own_homes(pair: Pair) -> None:
     """Let accounts that only the standby has log in there while /home is that of the mail disk."""
     source = pair.site.contents.mounts.get("/home")
     for name in pair.standby.ask("ls /home").splitlines() if source else ():

@@ -27,6 +27,9 @@ PLACE = "/run/mailha-setup"
 FORMAT = 600.0
 """Seconds for making a file system on a large and slow disk."""
 
+LOOK = 30.0
+"""Seconds for which a disk without a known signature is read while the administrator waits."""
+
 SMALLEST = 100 << 20
 """Bytes of a partition that is proposed: smaller ones are for booting."""
 

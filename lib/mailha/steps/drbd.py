@@ -142,6 +142,15 @@ def describe(hosts: Sequence[SiteNode], link: CommonNetwork, disks: Mapping[str,
                 major=release(hosts[0])[0])
 
 
+def with_disks(resource: str, node: str, disks: Sequence[str]) -> str:
+    """Return the text of a resource in which one node has other disks."""
+    head, opening, rest = re.split(rf"(^\s*on\s+{re.escape(node)}\s*\{{)", resource, maxsplit=1,
+                                   flags=re.MULTILINE)
+    names = iter(disks)
+    return head + opening + re.sub(r'(?<![\w-])disk\s+"?/[^";]+"?',
+                                   lambda _: f'disk "{next(names)}"', rest, count=len(disks))
+
+
 def _rate(hosts: Sequence[SiteNode], link: CommonNetwork, disks: Mapping[str, Sequence[str]]
           ) -> int:
     """Return a third of what the slowest of link and disks can do, in MiB/s, and MOST at most."""

@@ -1,0 +1,144 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""``mailha replace``: take a freshly installed machine into the pair."""
+
+from __future__ import annotations
+
+import argparse
+
+from mailha import errors
+from mailha.cli import joining, questions, setup_running, task
+from mailha.cli.terminal import Terminal
+from mailha.node import documents
+from mailha.node.machine import Machine
+from mailha.operations import preflight, replace, roles, unit
+from mailha.operations.replace import Replacement
+from mailha.site import access, model
+from mailha.site.node import SiteNode, introduce, local
+from mailha.status.gather import View
+from mailha.steps import replacement
+from mailha.steps.step import Step
+from mailha.sync import peers
+
+DESCRIPTION = """\
+Take a new machine into the pair in the place of NODE, while the mail runs. Call it on the node that
+stays. First install the new machine with the same system, name and addresses as the old one, with
+the package mailha, and with the shared disk or a free disk for DRBD. It then gets the users,
+packages and configuration, is restarted once to test its fencing, and joins. The old machine's keys
+stop working."""
+
+TERMINAL = "call it in a terminal"
+
+
+def declare(parser: argparse.ArgumentParser) -> None:
+    """Give the parser its arguments."""
+    parser.add_argument("node", metavar="NODE", help="the node that is replaced")
+    parser.add_argument("--bmc", metavar="ADDRESS", default="",
+                        help="the new address of its BMC, or of another fencing device")
+    parser.add_argument("--plug", metavar="NAME", default="",
+                        help="its new outlet, or the name or number of its new virtual machine")
+    parser.add_argument("--disk", metavar="DEVICE", action="append", default=[],
+                        help="with DRBD: its disk, partition or volume group, which is erased "
+                             "(default: the same name as before); once for each mirrored disk")
+    task.declare(parser)
+
+
+def needs_root(options: argparse.Namespace) -> bool:
+    """Return True: it changes both machines."""
+    return True
+
+
+def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
+    """Replace the node. Raises errors.Failed."""
+    if options.in_unit:
+        unit.work(machine, lambda: _steps(machine), terminal.line)
+    elif not task.is_resumed(machine, terminal, options):
+        _converse(machine, terminal, options, _look(machine))
+
+
+def _look(machine: Machine) -> View:
+    try:
+        return roles.look(machine)
+    except errors.Failed as error:
+        if peers.peers(machine):
+            raise
+        raise errors.Failed(error.reason, remedy="call 'mailha replace' on the node that has the "
+                            "mail, and not on the new machine") from None
+
+
+def _steps(machine: Machine) -> list[Step]:
+    planned, here = replace.read(machine), local(machine)
+    if planned is None:
+        raise errors.Failed(f"{replace.RECORD} is missing", remedy="call 'mailha replace' again")
+    return replace.steps(machine, replace.pair_with(
+        model.read(here), here, _new_machine(machine, planned)), planned)
+
+
+def _new_machine(machine: Machine, planned: Replacement) -> SiteNode:
+    return SiteNode(machine, planned.node.partition(".")[0], planned.address)
+
+
+def _converse(machine: Machine, terminal: Terminal, options: argparse.Namespace, view: View
+              ) -> None:
+    def confirm(doubt: str, word: str) -> None:
+        terminal.warn(doubt)
+        if not options.dry_run and questions.read(f"type '{word}' to go on: ", TERMINAL) != word:
+            raise errors.Failed(f"that is not '{word}', so nothing was changed")
+
+    node, here = roles.node_named(view, options.node), local(machine)
+    site = replace.require_possible(machine, view, node)
+    if options.disk and not site.mirror:
+        raise errors.Failed("this pair has no DRBD", remedy="leave out --disk")
+    planned, is_resumed = _begin(machine, view, node)
+    new = _new_machine(machine, planned)
+    joining.log_in(machine, terminal, planned.address,
+                   lambda: not options.yes and questions.agrees("is it done", TERMINAL))
+    replace.require_fresh(view, site, [here, new], is_resumed=is_resumed)
+    new_pair = replace.pair_with(site, here, new)
+    pair = new_pair.pair
+    preflight.require_network_mounts(pair, new_pair.inventory, pair.site.contents.machine)
+    planned.conflicts = replace.conflicts(new_pair)
+    changes = setup_running.standby_changes(pair, new_pair.inventory, planned.conflicts)
+    planned.bmc, planned.plug = options.bmc or planned.bmc, options.plug or planned.plug
+    planned.fencing = replace.choose_fencing(pair, planned.bmc, planned.plug, confirm)
+    if site.mirror:
+        planned.disks = replace.choose_disks(pair, options.disk or planned.disks, confirm)
+    else:
+        replace.require_shared_disks(view, pair)
+    is_off = replace.is_off(machine, view, node)
+    if not is_off:
+        confirm(f"the old {node} was never fenced. If it still runs, both nodes may write to the "
+                "mail's disk. Go on only if you have seen that it is off for good", node)
+    terminal.items(changes)
+    if not task.is_agreed(terminal, options, _introduction(new_pair, planned),
+                          replace.steps(machine, new_pair, planned)):
+        return
+    if not is_off:
+        here.run(f"stonith_admin --confirm {node}")
+    introduce(here, new)
+    documents.write(machine, replace.RECORD, planned)
+    task.launch(machine, terminal, ["replace", node])
+    terminal.say(f"Test the new {node} at a quiet hour: mailha switchover. The old disk has the "
+                 "passwords of the fencing devices, the alerts and the site: erase it.")
+
+
+def _begin(machine: Machine, view: View, node: str) -> tuple[Replacement, bool]:
+    """Return the record for the machine that has the node's address, and whether it was begun."""
+    address = replace.links(view, node)[0]
+    keys = access.scan(machine, address)
+    if not keys:
+        raise errors.Failed(f"no SSH server answers at {address}", remedy="install the new machine "
+                            f"with the name and the addresses of {node}, and start sshd there")
+    access.trust(machine, address, keys)
+    begun = replace.read(machine)
+    if begun and begun.host_keys == keys:
+        return begun, True
+    return Replacement(node, address, keys, replacement.digests(local(machine))), False
+
+
+def _introduction(new_pair: replace.NewPair, planned: Replacement) -> str:
+    text = f"The machine at {planned.address}, with the host key " \
+        f"{peers.fingerprint(planned.host_keys[0])}, becomes {planned.node}. It is restarted " \
+        f"once. The mail keeps running on {new_pair.pair.active.name}."
+    return text if new_pair.is_whole else f"{text} In this pair only what has a resource moves " \
+        f"with the mail: {planned.node} gets no cron jobs, and runs the other services with its " \
+        "own empty data. 'mailha setup' converts the pair."

@@ -1,0 +1,301 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A freshly installed machine takes the place of a node: what is refused, and the steps.
+
+The node is out of service from the first step until the new machine has all that it needs. The
+record stays until then, so the next call resumes.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+from dataclasses import dataclass, field, replace
+from typing import Callable, NamedTuple, Sequence
+
+from mailha import errors
+from mailha.check.cluster import is_on
+from mailha.cluster import pacemaker, quorum
+from mailha.cluster.cib import every
+from mailha.node import documents
+from mailha.node.machine import Machine
+from mailha.operations import extend, preflight, setup
+from mailha.products import in_cluster
+from mailha.services import guards
+from mailha.site import model, programs, survey
+from mailha.site.devices import FencingDevice
+from mailha.site.inventory import Inventory
+from mailha.site.model import Pair, Site
+from mailha.site.node import DIRECTORY, SiteNode, leave, local, remote
+from mailha.status.gather import View
+from mailha.steps import (cluster, configuration, corosync, disk, drbd, fencing, fencing_changes,
+                          postfix, replacement, watching)
+from mailha.steps.roles import QUESTION, SetService
+from mailha.steps.step import Step
+
+RECORD = f"{DIRECTORY}/replace.json"
+
+BY_HAND = "follow the runbook 'Replacing a node' in /usr/share/doc/mailha/docs/runbooks.md"
+
+JOBS = ("/etc/cron*", "/etc/anacrontab", "/var/spool/cron*")
+"""Not copied in a pair whose jobs do not move with the mail: they would run twice."""
+
+Confirm = Callable[[str, str], None]
+"""Gets a doubt and a word. Raises errors.Failed unless the administrator types the word."""
+
+
+@dataclass
+class Replacement:
+    """What the administrator has agreed to.
+
+    node: its name in the cluster. address, host_keys: of the new machine's SSH server. secrets:
+    see replacement.Revoke. bmc, plug, disks: the options. fencing: the new parameters of the
+    node's device. conflicts: see units.GuardStandby.
+    """
+
+    node: str
+    address: str
+    host_keys: list[str]
+    secrets: list[str] = field(default_factory=list)
+    bmc: str = ""
+    plug: str = ""
+    disks: list[str] = field(default_factory=list)
+    fencing: dict[str, str] = field(default_factory=dict)
+    conflicts: list[str] = field(default_factory=list)
+
+
+class NewPair(NamedTuple):
+    """The surviving node and the new machine. is_whole: whether the whole site moves."""
+
+    pair: Pair
+    inventory: Inventory
+    is_whole: bool
+
+
+def read(machine: Machine) -> Replacement | None:
+    """Return the replacement that was begun on this node and is not finished."""
+    return documents.read(machine, RECORD, Replacement)
+
+
+def require_possible(machine: Machine, view: View, node: str) -> Site:
+    """Return the site. Raises errors.Failed if this node cannot take a new machine in."""
+    situation, here = view.situation, view.situation.here
+    if node == here:
+        raise errors.Failed(f"{node} is this node", remedy="call it on the node that stays")
+    if node in situation.status.online and not read(machine):
+        raise errors.Failed(f"{node} is online", remedy=f"'mailha maintenance on {node}', shut it "
+                            "down, and install the new machine with its name and addresses")
+    if view.active != here:
+        raise errors.Failed(f"the mail does not run on {here}", remedy=f"switch the new {node} "
+                            "off, and call 'mailha takeover' first; 'mailha status' says more")
+    site = model.read(local(machine))
+    reason = "has no config-sync" if not site.sync else \
+        "has a watchdog" if is_on(situation.cib, "have-watchdog") else \
+        "has a quorum device" if quorum.parse_partial(situation.corosync).device_votes else \
+        f"has no fencing device for {node} alone" if node not in site.fencing else \
+        f"has another DRBD resource than {drbd.FILE}" \
+        if site.mirror and (site.mirror != drbd.NAME or node not in site.backing) else ""
+    if reason:
+        raise errors.Failed(f"nothing was changed, because this cluster {reason}", remedy=BY_HAND)
+    return site
+
+
+def is_off(machine: Machine, view: View, node: str) -> bool:
+    """Return whether the old machine was fenced, shut down, or confirmed to be off."""
+    return node in view.situation.status.online or node not in view.situation.status.lost \
+        and pacemaker.node_states(machine, QUESTION).get(node.lower()) == pacemaker.OFF
+
+
+def links(view: View, node: str) -> list[str]:
+    """Return the addresses that Corosync has for a node."""
+    return [value for entry in quorum.settings(view.situation.corosync)[1]
+            if node in (entry.get("name"), entry.get("ring0_addr"))
+            for key, value in sorted(entry.items()) if key.endswith("_addr")] or [node]
+
+
+def pair_with(site: Site, here: SiteNode, new: SiteNode) -> NewPair:
+    """Return the pair with all that the new machine gets. Raises errors.Failed."""
+    pair = Pair(site, here, new)
+    extension = extend.plan(pair)
+    if not extension.converts:
+        return NewPair(pair, extension.survey.inventory, True)
+    # Only what has a resource moves. The list says what to copy, and is written nowhere.
+    listed = extension.pair.site.contents
+    listed = listed._replace(units=(), mounts={}, guarded=here.call(_guarded_units),
+                             excluded=[*listed.excluded, *JOBS])
+    return NewPair(pair._replace(site=replace(site, contents=listed)), extension.survey.inventory,
+                   False)
+
+
+@remote
+def _guarded_units(machine: Machine) -> dict[str, str]:
+    """Return the resource of each unit that has a guard."""
+    return {unit: owner for name in machine.files.names(guards.DIRECTORY)
+            for unit in [name.removesuffix(".d")] if unit != name
+            for owner in [guards.owner(machine, unit)] if owner}
+
+
+def require_fresh(view: View, site: Site, nodes: Sequence[SiteNode], *, is_resumed: bool) -> None:
+    """Raise errors.Failed unless a machine can be the node. nodes: this one and the new one."""
+    here, new = nodes
+    if (name := new.run("hostname -s")) != new.name:
+        raise errors.Failed(f"the machine at {new.address} is called {name}, and not {new.name}",
+                            remedy=f"if it is the new machine: hostnamectl set-hostname {new.name}")
+    preflight.require_tools(nodes)
+    if not is_resumed and new.test(f"grep -q '<primitive' {corosync.CIB}/cib.xml"):
+        raise errors.Failed(f"{new.name} has the configuration of a cluster, so it is not freshly "
+                            "installed", remedy="if it is the old machine, call 'systemctl start "
+                            "corosync pacemaker' there")
+    for link in links(view, site.standby):
+        address = here.ask(f"getent ahosts {shlex.quote(link)}").partition(" ")[0]
+        if not new.ask(f"ip -oneline address show to {shlex.quote(address)}"):
+            raise errors.Failed(f"{new.name} does not have {link}, its address in {corosync.FILE}",
+                                remedy="give the new machine all addresses of the old one")
+    if site.mirror:
+        drbd.require(nodes)
+    cluster.require_agents([new], [resource.agent for resource in every(view.situation.cib)])
+
+
+def require_shared_disks(view: View, pair: Pair) -> None:
+    """Raise errors.Failed unless the new machine sees each shared disk. It only reads."""
+    # A volume that the cluster activates has no device on the standby.
+    if any("lvm" in resource.type.lower() for resource in every(view.situation.cib)):
+        return
+    for device in (volume.device for volume in pair.site.volumes):
+        own, other = (node.ask(f"blkid -p -s UUID -o value {shlex.quote(device)}")
+                      for node in pair.nodes)
+        if own:
+            disk.require_free([pair.standby], device)
+        if own and own != other:
+            raise errors.Failed(f"{device} on {pair.standby.name} is not the mail disk",
+                                remedy="give the mail disk this name there, as /etc/multipath.conf "
+                                       f"or iSCSI do on {pair.active.name}")
+
+
+def choose_disks(pair: Pair, named: Sequence[str], confirm: Confirm) -> list[str]:
+    """Return the new machine's disks for DRBD: those named, else those of the old machine.
+
+    Raises errors.Failed. It only reads.
+    """
+    new, sizes = pair.standby, replacement.backing_sizes(pair)
+    chosen = list(named) or [
+        device.split("/")[2] if os.path.basename(device) == disk.VOLUME else device
+        for device in pair.site.backing[pair.site.standby]]
+    if len(set(chosen)) != len(sizes):
+        raise errors.Failed(f"DRBD mirrors {len(sizes)} disks", remedy="give --disk for each")
+    if drbd.is_made(new, [disk.device(answer) for answer in chosen]):
+        return chosen
+    for answer, size in zip(chosen, sizes):
+        device = disk.device(answer)
+        if not disk.exists(new, device) and answer not in disk.volume_groups(new):
+            free = "; ".join(f"{name} ({what})" for name, what in disk.free(new).items())
+            raise errors.Failed(f"{new.name} has no disk or volume group {answer}", remedy=(
+                f"name one of {size >> 20} MiB with --disk; free there: {free or 'none'}"))
+        if (room := disk.room(new, answer)) < size:
+            raise errors.Failed(f"{answer} on {new.name} has {room >> 20} MiB, and the mail needs "
+                                f"{size >> 20}", remedy="name a larger one with --disk")
+        if disk.exists(new, device):
+            replacement.require_other_disk(pair, device)
+            disk.require_free([new], device)
+            if content := disk.content(new, device, "", disk.LOOK):
+                confirm(f"{device} on {new.name} holds {content}, and all of it would be lost. If "
+                        f"the old {new.name} had mail that {pair.active.name} lacks, save it first",
+                        device)
+    return chosen
+
+
+def choose_fencing(pair: Pair, address: str, plug: str, confirm: Confirm) -> dict[str, str]:
+    """Return the new parameters of the node's fencing device. Raises errors.Failed.
+
+    It only reads the power: the test of a wrong address would switch off the mail.
+    """
+    site, name = pair.site, pair.site.standby
+    several, others = site.fencing[name], site.fencing.get(site.active, [])
+    values = {**({"ip": address} if address else {}),
+              **({"pcmk_host_map": f"{name}:{plug}"} if plug else {})}
+    if values and len(several) > 1 or plug and not several[0].plug:
+        raise errors.Failed(f"the fencing of {name} ({fencing.place(several)}) cannot be changed "
+                            "in this way", remedy="change it with crm or pcs first")
+    for old, device in zip(several, _with(several, values)):
+        if device.place in [other.place for other in others]:
+            raise errors.Failed(f"{device.place} switches off {site.active}, and not {name}",
+                                remedy="correct --bmc or --plug")
+        try:
+            seen = fencing_changes.read_power(pair.active, device, has_moved=True)
+        except errors.Failed as error:
+            raise errors.Failed(
+                f"the fencing device {device.place} does not show that {name} is on: "
+                f"{error.reason}", remedy="give it the user and password of the old one; name "
+                "a new address with --bmc, and a new outlet or virtual machine with --plug"
+                ) from None
+        values.update(seen)
+        is_proven = not device.plug and fencing_changes.is_proven(
+            pair, device, next(iter(others), None))
+        if device.place != old.place and not is_proven:
+            confirm(f"{device.place} answers, but nothing shows that it belongs to {name}. The "
+                    "test switches off the machine to which it belongs", plug or address)
+    return {key: value for key, value in values.items() if value != several[0].parameters.get(key)}
+
+
+def _with(several: Sequence[FencingDevice], values: dict[str, str]) -> list[FencingDevice]:
+    """Return the devices with new parameters."""
+    parameters = dict(values)
+    plug = parameters.pop("pcmk_host_map", "").partition(":")[2]
+    return [replace(device, parameters={**device.parameters, **parameters},
+                    plug=plug or device.plug) for device in several]
+
+
+def steps(machine: Machine, new_pair: NewPair, planned: Replacement) -> list[Step]:
+    """Return the steps."""
+    pair, name = new_pair.pair, planned.node
+    site, here, new = pair
+    running, rows = model.configuration(here), programs.of_site(site.contents)
+    started = [resource.type for resource in every(running) if resource.standard == "systemd"]
+    result: list[Step] = [
+        SetService(machine, name, in_service=False), replacement.Revoke(pair, planned.secrets),
+        *setup.standby_steps(pair, new_pair.inventory, planned.conflicts),
+        replacement.CopyOwnFiles(pair), replacement.CopySite(pair, started)]
+    if programs.POSTFIX in rows:
+        result.append(postfix.CopyQueueMounts(pair))
+    if configuration.RelayOwnMail(here, pair, rows).done():
+        result.append(configuration.RelayOwnMail(new, pair, rows))
+    if planned.fencing:
+        result.append(cluster.ChangeResources(
+            here, f"change the fencing device of {name}",
+            {fencing_changes.resource_of(here, site.fencing[name][0]): planned.fencing}))
+    result += [fencing.TryFencing(machine, new, {node.name: node for node in pair.nodes},
+                                  _with(site.fencing[name], planned.fencing)),
+               fencing_changes.RetryDevices(here)]
+    if site.mirror:
+        result.append(replacement.CreateEmptyCopy(pair, planned.disks))
+    result += [replacement.JoinCorosync(pair), corosync.StartCluster(new),
+               corosync.DelayBoot(new), replacement.WaitForNode(machine, name),
+               cluster.GuardProducts(new, list(in_cluster(running))),
+               configuration.PairNodes(here, new), replacement.RequireConfiguration(pair),
+               SetService(machine, name, in_service=True)]
+    if watching.StartTimer(here).done():
+        result.append(watching.StartTimer(new))
+    return [*result, Finish(pair), *[replacement.WaitForCopy(machine, name)] * bool(site.mirror)]
+
+
+class Finish(Step):
+    """Remove the record, and the login on the new node."""
+
+    title = "remove the key for the login"
+
+    def __init__(self, pair: Pair) -> None:
+        super().__init__(pair.active)
+        self._pair = pair
+
+    def done(self) -> bool:
+        """Return False: the record is there until this step."""
+        return False
+
+    def apply(self) -> None:
+        """Remove them."""
+        self.node.run(f"rm -f {RECORD}; sync {DIRECTORY}")
+        leave(self._pair.nodes)
+
+
+def conflicts(new_pair: NewPair) -> list[str]:
+    """Return the new machine's own units that listen on a port of the site."""
+    return survey.conflicts(new_pair.inventory, survey.of_node(new_pair.pair.standby).inventory)

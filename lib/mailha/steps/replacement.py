@@ -1,0 +1,258 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What a new machine needs, besides the steps of setup, to take the place of a node."""
+
+from __future__ import annotations
+
+import re
+import secrets
+import shlex
+from typing import Sequence
+
+from mailha import errors
+from mailha.check.fencing import TRIED
+from mailha.node.machine import Machine
+from mailha.site import access, devices
+from mailha.site.model import Pair
+from mailha.site.node import AUTHORIZED, COMMENT, TIMEOUT, SiteNode, in_time, rsync
+from mailha.steps import configuration, corosync, data, disk, drbd, fencing_changes, units
+from mailha.steps.roles import ClusterStep
+from mailha.steps.step import Step
+from mailha.sync import peers
+
+
+def digests(node: SiteNode) -> list[str]:
+    """Return the hashes of Corosync's key and of DRBD's secret; "" for one that is missing."""
+    return [node.ask(f"sha256sum <{corosync.KEY}"), node.ask(
+        f"""secret=$(grep -o 'shared-secret *"[^"]*"' {drbd.FILE}); echo "$secret" | sha256sum""")]
+
+
+class Revoke(Step):
+    """Change all secrets with which the old machine could join the pair, or log in.
+
+    If it came back, it could run the mail, and no device would switch it off any more.
+    old: digests() before the change.
+    """
+
+    def __init__(self, pair: Pair, old: Sequence[str]) -> None:
+        super().__init__(pair.active)
+        self.title = f"change the keys, so that the old {pair.standby.name} cannot come back"
+        self._pair = pair
+        self._old = old
+
+    def done(self) -> bool:
+        """Return whether the new machine has got the new key, which comes after this step."""
+        return digests(self.node)[0] != self._old[0] and has_key(self._pair)
+
+    def apply(self) -> None:
+        """Write new secrets unless an earlier call has, and load them while the mail runs."""
+        key, secret = digests(self.node)
+        if key == self._old[0]:
+            name = self._pair.site.standby
+            # The test of the old machine's fencing says nothing about the new one.
+            self.node.run(f"""mailha sync pair {name} --remove >/dev/null 2>&1 || :
+[ ! -e {AUTHORIZED} ] ||
+    sed -i --follow-symlinks '/ {COMMENT}$/d; / {access.COMMENT}$/d' {AUTHORIZED}
+[ ! -e {TRIED} ] || sed -i '/^{name} /d' {TRIED}""")
+            self.node.write(corosync.KEY, secrets.token_hex(128), 0o400)
+        self.node.run("corosync-cfgtool -R >&2")
+        if secret and secret == self._old[1]:
+            self.node.write(drbd.FILE, re.sub(
+                r'shared-secret *"[^"]*"', f'shared-secret "{secrets.token_hex(16)}"',
+                self.node.run(f"cat {drbd.FILE}")) + "\n", 0o600)
+        if self._pair.site.mirror:
+            # Not "adjust": that may detach the disk below the mail.
+            self.node.run(f"drbdadm cstate {drbd.NAME} | grep -q StandAlone "
+                          f"&& drbdadm connect {drbd.NAME} || drbdadm net-options {drbd.NAME}")
+
+
+def has_key(pair: Pair) -> bool:
+    """Return whether both machines have the same key of Corosync."""
+    return digests(pair.standby)[0] == digests(pair.active)[0]
+
+
+class CopyOwnFiles(Step):
+    """Copy the list of the site, and the passwords. config-sync never copies these files."""
+
+    title = "copy the list of the site, the settings for alerts and the fencing passwords"
+
+    def __init__(self, pair: Pair) -> None:
+        super().__init__(pair.standby)
+        self._pair = pair
+
+    def done(self) -> bool:
+        """Return False: rsync compares them."""
+        return False
+
+    def apply(self) -> None:
+        """Copy them. Raises errors.Failed if the new machine cannot fence the other node then."""
+        active, fencing = self._pair.active, self._pair.site.fencing
+        rsync(active, self.node, ["--archive", "--exclude=/*/"], "/etc/mailha/", "/etc/mailha/")
+        named = {value for several in fencing.values() for device in several
+                 for value in device.parameters.values()
+                 if value.startswith("/") and active.test(f"[ -f {shlex.quote(value)} ]")}
+        rsync(active, self.node, ["--archive", "--relative", "--no-implied-dirs", "--from0",
+                                  "--files-from=-"], "/", "/", stdin="\0".join(sorted(named)))
+        for device in fencing.get(self._pair.site.active, ()):
+            devices.require_on(fencing_changes.nodes_of(self._pair, device)[1], device)
+
+
+class CopySite(Step):
+    """Copy the configuration and the accounts, and start what runs on both nodes.
+
+    disabled: the units that the cluster starts as resources of the class systemd.
+    """
+
+    title = configuration.CopyConfiguration.title
+
+    def __init__(self, pair: Pair, disabled: Sequence[str]) -> None:
+        super().__init__(pair.standby)
+        self._pair = pair
+        self._disabled = disabled
+
+    def done(self) -> bool:
+        """Return whether the machine has joined. From then on config-sync copies."""
+        return has_key(self._pair) and self.node.exists(f"{peers.PEERS}/{self._pair.site.active}")
+
+    def apply(self) -> str:
+        """Copy them; return warnings."""
+        listed = self._pair.site.contents
+        warnings = configuration.copy(self._pair, listed)
+        data.add_own_homes(self._pair)
+        if self._disabled:
+            self.node.run(f"systemctl disable --quiet --now -- {shlex.join(self._disabled)}",
+                          timeout=units.STOP)
+        if listed.both:
+            units.StartOnBoth(self.node, self._pair).apply()
+        return warnings
+
+
+class CreateEmptyCopy(Step):
+    """Erase the new machine's disks for DRBD. DRBD fills them when the node is in service.
+
+    disks: each a device, or a volume group.
+    """
+
+    def __init__(self, pair: Pair, disks: Sequence[str]) -> None:
+        super().__init__(pair.standby)
+        self._pair = pair
+        self._disks = disks
+        self._devices = [disk.device(answer) for answer in disks]
+        self.title = f"erase {errors.listed(self._devices)}, and write the metadata of DRBD"
+
+    def done(self) -> bool:
+        """Return whether the disks have the metadata, or the machine has joined since."""
+        return drbd.is_made(self.node, self._devices) or has_key(self._pair)
+
+    def apply(self) -> None:
+        """Make the volumes, and give both nodes the resource with these disks."""
+        active = self._pair.active
+        self.node.ask(f"drbdadm down {drbd.NAME}")
+        for answer, device, size in zip(self._disks, self._devices, backing_sizes(self._pair)):
+            if not answer.startswith("/"):
+                disk.make_volume(self.node, answer, size + (1 << 20) - 1)
+            require_other_disk(self._pair, device)
+            disk.require_free([self.node], device)
+            disk.erase(self.node, device)
+        resource = drbd.with_disks(active.run(f"cat {drbd.FILE}") + "\n", self._pair.site.standby,
+                                   self._devices)
+        active.write(drbd.FILE, resource, 0o600)
+        rsync(active, self.node, ["--archive"], "/etc/drbd.d/", "/etc/drbd.d/")
+        drbd.make(self.node, resource)
+
+
+def backing_sizes(pair: Pair) -> list[int]:
+    """Return the bytes of each disk below the surviving copy."""
+    return [disk.room(pair.active, device) for device in pair.site.backing[pair.site.active]]
+
+
+def require_other_disk(pair: Pair, device: str) -> None:
+    """Raise errors.Failed if a disk of the new machine is one below the surviving copy.
+
+    It only reads. The last block of such a disk has a random number that DRBD has given to it.
+    """
+    def last_block(node: SiteNode, path: str) -> str:
+        return node.run(f"""disk={shlex.quote(path)}
+dd if=$disk bs=4096 count=1 skip=$(($(blockdev --getsize64 $disk) / 4096 - 1)) iflag=direct \
+    status=none | sha256sum""")
+
+    if last_block(pair.standby, device) in [last_block(pair.active, own)
+                                            for own in pair.site.backing[pair.site.active]]:
+        raise errors.Failed(f"{device} on {pair.standby.name} is the disk on which "
+                            f"{pair.active.name} has the only copy of the mail",
+                            remedy="name a disk of the new machine with --disk")
+
+
+class JoinCorosync(Step):
+    """Give the new machine the configuration and the key of Corosync."""
+
+    title = corosync.ConfigureCorosync.title
+
+    def __init__(self, pair: Pair) -> None:
+        super().__init__(pair.standby)
+        self._pair = pair
+
+    def done(self) -> bool:
+        """Return whether it has the new key."""
+        return has_key(self._pair)
+
+    def apply(self) -> None:
+        """Stop the cluster of one node that Debian starts, and copy the files; the key is last."""
+        self.node.run(f"systemctl stop pacemaker corosync; rm -f {corosync.CIB}/cib*",
+                      timeout=corosync.STOP)
+        for path in (corosync.FILE, corosync.KEY):
+            rsync(self._pair.active, self.node, ["--archive", "--ignore-times"], path, path)
+
+
+class WaitForNode(ClusterStep):
+    """Wait until a node is online."""
+
+    def __init__(self, machine: Machine, name: str) -> None:
+        super().__init__(machine)
+        self.title = f"wait until {name} has joined the cluster"
+        self._name = name
+
+    def done(self) -> bool:
+        """Return whether it is online."""
+        return self._name in self._status().online
+
+    def apply(self) -> None:
+        """Wait."""
+        if not in_time(2 * corosync.START, self.done):
+            raise errors.Failed(f"{self._name} has not joined the cluster", remedy=(
+                "see 'journalctl -u corosync -u pacemaker' on both nodes, and whether a firewall "
+                f"lets UDP 5405 and 5406 through; then call 'mailha replace {self._name}' again"))
+
+
+class RequireConfiguration(configuration.PushConfiguration):
+    """Let config-sync compare the nodes. Until they are equal, the new node must not serve."""
+
+    def apply(self) -> None:
+        """Compare, and send what differs."""
+        if warning := super().apply():
+            raise errors.Failed(warning.removeprefix("warning: "))
+
+
+class WaitForCopy(ClusterStep):
+    """Wait until DRBD has filled the disks of a node."""
+
+    title = "wait until DRBD has copied the whole disk; no failover is possible until then"
+
+    def __init__(self, machine: Machine, name: str) -> None:
+        super().__init__(machine)
+        self._name = name
+
+    def done(self) -> bool:
+        """Return whether both copies are up to date."""
+        return not drbd.behind(self.node)
+
+    def apply(self) -> None:
+        """Wait while the copy makes progress."""
+        def is_copying() -> bool:
+            return drbd.behind(self.node).endswith("copied")
+
+        while not self.done():
+            if not in_time(drbd.CONNECT, lambda: is_copying() or self.done()):
+                raise errors.Failed(
+                    f"DRBD does not copy the disk to {self._name}: {drbd.behind(self.node)}",
+                    remedy=f"see 'dmesg' there, and whether a firewall lets TCP {drbd.PORT} pass")
+            in_time(TIMEOUT, lambda: not is_copying())
