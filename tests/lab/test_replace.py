@@ -73,7 +73,7 @@ def test_the_new_machine_serves_after_a_power_cut_and_the_old_keys_are_refused(l
 
     lab.copy_in("bob", "/root/old", old["/etc/mailha/sync/key"].encode(), 0o600)
     assert "Permission denied" in sh(lab, "bob", "ssh -i /root/old -o BatchMode=yes -o "
-                                     "StrictHostKeyChecking=no alice mailha check --facts 2>&1 || :")
+                                     "StrictHostKeyChecking=no alice true 2>&1 || :")
     sh(lab, "bob", "systemctl stop pacemaker corosync; mv /etc/corosync/authkey /root")
     lab.copy_in("bob", "/etc/corosync/authkey", old["/etc/corosync/authkey"].encode(), 0o400)
     since = sh(lab, "alice", "date +@%s")

@@ -52,8 +52,8 @@ def other_node(machine: Machine, name: str) -> Iterator[SiteNode]:
             if REFUSED not in error.reason:
                 raise
             raise errors.Failed(f"root cannot log in to {node.name}", remedy=(
-                f"call this there, and then this command again: mailha setup --join "
-                f"'{public_key(machine)}'")) from None
+                "its sshd needs 'PermitRootLogin prohibit-password'; if it has that, call this "
+                f"there and try again: mailha setup --join '{public_key(machine)}'")) from None
         yield node
 
 
