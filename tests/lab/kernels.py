@@ -117,6 +117,12 @@ class Kernels(Lab):
             place = "/etc" if unit == "cards" else "/lib"
             (wants / f"{unit}.service").symlink_to(f"{place}/systemd/system/{unit}.service")
 
+    def shutdown(self, node, timeout=1200.0):
+        """Let a machine shut itself down. Its kernel does not hear the signal of a node."""
+        self.execute(node, ["systemctl", "start", "--no-block", "poweroff.target"], timeout=60,
+                     check=False)
+        super().shutdown(node, timeout)
+
     def renew(self, node):
         """Let a machine that is off begin again with what the node has; its second disk stays."""
         (self.places.machine_disk(node) / "var/lib/copied").unlink()

@@ -271,7 +271,7 @@ def steps(machine: Machine, new_pair: NewPair, planned: Replacement) -> list[Ste
                corosync.DelayBoot(new), replacement.WaitForNode(machine, name),
                cluster.GuardProducts(new, list(in_cluster(running))),
                configuration.PairNodes(here, new), replacement.RequireConfiguration(pair),
-               SetService(machine, name, in_service=True)]
+               replacement.BeginService(machine, name, in_service=True)]
     if watching.StartTimer(here).done():
         result.append(watching.StartTimer(new))
     return [*result, Finish(pair), *[replacement.WaitForCopy(machine, name)] * bool(site.mirror)]

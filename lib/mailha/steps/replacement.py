@@ -15,7 +15,7 @@ from mailha.site import access, devices
 from mailha.site.model import Pair
 from mailha.site.node import AUTHORIZED, COMMENT, TIMEOUT, SiteNode, in_time, rsync
 from mailha.steps import configuration, corosync, data, disk, drbd, fencing_changes, units
-from mailha.steps.roles import ClusterStep
+from mailha.steps.roles import ClusterStep, SetService
 from mailha.steps.step import Step
 from mailha.sync import peers
 
@@ -230,6 +230,14 @@ class RequireConfiguration(configuration.PushConfiguration):
         """Compare, and send what differs."""
         if warning := super().apply():
             raise errors.Failed(warning.removeprefix("warning: "))
+
+
+class BeginService(SetService):
+    """Let the new node run resources."""
+
+    def done(self) -> bool:
+        """Return False: an earlier step of the same plan takes the node out of service."""
+        return False
 
 
 class WaitForCopy(ClusterStep):
