@@ -130,6 +130,15 @@ def test_the_answers_that_made_the_pair_change_nothing(lab):
     assert sh(lab, "alice", f"{MAIL}; {STATE}") == before
 
 
+def test_a_stolen_pairing_key_gains_no_login(lab):
+    before = sh(lab, "bob", "cat /root/.ssh/authorized_keys")
+    assert "has announced this key" in sh(
+        lab, "alice", "cut -d ' ' -f 1,2 /etc/mailha/sync/key.pub | ssh -i /etc/mailha/sync/key "
+        "-o StrictHostKeyChecking=no bob mailha setup --join-task 2>&1 || :")
+    assert call_setup(lab, "alice", "--dry-run", answers=[f"address: {NEW}"]).returncode == 0
+    assert sh(lab, "bob", "cat /root/.ssh/authorized_keys") == before
+
+
 def test_an_answer_that_cannot_be_applied_is_an_error(lab):
     assert "the answer 'disk' cannot be applied" in refused(lab, "disk: drbd", f"address: {NEW}")
     assert "a machine answers at 198.51.100.1;" in refused(lab, "address: 198.51.100.1")
@@ -167,7 +176,7 @@ def test_an_address_that_was_changed_by_hand_is_found_and_setup_completes_it(lab
     Dns.address = ADDRESS
     said = words(check(lab, "bob"))
     assert said.count("[address-old]") == 2 and "/etc/postfix-out/master.cf" in said
-    assert call_setup(lab, "alice", "--yes", typed="bob\n").returncode == 0
+    assert call_setup(lab, "alice", "--yes").returncode == 0
     assert source_of_mail(lab, "alice", "198.51.100.1") == ADDRESS
     own_mail_arrives(lab, "bob", "alice", "completed")
     assert check(lab, "bob").returncode == 0

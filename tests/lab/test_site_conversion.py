@@ -3,26 +3,17 @@
 
 from __future__ import annotations
 
-import subprocess
-from pathlib import Path
-
 import pytest
 
-import dovecot_site
-from bare_machines import let_in, letter_arrives, machines, set_up_unattended
-from mailserver.sites import FOR_TOWN, INSTALL, PASSWORD
+from bare_machines import letter_arrives, set_up_unattended
+from earlier_pair import earlier_pair
+from mailserver.sites import PASSWORD
 from waiting import wait_for
 from whole_sites import check, power_cut, sh, subjects, wait_for_pair, words
 
 pytestmark = pytest.mark.matrix     # test_site_town shows a whole site
 
-RELEASED = "7455e9c"
-LIBRARY = "/usr/lib/ocf/lib"
 ANNA = "anna@town.example"
-
-# That release wants the packages on both machines. It asks nothing about a service that runs on
-# both, whatever data it has.
-PACKAGES = f"{INSTALL} cron postfix dovecot-imapd dovecot-lmtpd redis-server"
 
 MAIL = "systemctl show --property=MainPID --value dovecot postfix@-"
 CONFIGURATION = "cibadmin --query --scope resources; cibadmin --query --scope constraints"
@@ -30,19 +21,7 @@ CONFIGURATION = "cibadmin --query --scope resources; cibadmin --query --scope co
 
 @pytest.fixture(scope="module")
 def lab(image):
-    """A pair of the earlier release, after the update of the package."""
-    archive = subprocess.run(["git", "-c", "safe.directory=*", "-C", Path(__file__).parents[2],
-                              "archive", f"{RELEASED}:lib", "mailha"], stdout=subprocess.PIPE,
-                             check=True).stdout
-    with machines("v", lambda node, disk: None, disks={"mail": 256}, layers=(FOR_TOWN,)) as made:
-        for node in made.plan.nodes:
-            made.copy_in(node, "/run/old.tar", archive)
-            sh(made, node, f"{PACKAGES}; cd {LIBRARY}; mv mailha new; tar -xf /run/old.tar")
-        sh(made, "alice", dovecot_site.VIRTUAL + dovecot_site.OLD_LETTER)
-        let_in(made)
-        assert set_up_unattended(made, "mail: alice").returncode == 0
-        for node in made.plan.nodes:
-            sh(made, node, f"cd {LIBRARY}; mv mailha old; mv new mailha; rm -r old")
+    with earlier_pair("v") as made:
         sh(made, "alice", "redis-cli set learnt alice; "
            "mkdir /var/lib/keys; echo k >/var/lib/keys/k")
         sh(made, "bob", "redis-cli set learnt bob; redis-cli save")

@@ -74,7 +74,8 @@ def test_a_switchover_goes_on_when_its_terminal_is_gone(lab):
     sh(lab, node, "mailha switchover --yes >/run/said 2>&1 & echo $! >/run/pid")
     wait_for("the move", lambda: succeeds(lab, node, "grep -c '^[a-z]*: move' /run/said"))
     sh(lab, node, "kill -9 $(cat /run/pid)")
-    assert "under way" in task(lab, node, "maintenance", "on", "--yes").stderr
+    for caller in lab.plan.nodes:
+        assert "under way" in task(lab, caller, "maintenance", "on", "--yes").stderr
     done = task(lab, node, "switchover", "--yes")
     assert done.returncode == 0 and "is under way" in done.stdout
     assert active(lab) == other(lab, node) and "cli-" not in constraints(lab, node)
