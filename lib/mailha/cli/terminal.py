@@ -59,7 +59,7 @@ class Terminal:
 
     def items(self, items: Sequence[tuple[str, str]]) -> None:
         """Print a list: behind the mark of each item its text, wrapped and indented."""
-        width = max(len(mark) for mark, _ in items) + 2
+        width = max((len(mark) for mark, _ in items), default=0) + 2
         for mark, text in items:
             self._print(textwrap.wrap(text, WIDTH, initial_indent=mark.ljust(width),
                                       subsequent_indent=" " * width, break_long_words=False,
