@@ -160,6 +160,16 @@ def test_a_remedy_may_exceed_the_limit_of_resources(sandbox: Sandbox) -> None:
     assert "Remedy: a second way to switch each node off" in read(sandbox, text, code=1)
 
 
+@pytest.mark.parametrize("agent, named, absent", [
+    ("ocf:mailha:dovecot", ['run "mailha takeover"', 'is dead, "mailha takeover"'], "--confirm"),
+    pytest.param("pgsql", ["stonith_admin --confirm", "cancel_wait_for_all"], "mailha takeover",
+                 marks=pytest.mark.matrix)])
+def test_only_a_mail_pair_is_sent_to_takeover(sandbox: Sandbox, agent: str, named: List[str],
+                                              absent: str) -> None:
+    said = " ".join(read(sandbox, PAIR_WITH_BMCS.replace("pgsql", agent), code=1).split())
+    assert all(words in said for words in named) and absent not in said, said
+
+
 def test_two_devices_with_the_address_of_one_bmc_endanger_the_data(sandbox: Sandbox) -> None:
     text = PAIR_WITH_BMCS.replace("192.0.2.4", "192.0.2.3")
     said = read(sandbox, text, "--bmc-power", "own", code=1)

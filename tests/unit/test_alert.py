@@ -74,7 +74,7 @@ def test_event_is_reported(report, event, subject):
     head, _, body = message.partition("\n\n")
     assert "To: admin@example.com\n" in head
     assert f"Subject: mail cluster: {subject}" in head.replace("\n ", " ")
-    assert "mailha check" in body
+    assert all(f"mailha {command}" in body for command in ("status", "why", "check"))
 
 
 @pytest.mark.parametrize("event", [

@@ -460,6 +460,48 @@ def test_cleanup_was_advised_for_all_that_does_not_run(shown, how, level, words,
     assert finding.found.endswith(words) and (finding.level, finding.remedy) == (level, remedy)
 
 
+def without_alice(*, lost=False, quorate=True, third=False, active="bob"):
+    """Return what crm_mon shows while alice is away."""
+    seen = status(online=["bob"], active=active)
+    seen.lost, seen.quorate = ["alice"] * lost, quorate
+    seen.nodes += ["carol"] * third
+    seen.online += ["carol"] * third
+    return seen
+
+
+SYNCED = MAIL + primitive("config", "ocf:mailha:config-sync")
+
+
+@pytest.mark.parametrize("check, resources, state, ending", [
+    ("node-offline", MAIL, {}, "systemctl start corosync pacemaker"),
+    ("node-offline", SYNCED, {}, "for a new machine: 'mailha replace alice' on bob"),
+    ("node-offline", SYNCED, {"third": True}, "systemctl start corosync pacemaker"),
+    ("node-offline", SYNCED, {"lost": True}, "'mailha takeover' on bob"),
+    ("not-running", MAIL, {"lost": True, "active": "alice"}, "mailha takeover"),
+    ("not-running", MAIL, {"lost": True, "active": "alice", "third": True},
+     "has no power, then: stonith_admin --confirm alice"),
+    ("quorum", MAIL, {"quorate": False, "active": ""}, "if it is dead: mailha takeover"),
+    ("quorum", IP, {"quorate": False, "active": ""}, "quorum.cancel_wait_for_all u8 1")])
+def test_remedy_for_an_absent_node_is_a_command_that_works_in_this_cluster(check, resources, state,
+                                                                           ending):
+    assert found(situation(resources, seen=without_alice(**state)))[check].remedy.endswith(ending)
+
+
+@pytest.mark.parametrize("resources, remedy", [
+    (MAIL, "mailha update;"), (IP, "install the same release"),
+    (primitive("imapd", "ocf:mailha:bluemind"), "follow 'Updating BlueMind'")])
+def test_update_is_the_remedy_for_different_versions_where_it_works(resources, remedy):
+    where = situation(resources, alice=facts("alice", versions={"Cyrus": "3.6.0"}))
+    assert found(where)["version-differs"].remedy.startswith(remedy)
+
+
+def test_constraint_of_a_move_by_hand_points_to_switchover():
+    where = situation(constraints='<rsc_location id="cli-prefer-mail" rsc="mail" node="bob" '
+                                  'score="INFINITY"/>')
+    remedy = found(where)["move-left-behind"].remedy
+    assert remedy.startswith("crm_resource --clear -r mail ") and "# 'mailha switchover'" in remedy
+
+
 def test_postfix_that_follows_a_stopped_group_is_stopped_on_purpose():
     where = situation(MAIL.replace(GUARD, STOPPED + GUARD) + primitive("mta", "ocf:mailha:postfix"),
                       constraints='<rsc_colocation id="c" rsc="mta" with-rsc="ip" '

@@ -39,7 +39,8 @@ def test_the_installed_version_is_accepted_and_what_follows_is_said() -> None:
     text = " ".join(said.out.split())
     assert f"Accepted: Kopano {VERSION}" in text
     assert "not known here: '/var/lib/kopano' is no mount point" in text
-    assert "upgrades the database. There is no way back" in text and "backup" in text
+    assert "upgrades the database. There is no way back" in text and "'mailha backup'" in text
+    assert "\n     mailha switchover --ignore version-differs --ignore config-sync\n" in said.out
     assert f"Install {VERSION} on the other nodes as well" in text
     assert "\n     crm_resource --cleanup -r mail\n" in said.out
     assert "\n     mailha accept-version --withdraw mail\n" in said.out
@@ -75,6 +76,14 @@ def test_no_approval_helps_older_software(tmp_path: Path) -> None:
     said = call(where, "accept-version", "mail")
     assert said.code == 1 and accepted(where) == "" and said.out == ""
     assert "older than 12.0.1" in said.err and "update this node" in said.err
+    assert "mailha update" not in said.err, "it refuses a release that converts the data"
+
+
+def test_an_older_build_of_the_same_release_is_repaired_by_update(tmp_path: Path) -> None:
+    ran(tmp_path, f"{VERSION.partition('-')[0]}.99")
+    where = node(kopano("mail", data_dir=str(tmp_path)))
+    where.mount(str(tmp_path))
+    assert "'mailha update'" in call(where, "accept-version", "mail").err
 
 
 @pytest.mark.parametrize("version", [VERSION, "11.0.0", "11.0.0-0+9"])

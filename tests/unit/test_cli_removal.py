@@ -29,8 +29,8 @@ def test_a_resource_that_runs_here_keeps_the_package(directory: str) -> None:
     said = call(where, "removal")
     assert said.code == 1 and "'mail' runs on this node" in said.err
     assert where.clock.monotonic() == began, "it waited for a cluster that it need not ask"
-    for command in ("crm node standby", "pcs node standby", "crm resource stop",
-                    "pcs resource delete", "--force"):
+    for command in ("mailha maintenance on", "mailha setup --undo", "crm node standby",
+                    "pcs node standby", "crm resource stop", "pcs resource delete", "--force"):
         assert command in said.err
 
 

@@ -55,7 +55,7 @@ def test_a_resource_that_pacemaker_starts_before_a_lost_node_is_fenced(node: Nod
     node.pacemaker.configuration = node.pacemaker.configuration.replace(b"</resources>",
                                                                         own.encode())
     node.pacemaker.nodes["bob"] = "lost"
-    node.refuses(5, "'bob' is lost and not fenced", f"requires={requires}")
+    node.refuses(5, "'bob' is lost and not fenced", f"requires={requires}", "'mailha takeover'")
 
 
 def test_without_stonith_the_named_node_may_start_it(node: Node) -> None:

@@ -136,6 +136,7 @@ def test_a_newer_release_waits_for_approval(node: Node, before: str) -> None:
     assert answer.code == 5
     # crm_mon shows the first 128 characters.
     assert f"'mailha accept-version {RESOURCE}'" in answer.reason[:128]
+    assert "'mailha backup'" in answer.reason
     for word in (VERSION, before, "newer release"):
         assert word in answer.reason
     assert node.launched() == [] and node.state() == state

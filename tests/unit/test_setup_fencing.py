@@ -194,6 +194,7 @@ def test_what_virtual_machines_are_not_protected_from_is_said_first(site):
     site.install("fence_pve")
     site.questions(PROXMOX).choose()
     assert "when a host dies together with its virtual machine" in site.said
+    assert "'mailha takeover'" in site.said
     site.questions(PROXMOX.replace("two", "one")).choose()
     assert "both run on one host" in site.said
 

@@ -219,6 +219,7 @@ def test_a_trial_that_fails_there_is_told_here(monkeypatch: pytest.MonkeyPatch) 
 def test_what_ssh_says_is_told_in_our_words(said: str, reason: str) -> None:
     failure = link.explain(Peer("bob", "bob"), said)
     assert reason in failure.reason and failure.remedy and "\n" not in str(failure)
+    assert ("'mailha replace bob'" in failure.remedy) == (reason == "another host key")
 
 
 def test_ssh_never_asks_and_trusts_nobody_else() -> None:

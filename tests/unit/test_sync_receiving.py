@@ -288,8 +288,9 @@ def test_a_node_that_was_active_sets_aside_what_it_had_not_sent(pair: Pair) -> N
 def test_packages_that_differ_or_are_being_changed_hold_it_up(pair: Pair) -> None:
     pair.bob.write("/var/lib/dpkg/status", "Package: postfix\nStatus: install ok installed\n"
                                            "Version: 3.7.6-1\n")
-    with pytest.raises(Refused, match=r"between alice and .*: postfix 3.7.11-1 and 3.7.6-1"):
+    with pytest.raises(Refused, match=r"between alice and .*: postfix 3.7.11-1 and 3.7.6-1") as no:
         pair.send(patterns=["postfix*"], packages={"postfix": "3.7.11-1"})
+    assert "'mailha update'" in no.value.remedy
     assert pair.send(patterns=["postfix*"], packages={"postfix": "3.7.6-1"}) == {}
 
 

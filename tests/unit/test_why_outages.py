@@ -6,7 +6,7 @@ from __future__ import annotations
 import shlex
 
 import pytest
-from why_records import BEGIN, CLONE, PROMOTABLE, cib, operation, series
+from why_records import BEGIN, CLONE, MAIL, PROMOTABLE, cib, operation, series
 
 from mailha.why import words
 from mailha.why.outages import UNRECORDED, Event, degraded_since, down, outages
@@ -96,12 +96,31 @@ def test_node_that_booted_alone_says_that_mail_is_down_and_what_it_waits_for():
     assert mail.text.startswith("mail was down")
     assert "Nothing starts on alice without quorum" in quorum.text
     assert "Only if you have seen that bob has no power" in quorum.text
-    assert "cancel_wait_for_all" in quorum.command
+    assert (mail.command, quorum.command) == ("mailha status", "mailha takeover")
 
 
-def test_names_are_quoted_in_commands():
-    node, resource = "a;touch x", "$(b c)"
-    text = cib(10, 1, STARTED, names=(node, "bob"), states=("lost", "online")).decode()
+FOREIGN = '<primitive id="mail" class="ocf" provider="heartbeat" type="pgsql"/>'
+
+
+@pytest.mark.parametrize("resources", [
+    FOREIGN,
+    FOREIGN + '<primitive id="guard" class="ocf" provider="mailha" type="fencing-guard"/>'])
+def test_lone_node_without_a_mail_server_gets_the_command_of_corosync(resources):
+    [now] = series(cib(10, 5, states=("online", "left"), quorum=False, resources=resources))
+    assert "cancel_wait_for_all" in [*words.left(now, [], None)][1].command
+
+
+NODE = "a;touch x"
+
+
+@pytest.mark.parametrize("resources, look, confirm, back", [
+    (FOREIGN, ["crm_mon", "-1"], ["stonith_admin", "--confirm", NODE],
+     ["crm_standby", "--node", NODE, "--delete"]),
+    (MAIL, ["mailha", "status"], ["mailha", "takeover"], ["mailha", "maintenance", "off", NODE])])
+def test_commands_fit_the_cluster_and_names_are_quoted(resources, look, confirm, back):
+    node, resource = NODE, "$(b c)"
+    text = cib(10, 1, STARTED, names=(node, "bob"), states=("lost", "online"),
+               resources=resources).decode()
     text = text.replace("<lrm>", '<transient_attributes><instance_attributes><nvpair value="1" '
                         f'name="fail-count-{resource}"/></instance_attributes>'
                         "</transient_attributes><lrm>", 1)
@@ -111,7 +130,5 @@ def test_names_are_quoted_in_commands():
                         f'rsc="{resource}" node="bob"/></constraints>')
     [now] = series(text.encode())
     assert [shlex.split(each.command) for each in words.left(now, [], None)] == [
-        ["crm_mon", "-1"], ["crm_resource", "--clear", "-r", resource],
-        ["stonith_admin", "--confirm", node],
-        ["crm_resource", "--cleanup", "-r", resource, "-N", node],
-        ["crm_standby", "--node", node, "--delete"]]
+        look, ["crm_resource", "--clear", "-r", resource], confirm,
+        ["crm_resource", "--cleanup", "-r", resource, "-N", node], back]

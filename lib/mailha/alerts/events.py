@@ -143,8 +143,9 @@ def compose(recipient: str, moment: str, what: str, reason: str) -> EmailMessage
     message["Auto-Submitted"] = "auto-generated"
     message.set_content(f"{moment} {what}.\n\n".lstrip() + (f"{reason}\n\n" if reason else "") +
                         "On one of the nodes, as root:\n"
-                        "    mailha check        is the mail safe now, and what is to be done\n"
-                        "    crm_mon -1rf        what runs where, and what has failed\n")
+                        "    mailha status       does mail flow, and what is to be done\n"
+                        "    mailha why          what has happened\n"
+                        "    mailha check        is every detail of the cluster safe\n")
     return message
 
 

@@ -49,6 +49,11 @@ class Situation:
         return service.find(self.cib)
 
     @property
+    def is_pair(self) -> bool:
+        """Whether the commands for a pair work here: two nodes, and a mail server."""
+        return self.service is not None and len(self.status.nodes) == 2
+
+    @property
     def votes(self) -> quorum.Quorum:
         """How the nodes vote."""
         return quorum.parse_partial(self.corosync)

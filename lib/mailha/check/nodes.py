@@ -6,6 +6,7 @@ from __future__ import annotations
 import shlex
 from typing import Callable, Iterator, Mapping
 
+from mailha.bluemind.product import PRODUCT as BLUEMIND
 from mailha.check import (block_lists, certificates, flow, logins, neighbours, postfix, settings,
                           site, space, watching)
 from mailha.check.cluster import Situation
@@ -18,6 +19,10 @@ from mailha.products import MAIL_SERVERS, mail_servers
 NOT_COMPARED = "not-compared"
 """The check that says that a node was not asked."""
 
+SAME_RELEASE = "install the same release, first on the standby"
+
+RUNBOOKS = "/usr/share/doc/mailha/docs/runbooks.md"
+
 CLOCKS_APART = 10.0
 """Seconds. Less may come from the time that a slow login takes."""
 
@@ -27,7 +32,7 @@ def examine(found: Situation, moments: Mapping[str, float]) -> Iterator[Finding]
 
     moments: by node, what this node's clock said when the other one told its time.
     """
-    yield from differences(found.facts)
+    yield from differences(found.facts, _how_to_update(found))
     yield from site.examine({node: each.site for node, each in found.facts.items()})
     beside = {node: each.neighbours for node, each in found.facts.items()
               if each.neighbours is not None}
@@ -69,11 +74,22 @@ def homes(found: Situation) -> set[str]:
             for node in found.status.places.get(server.identifier, ())}
 
 
-def differences(facts: Mapping[str, Facts]) -> Iterator[Finding]:
-    """Yield what differs between nodes, which need not be a cluster yet."""
+def _how_to_update(found: Situation) -> str:
+    """Return the remedy for different versions."""
+    if not (found.is_pair and found.service):
+        return SAME_RELEASE
+    if found.service.title == BLUEMIND.name:
+        return "follow 'Updating BlueMind' in 'man mailha-bluemind'"
+    return f"mailha update; for a new release or distribution see {RUNBOOKS}"
+
+
+def differences(facts: Mapping[str, Facts], update: str = SAME_RELEASE) -> Iterator[Finding]:
+    """Yield what differs between nodes, which need not be a cluster yet.
+
+    update: the remedy for different versions.
+    """
     yield from _differing(facts, "version", lambda each: each.versions, "is {} on {}",
-                          "An older release does not open the data of a newer one.",
-                          "install the same release, first on the node without the mail")
+                          "An older release does not open the data of a newer one.", update)
     yield from _differing(facts, "user", lambda each: each.users, "has the numbers {} on {}",
                           "On the other node the files on the disk belong to somebody else.",
                           "change them with usermod and groupmod on the node without the mail, and "

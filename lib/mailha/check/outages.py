@@ -58,6 +58,15 @@ def leave_standby(found: Situation, node: str) -> str:
         else f"crm_standby --node {shlex.quote(node)} --delete"
 
 
+def go_on_without(found: Situation, node: str) -> str:
+    """Return how the cluster goes on without a node that is dead."""
+    if found.is_pair:
+        return "mailha takeover"
+    return f"make sure that {node} has no power, then: " + (
+        f"stonith_admin --confirm {shlex.quote(node)}" if found.status.quorate
+        else "corosync-cmapctl -s quorum.cancel_wait_for_all u8 1")
+
+
 def _cause(found: Situation, needed: list[Resource], disabled: list[Resource]) -> tuple[str, str]:
     """Return what keeps a resource down, "" if that is unknown, and the remedy.
 
@@ -89,5 +98,5 @@ def _cause(found: Situation, needed: list[Resource], disabled: list[Resource]) -
     away = [node for node in status.nodes if node not in status.online]
     if away and any(each.agent == mirrors.AGENT for each in needed):
         return (f"DRBD's copy on {away[0]} may be newer than the one here",
-                f"switch {away[0]} on; if it is dead: mailha takeover")
+                f"switch {away[0]} on" + "; if it is dead: mailha takeover" * found.is_pair)
     return "", "'crm_mon -1rf' shows what has failed, and 'crm_simulate -sL' what bars each node"

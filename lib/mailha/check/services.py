@@ -14,6 +14,7 @@ from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.cluster.cib import Resource, every, property_values
 from mailha.cluster.pacemaker import DEGRADED, Failure
 from mailha.products import in_cluster, mail_servers
+from mailha.site.model import SYNC
 
 BOUNCES = "It has no mailboxes there, and returns all mail that reaches it."
 
@@ -45,7 +46,8 @@ def _nodes(found: Situation) -> Iterator[Finding]:
     if not found.status.quorate and found.votes.two_node and len(away) == 1:
         yield Finding("quorum", CRITICAL, f"{found.here} has started alone, and waits for "
                       f"{away[0]}", "It starts nothing before it has seen the other node once.",
-                      f"switch {away[0]} on; if it is dead: mailha takeover", found.here)
+                      f"switch {away[0]} on; if it is dead: "
+                      + outages.go_on_without(found, away[0]), found.here)
     elif not found.status.quorate:
         yield Finding("quorum", CRITICAL, "this part of the cluster has no quorum",
                       "It starts nothing, and stops what runs.",
@@ -53,7 +55,7 @@ def _nodes(found: Situation) -> Iterator[Finding]:
     for name in found.status.nodes:
         if name not in found.status.online:
             yield Finding("node-offline", WARNING, f"{name} is not online", NO_TAKEOVER,
-                          "switch it on; if it is on: systemctl start corosync pacemaker", name)
+                          _bring_back(found, name), name)
         elif name in found.status.standby:
             yield Finding("node-standby", WARNING, f"{name} is in standby", NO_TAKEOVER,
                           outages.leave_standby(found, name))
@@ -76,6 +78,18 @@ def _nodes(found: Situation) -> Iterator[Finding]:
         yield Finding("stop-all-resources", WARNING,
                       "stop-all-resources is on, so Pacemaker runs nothing",
                       "Whatever dies now stays dead.", outages.RESUME)
+
+
+def _bring_back(found: Situation, node: str) -> str:
+    """Return what to do on a node that is not online."""
+    remedy = "switch it on; if it is on: systemctl start corosync pacemaker"
+    if not (found.is_pair and found.service and found.service.node(found.status)):
+        return remedy
+    if node in found.status.lost:       # until it is fenced, no failed service is restarted
+        return f"{remedy}; if its BMC is dead, too: 'mailha takeover' on {found.here}"
+    if any(resource.agent == SYNC for resource in every(found.cib)):
+        return f"{remedy}; for a new machine: 'mailha replace {shlex.quote(node)}' on {found.here}"
+    return remedy
 
 
 def _resources(found: Situation) -> Iterator[Finding]:
@@ -101,7 +115,7 @@ def _resources(found: Situation) -> Iterator[Finding]:
             yield Finding("not-running", CRITICAL,
                           f"'{name}' was on {places[0]}, which is lost and has not been fenced",
                           "Nobody gets mail. It starts elsewhere when that node is off for sure.",
-                          "mailha takeover")
+                          outages.go_on_without(found, places[0]))
         elif name in managed and not places and name not in found.status.changing:
             yield outages.explain(found, resource)
         elif name in managed and places and found.status.starting.get(name, 0) >= LONG_START:
@@ -188,7 +202,8 @@ def _constraints(found: Situation) -> Iterator[Finding]:
             text = f"'{resource}' is bound to {node}"
             why = f"After a failure it goes back as soon as {node} is there: a second outage."
         yield Finding("move-left-behind", WARNING, f"{text} by an earlier move ({name})", why,
-                      f"crm_resource --clear -r {resource}")
+                      f"crm_resource --clear -r {resource}"
+                      + "     # 'mailha switchover' leaves no constraint" * found.is_pair)
 
 
 def _ends(constraint: Element) -> bool:

@@ -80,9 +80,7 @@ def _accept(machine: Machine, terminal: Terminal, resource: ManagedResource, *, 
             raise errors.Failed(
                 f"{product.name} {installed} on this node is older than {before.version}, which "
                 f"ran on this data on node '{before.node}': no approval can help",
-                remedy="update this node; the older version cannot read the newer data. Only where "
-                       f"a backup of {installed} has been restored: 'mailha accept-version "
-                       f"--restored {resource.name}'")
+                remedy=release.update_remedy(installed, before.version, resource.name))
         if not installed.newer_release(before.version):
             terminal.say(f"{product.name} {installed} on this node needs no approval: {known}, "
                          "which is the same release.")
@@ -122,11 +120,14 @@ def _explain(terminal: Terminal, resource: ManagedResource, installed: Version, 
                  + f" next start of '{resource.name}' on this node upgrades the database. There is "
                    "no way back to the older release, on any node.")
     terminal.items([
-        (" 1.", "Make a backup of the database and of the data directory now."),
+        (" 1.", "Make a backup of the database and of the data directory now, with 'mailha backup' "
+                "on the active node."),
         (" 2.", f"Install {installed} on the other nodes as well: what they have now could not "
                 "take over any more."),
-        (" 3.", "Let the cluster try again:")])
+        (" 3.", "If a start was refused here, let the cluster try again:")])
     terminal.line(f"     crm_resource --cleanup -r {without_instance(resource.name)}")
+    terminal.items([(" 4.", "If the mail runs on the other node of a pair, move it here:")])
+    terminal.line("     mailha switchover --ignore version-differs --ignore config-sync")
     terminal.say()
     terminal.say("Until that start you can take that back:")
     terminal.line(f"     mailha accept-version --withdraw {resource.name}")

@@ -87,9 +87,11 @@ def _running(machine: Machine) -> errors.MailhaError | None:
     return errors.Failed(
         f"the {'resources' if several else 'resource'} {listed} {'run' if several else 'runs'} on "
         "this node: without the agents Pacemaker cannot stop them, and fences the node for that",
-        remedy="move them away first ('crm node standby', 'pcs node standby'), or stop and delete "
-               "them ('crm resource stop NAME' and 'crm configure delete NAME', 'pcs resource "
-               "delete NAME'); 'mailha removal --force' if nothing of them runs any more")
+        remedy="move them away first ('mailha maintenance on'; without a mail pair 'crm node "
+               "standby', 'pcs node standby'), go back to one machine ('mailha setup --undo'), or "
+               "stop and delete them ('crm resource stop NAME' and 'crm configure delete NAME', "
+               "'pcs resource delete NAME'); 'mailha removal --force' if nothing of them runs any "
+               "more")
 
 
 def _names(machine: Machine, directory: str) -> list[str]:

@@ -252,9 +252,9 @@ class FencingQuestions:
                                 "one of them, and let them never be on one host again")
         else:
             self._terminal.say("What this pair is not protected from: when a host dies together "
-                               "with its virtual machine, nobody can say for sure that this one is "
-                               "off. The mail then waits until you have looked, and say so with "
-                               "'stonith_admin --confirm NODE'.")
+                               "with its virtual machine, no device can report that the machine is "
+                               "off. The mail then waits until you have checked that, and call "
+                               "'mailha takeover'.")
 
 
 def _trouble_with(by: SiteNode, text: str, most: int) -> str:

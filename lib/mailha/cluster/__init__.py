@@ -5,6 +5,7 @@ cib           the configuration: nodes, resources, and which values a setting ca
 status        what is recorded of nodes and operations in a CIB
 constraints   which resources start after others, and which need the same node
 quorum        how the nodes vote, by corosync.conf
+mail_pair     whether a cluster is a pair with a mail server
 pacemaker     the state of nodes and resources at this moment
 fence_agents  how each fence agent fences, and whether its success proves that the node is off
 devices       which fencing device fences whom

@@ -23,6 +23,7 @@ from mailha.cluster import devices, pacemaker, quorum
 from mailha.cluster.cib import (Cib, boolean, find, knows_new_names, property_values, read,
                                 renamed_property_values)
 from mailha.cluster.devices import has_watchdog, obstacle, switches_off, ways_to_fence
+from mailha.cluster.mail_pair import is_mail_pair
 from mailha.node import typed
 from mailha.node.files import pack, unpack
 from mailha.node.machine import Machine
@@ -131,10 +132,12 @@ def examine(machine: Machine, cib: Cib, node: str, resource: str, timeout: float
         nodes = pacemaker.node_states(machine, timeout)
         for other in others:
             if other.name.lower() not in nodes:
+                confirm = "mailha takeover" if is_mail_pair(cib) \
+                    else f"stonith_admin --confirm {shlex.quote(other.name)}"
                 return FencingVerdict(
                     names, f"node '{other.name}' is lost and not fenced, and {gap.reason}",
-                    f"make certain that '{other.name}' is off and say so with "
-                    f"'stonith_admin --confirm {shlex.quote(other.name)}'; {gap.remedy}",
+                    f"make certain that '{other.name}' is off and say so with '{confirm}'; "
+                    f"{gap.remedy}",
                     may_pass=True)
         warnings.append(gap)
     for other in others:

@@ -9,6 +9,7 @@ from xml.etree.ElementTree import Element
 
 from mailha.cluster.cib import INFINITY, boolean, score
 from mailha.cluster.fence_agents import STORAGE, method_of
+from mailha.cluster.mail_pair import is_mail_pair
 from mailha.prove import knowledge, verdict
 from mailha.prove.configuration import ProvedConfiguration
 from mailha.prove.faults import Fault
@@ -40,6 +41,8 @@ def otherwise(configuration: ProvedConfiguration, cause: str) -> str:
     if cause == verdict.QUORUM and configuration.tie_breakers:
         return "a quorum device in place of auto_tie_breaker, which lets only the half with " \
             f"{configuration.tie_breakers[0]} go on"
+    if cause == verdict.COLD and is_mail_pair(configuration.model):
+        return 'if the other one is dead, "mailha takeover"'
     return _OTHERWISE.get(cause, "")
 
 

@@ -6,6 +6,7 @@ from __future__ import annotations
 import shlex
 from typing import NamedTuple, Sequence
 
+from mailha.cluster.mail_pair import is_mail_pair
 from mailha.errors import listed
 from mailha.prove import faults, knowledge, reasons
 from mailha.prove.configuration import ProvedConfiguration
@@ -100,7 +101,7 @@ WAIT, CONFIRM, CLEANUP, REPAIR, BOTH, NOTHING = \
 
 HELP = {
     WAIT: "until the failure-timeout has passed",
-    CONFIRM: 'until you see that it is off and run "stonith_admin --confirm {lost}"',
+    CONFIRM: 'until you see that it is off and run "{confirm}"',
     CLEANUP: 'until you run "crm_resource --cleanup"',
     REPAIR: "until what broke is repaired",
     BOTH: 'until it is repaired and you run "crm_resource --cleanup"',
@@ -355,6 +356,8 @@ def what_helps(simulation: Simulation, world: World, lost: frozenset[str]) -> st
     Each is simulated.
     """
     off = world.lost()
+    confirm = "mailha takeover" if is_mail_pair(simulation.configuration.model) \
+        else f"stonith_admin --confirm {shlex.quote(off[0]) if off else 'NODE'}"
     for steps in ((WAIT,), (CONFIRM,), (CLEANUP,), (REPAIR,), (REPAIR, CLEANUP)):
         if steps == (CONFIRM,) and simulation.configuration.needs_both:
             continue        # nobody is left who could be told
@@ -367,7 +370,7 @@ def what_helps(simulation: Simulation, world: World, lost: frozenset[str]) -> st
             _do(simulation.configuration, tried, step)
             simulation.settle(tried)
         if lost <= tried.serving(simulation.configuration):
-            return HELP["+".join(steps)].format(lost=shlex.quote(off[0]) if off else "NODE")
+            return HELP["+".join(steps)].format(confirm=confirm)
     return HELP[NOTHING]
 
 

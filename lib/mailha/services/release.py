@@ -90,9 +90,7 @@ class VersionCheck:
             raise errors.NotAllowedHere(
                 f"{self._product} {self._installed} on this node is older than {before.version}, "
                 f"which ran on this data on node '{before.node}'",
-                remedy="update this node; the older version cannot read the newer data. Only where "
-                       "a backup of this version has been restored: 'mailha accept-version "
-                       f"--restored {self._call.resource}'")
+                remedy=update_remedy(self._installed, before.version, self._call.resource))
         if not self._installed.newer_release(before.version):
             return
         if not self._is_accepted():
@@ -101,7 +99,8 @@ class VersionCheck:
                 f"{self._product} {self._installed} on this node is a newer release than "
                 f"{before.version}: it needs {self._command()}, as it would upgrade the database, "
                 "and there is no way back",
-                remedy="make a backup first, run it on this node, then clean up the resource")
+                remedy="make a backup first ('mailha backup' on the active node), run it on this "
+                       "node, then clean up the resource")
         self._accepted = True
 
     def _command(self) -> str:
@@ -295,6 +294,13 @@ def _damaged_record(path: str, what: str) -> RecordDamaged:
 
 class AcceptanceDamaged(errors.Failed):
     """There is an approval of the administrator and it cannot be understood."""
+
+
+def update_remedy(installed: Version, last: Version, resource: str) -> str:
+    """Return what to do on a node whose software is older than the one that last ran."""
+    command = "" if last.newer_release(installed) else " (in a pair: 'mailha update')"
+    return f"update this node{command}; the older version cannot read the newer data. Only where " \
+        f"a backup of {installed} has been restored: 'mailha accept-version --restored {resource}'"
 
 
 def accept(machine: Machine, resource: str, version: Version, *, restored: bool = False) -> None:

@@ -239,7 +239,9 @@ def explain(peer: Peer, said: str) -> errors.Failed:
     if "HOST IDENTIFICATION HAS CHANGED" in said:
         return errors.Failed(f"{where} has another host key than the one it was paired with: it "
                              "was replaced, or it is not that node",
-                             remedy=f"find out which; if it was replaced, {again}")
+                             remedy=f"find out which; 'mailha replace {shlex.quote(peer.node)}' "
+                                    "takes a new machine into a mail pair; if only the key is new, "
+                                    + again)
     if re.search(r"No .*host key is known for|Host key verification failed", said):
         return errors.Failed(f"the host key of {where} is not in {KNOWN_HOSTS}", remedy=again)
     found = re.search(r"Could not resolve hostname [^\n]*: ([^\n:]*)", said)

@@ -214,7 +214,8 @@ def _admit(machine: Machine, places: Places, order: Order) -> None:
     if differ:
         shown = ", ".join(differ[:3]) + (", ..." if len(differ) > 3 else "")
         raise Refused(f"packages differ between {order.node} and {own}: {shown}",
-                      code="packages", remedy="install the same versions on both nodes")
+                      code="packages", remedy="install the same versions on both nodes; in a mail "
+                                              "pair: 'mailha update'")
 
 
 def remove_abandoned(machine: Machine, places: Places) -> None:

@@ -10,6 +10,7 @@ import time
 from typing import Iterator, NamedTuple, Sequence
 
 from mailha.cluster.cib import INFINITY, boolean
+from mailha.cluster.mail_pair import is_mail_pair
 from mailha.cluster.status import COMING, DEAF, LEFT, LOST, ONLINE, fail_counts, membership
 from mailha.errors import listed
 from mailha.prove.knowledge import MAIL, PING, PINGD, matches
@@ -25,6 +26,8 @@ from mailha.why.record import clock
 
 SECRET = re.compile(r"pass|secret|token|key|community", re.IGNORECASE)
 """The names of parameters whose values nobody is shown."""
+
+TAKEOVER = "mailha takeover"
 
 AT_ONCE = 10
 """Seconds until the cluster has noticed that somebody switched a node off."""
@@ -286,6 +289,7 @@ def left(now: Recorded, fencings: Sequence[Fencing], last: Incident | None) -> I
     """
     off = {each.target for each in fencings if each.succeeded and each.when >= now.when}
     stopped, end = down(now), now.when
+    is_pair = is_mail_pair(now.cib)
     if last and last.inputs[-1] is now:
         stopped |= {each.resource for each in last.away if not each.ended}
         stopped |= last.concerned("stop", "start")
@@ -296,8 +300,12 @@ def left(now: Recorded, fencings: Sequence[Fencing], last: Incident | None) -> I
     names = _groups({name for name, each in now.resources.items()
                      if name in stopped and not each.is_stopped}, now)
     if names:
+        # 'mailha status' does not show other services of the same cluster.
+        is_mail = is_pair and any(name in stopped and matches(resource.type, MAIL)
+                                  for name, resource in now.resources.items())
         yield Left(names, f"{names} {'were' if ' and ' in names else 'was'} down when the records "
-                   f"end, at {clock(end)}. This shows what runs now", "crm_mon -1")
+                   f"end, at {clock(end)}. This shows what runs now",
+                   "mailha status" if is_mail else "crm_mon -1")
     if now.lacks_quorum:
         yield _without_quorum(now)
     for constraint in now.cib.section("constraints"):
@@ -312,7 +320,7 @@ def left(now: Recorded, fencings: Sequence[Fencing], last: Incident | None) -> I
             yield Left(node, f"{node} is lost, and no record says that it was switched off. While "
                        "'crm_mon -1' shows it as UNCLEAN, nothing that ran there starts elsewhere: "
                        "go and see that it has no power. Only then",
-                       shlex.join(["stonith_admin", "--confirm", node]))
+                       TAKEOVER if is_pair else shlex.join(["stonith_admin", "--confirm", node]))
         elif membership(state) not in (ONLINE, COMING):
             yield Left(node, f"{node} is not in the cluster: nothing can take over there")
         for resource in sorted(fail_counts(state)):
@@ -324,7 +332,8 @@ def left(now: Recorded, fencings: Sequence[Fencing], last: Incident | None) -> I
     for member in now.cib.nodes():
         if boolean(dict(member.attributes()).get("standby", "")):
             yield Left(member.name, f"{member.name} is on standby: nothing can take over there",
-                       shlex.join(["crm_standby", "--node", member.name, "--delete"]))
+                       shlex.join(["mailha", "maintenance", "off", member.name] if is_pair
+                                  else ["crm_standby", "--node", member.name, "--delete"]))
     if now.in_maintenance:
         yield Left("maintenance-mode", "the cluster is in maintenance mode: nothing is watched",
                    "crm_attribute --name maintenance-mode --delete")
@@ -342,5 +351,6 @@ def _without_quorum(now: Recorded) -> Left:
              "or repair the network")
     if len(names) == 2 and membership(now.states.get(absent[0])) == LEFT:
         return Left("quorum", f"{text}. Only if you have seen that {absent[0]} has no power, let "
-                    f"{present} go on alone", "corosync-cmapctl -s quorum.cancel_wait_for_all u8 1")
+                    f"{present} go on alone", TAKEOVER if is_mail_pair(now.cib)
+                    else "corosync-cmapctl -s quorum.cancel_wait_for_all u8 1")
     return Left("quorum", text)
