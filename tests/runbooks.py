@@ -3,10 +3,12 @@
 
 In the sources of the manual each block of commands stands behind a comment that names it::
 
-    .\\" PLAYED maintenance.away.crm
+    .\\" PLAYED night.fencing
     .EX
-    crm node standby bob
+    stonith_admin ...
     .EE
+
+A command within a sentence is a line of .B or .BR behind such a comment.
 
 Tests play it by that name, and tests/unit/test_runbooks.py proves that none is left out. A block
 that is CHECKED instead is played by none: only the names in it are known to be right.
@@ -34,6 +36,8 @@ LIMIT = 240.0
 _BLOCK = re.compile(r'(?:^\.\\" (PLAYED|CHECKED) (\S+)\n)?^\.RS 4\n\.EX\n(.*?)^\.EE$',
                     re.MULTILINE | re.DOTALL)
 
+_INLINE = re.compile(r'^\.\\" (PLAYED|CHECKED) (\S+)\n\.(?:B (.*)|BR "(.*)" \S+)$', re.MULTILINE)
+
 
 class Block(NamedTuple):
     """Commands of a page. name: "" for none. played: whether a test has to play them."""
@@ -46,7 +50,10 @@ class Block(NamedTuple):
 def blocks(page: str) -> List[Block]:
     """Return the commands of a page, which is in section 7 unless its name says otherwise."""
     text = manual.render(page if "." in page else f"{page}.7")
-    return [Block(name, plain(roff), word == "PLAYED") for word, name, roff in _BLOCK.findall(text)]
+    inline = [(word, name, f"{bold or quoted}\n")
+              for word, name, bold, quoted in _INLINE.findall(text)]
+    return [Block(name, plain(roff), word == "PLAYED")
+            for word, name, roff in [*_BLOCK.findall(text), *inline]]
 
 
 def plain(roff: str) -> str:

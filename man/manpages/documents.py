@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import re
 from typing import Dict, Iterable, List, Sequence, Tuple
 
 from manpages import markdown, page
@@ -20,14 +19,13 @@ HEAD = """\
 
 RUNBOOKS = """\
 # Runbooks
-What to do, with every command. bob is the node in question, and alice the other one. All
-commands need root, and work on either node unless one is named. The names are those of Cyrus. For
-another mail server replace them, or read its page:
+Most tasks have [one command](operations.md); this page has the rest. bob is the node in question,
+and alice the other one. All commands need root, and work on either node unless one is named. The
+names are those of Cyrus. For another mail server replace them, or read its page:
 
 | mail server | resource | group | page |
 |---|---|---|---|
 {names}
-
 """
 
 PARAMETERS = """\
@@ -59,8 +57,8 @@ def runbooks() -> str:
     text += "".join(f"- {link}\n" for link in links.values())
     for title in titles:
         chapter = found[title]
-        for name, link in links.items():        # a line may end within a title
-            chapter = re.sub(f"`{re.escape(name)}`".replace("\\ ", r"\s+"), link, chapter)
+        for name, link in links.items():
+            chapter = chapter.replace(f"`{name}`", link)
         text += f"\n## {title}\n{chapter}\n"
     return HEAD.format(source="man/sections/runbooks") + text
 

@@ -17,6 +17,8 @@ _WORD = re.compile(r'"([^"]*)"|(\S+)')
 _SENTENCE = re.compile(r"[.?,]$|^\d\. ")
 """Bold words that are emphasized. All others are names and commands."""
 
+_ITEM = re.compile(r"- |\d\. ")
+
 
 def chapters(page: str) -> Dict[str, str]:
     """Return the text of each section .SS of a page by its title."""
@@ -29,7 +31,7 @@ def _joined(blocks: List[str]) -> str:
     """Return blocks with an empty line between them, but not between the items of a list."""
     text = blocks[0]
     for last, block in zip(blocks, blocks[1:]):
-        text += ("\n" if last[:2] == block[:2] == "- " else "\n\n") + block
+        text += ("\n" if _ITEM.match(last) and _ITEM.match(block) else "\n\n") + block
     return text
 
 
@@ -63,11 +65,16 @@ def _blocks(lines: List[str]) -> Iterator[str]:
             words.append(_in_fonts(request, rest))
         elif request != '\\"':
             if words:
-                yield textwrap.fill(" ".join(words), WIDTH, initial_indent=mark,
-                                    subsequent_indent=" " * len(mark), break_long_words=False,
-                                    break_on_hyphens=False)
+                yield _paragraph(" ".join(words), mark)
             words, mark = [], f"{plain(rest.split()[0])} " if request == "IP" and rest else ""
             is_command = request == "EX"
+
+
+def _paragraph(text: str, mark: str) -> str:
+    """Return a text in lines. A command stays on one line, so that it is copied whole."""
+    text = re.sub("`[^`]*`", lambda command: command.group().replace(" ", "\0"), text)
+    return textwrap.fill(text, WIDTH, initial_indent=mark, subsequent_indent=" " * len(mark),
+                         break_long_words=False, break_on_hyphens=False).replace("\0", " ")
 
 
 def _in_fonts(request: str, rest: str) -> str:

@@ -60,7 +60,6 @@ def _names(page: str) -> Dict[str, str]:
                 "agent": f"ocf_mailha_{group}", "manual": f"{each.resource} {group}_guard",
                 "ours": f"{each.resource} {group}_guard", "type": each.type,
                 "guards": f"mailha guards on {each.resource}",
-                "boot": " ".join(service.unit for service in each.services.values()),
                 "short": each.agent.short[:1].lower() + each.agent.short[1:]}.items()}
     return {}
 

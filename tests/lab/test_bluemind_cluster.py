@@ -157,16 +157,15 @@ def install(site: Site, node: str, block: str, version: str) -> None:
 def update(site: Site, shell: str, version: str, *, wizard: bool) -> None:
     """Play the procedure with crm or with pcs."""
     active, passive = site.active, site.passive
-    assert "partition with quorum" in site.play("update-bluemind.before", on=active)
+    assert "partition with quorum" in site.play("night.look", on=active)
     for node in site.cluster.nodes:
         site.play("update-bluemind.guards", on=node)
-    site.play({"crm": "update-bluemind.off.crm", "pcs": "update-bluemind.off.pcs"}[shell],
-              on=active)
+    site.play(f"hands.off.{shell}", on=active)
     before = below_the_mount_points(site, passive)
     install(site, passive, "update-bluemind.packages", version)
     assert site.play("update-bluemind.audit", on=passive) + site.sh(passive, PROGRAMS) == ""
     assert below_the_mount_points(site, passive) == before
-    install(site, active, "update-bluemind.packages-active", version)
+    install(site, active, "update-bluemind.packages", version)
     assert site.sh(active, "dpkg --audit") == ""
     site.play("update-bluemind.accept", on=active)
     site.play("update-bluemind.restart", on=active)
@@ -179,10 +178,10 @@ def update(site: Site, shell: str, version: str, *, wizard: bool) -> None:
     wait_for("BlueMind", lambda: "CORE_STATE_RUNNING" in site.sh(active, ask, check=False))
     assert site.play("update-bluemind.versions", on=active) == site.play(
         "update-bluemind.versions", on=passive)
-    site.play({"crm": "update-bluemind.on.crm", "pcs": "update-bluemind.on.pcs"}[shell], on=active)
+    site.play(f"hands.on.{shell}", on=active)
     site.all_run(active)
     # Not that nothing has failed: on a busy machine a controller may have answered too late.
-    assert "bluemind_services" in site.play("update-bluemind.look", on=active)
+    assert "bluemind_services" in site.play("night.look", on=active)
     site.mail_is_accepted()
     assert site.version(active) == site.version(passive) == version
     # Until then the other node would wait for an approval.
@@ -207,14 +206,15 @@ def test_a_new_release_on_the_passive_node_alone_is_refused_and_mail_returns(sit
     """The wrong order: the packages on one node, no word, and a changeover at once."""
     active, passive = site.active, site.passive
     site.sh(passive, f"dpkg -i /var/cache/bluemind/{newer(site)[1]}/*.deb")
-    site.play("update-bluemind.move", on=active, alice=passive)
+    site.play("maintenance.prefer", on=active, page="mailha-bluemind", alice=passive)
+    site.sh(active, "crm_resource --wait")
     wait_for("the refusal", lambda: [
         reason for operation, reason in site.failures().items()
         if operation.startswith(f"{SERVICES}_start") and operation.endswith(f"{passive} 5")
         # Pacemaker keeps 128 characters of a reason; the log has the remedy.
         and "newer release" in reason], timeout=LIMIT)
     assert "mailha accept-version" in site.sh(passive, "journalctl --no-pager -b")
-    site.play("update-bluemind.clear", on=active)
+    site.play("maintenance.clear", on=active, page="mailha-bluemind")
     wait_for("BlueMind where it was", lambda: _runs(site, active), timeout=LIMIT)
     site.mail_is_accepted()
     site.sh(active, f"crm_resource --cleanup -r {SERVICES} --node {passive}")

@@ -54,7 +54,7 @@ def test_a_node_with_older_software_is_refused_and_a_newer_release_waits_for_the
     cluster.clean_up()
     said = cluster.play("update.accept", on=other)
     assert f"Accepted: Kopano {NEWER}" in said
-    cluster.play("update.move", on=node, alice=other)
+    cluster.play("update.move", on=node, alice=other, switchover="switchover --yes")
     await_kopano(cluster, other)
 
     # Now the other one is behind.

@@ -347,7 +347,7 @@ another name, with the configuration that its package brings.
 
 
 @pytest.mark.slow
-def test_a_node_that_is_replaced_is_a_full_member_after_the_runbook(lab: Lab) -> None:
+def test_a_node_that_is_replaced_by_hand_is_paired_again_and_a_full_member(lab: Lab) -> None:
     gone, survivor = "alice", "bob"
     play = functools.partial(runbooks.play, lab, bob=gone, alice=survivor)
     wait_for("both nodes", lambda: len(lab.online(survivor)) == 2)
@@ -355,28 +355,32 @@ def test_a_node_that_is_replaced_is_a_full_member_after_the_runbook(lab: Lab) ->
     sh(lab, survivor, f"cd /root/.ssh; ssh-keygen -q -N '' -t ed25519 -f id_ed25519; "
        f"ssh-keyscan {gone} >known_hosts 2>/dev/null; "
        "echo 'StrictHostKeyChecking accept-new' >config")
-    for block in ("replace.standby.crm", "replace.standby.pcs"):
+    for block in ("maintenance.away.crm", "maintenance.away.pcs"):
         play(survivor, block)
     sh(lab, gone, NEW_MACHINE)
     lab.copy_in(gone, "/root/.ssh/authorized_keys",
                 sh(lab, survivor, "cat /root/.ssh/id_ed25519.pub").encode(), mode=0o600)
     wait_for("its absence", lambda: lab.online(survivor) == {survivor})
 
-    play(survivor, "replace.files")
+    sh(lab, survivor, f"""set -e
+ssh-keygen -R {gone}
+scp -p /etc/corosync/corosync.conf /etc/corosync/authkey {gone}:/etc/corosync/
+ssh {gone} mkdir -p -m 700 /etc/mailha
+scp -p /etc/mailha/bmc-password {gone}:/etc/mailha/""")
     play(gone, "replace.join")
     wait_for("both nodes", lambda: len(lab.online(survivor)) == 2)
-    assert f"Node {gone}: standby" in play(gone, "replace.joined")
-    assert gone in play(survivor, "replace.pair")
+    assert f"Node {gone}: standby" in sh(lab, gone, "crm_mon -1rf")
+    assert gone in sh(lab, survivor, f"mailha sync pair {gone}")
     wait_for("the configuration on it", lambda: attribute(
         lab, "state", survivor) == f"{gone} in step")
-    assert gone in play(survivor, "replace.synced")
+    assert gone in sh(lab, survivor, "mailha sync status")
     # The attribute may be that of before.
     wait_for("the same on both", lambda: "equal" in sh(
         lab, gone, "cat /etc/app/common 2>/dev/null || :"))
     play(survivor, "replace.fence")
     wait_for("both nodes", lambda: len(lab.online(survivor)) == 2)
     assert runs_on(lab, survivor)
-    for block in ("replace.online.crm", "replace.online.pcs"):
+    for block in ("maintenance.back.crm", "maintenance.back.pcs"):
         play(survivor, block)
     wait_for("a full member", lambda: state(lab, survivor).find(
         f"nodes/node[@name='{gone}'][@online='true'][@standby='false'][@pending='false']")

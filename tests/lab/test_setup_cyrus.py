@@ -15,8 +15,6 @@ from bare_machines import (ADDRESS, INTERRUPT, MAKE_MAILBOX, answer, answer_unti
 from foreign_server import ForeignServer
 from mailha.steps.state import BEGUN, PLAN, STOPPED
 from mailserver.recipe import MAIL
-from twonode.bmc import OPERATORS_NUMBER
-from twonode.plan import BMC_PASSWORD
 from waiting import wait_for
 
 pytestmark = [pytest.mark.releases, pytest.mark.slow]
@@ -304,44 +302,8 @@ def test_certbot_renews_on_the_node_with_the_mail_alone(lab):
 
 
 @pytest.mark.matrix
-def test_the_password_of_the_bmcs_is_changed_while_the_mail_runs(lab):
-    wait_for("alice in the cluster", lambda: lab.online("bob") == {"alice", "bob"})
-    editor = f"EDITOR=sed -i s/{BMC_PASSWORD}/n3w/"
-    for node, other in (("alice", "bob"), ("bob", "alice")):
-        lab.execute(node, ["env", editor, "sh", "-euc", runbooks.script("bmc-password.copy")],
-                    timeout=60)
-        lab.ipmitool(other, "user", "set", "password", OPERATORS_NUMBER, "n3w")
-        asked = ["stonith_admin", "--query", f"fence_{other}"]
-        assert lab.execute(node, asked, timeout=60, check=False).returncode, "the old one is good"
-        runbooks.play(lab, node, "bmc-password.use", fence_bob=f"fence_{other}")
-    checked = lab.execute("bob", ["mailha", "check"], timeout=60, check=False)
-    assert checked.returncode == 0, checked.stdout
-
-
-@pytest.mark.matrix
 def test_a_drill_without_a_power_cut_moves_the_mail(lab):
     wait_for("alice in the cluster", lambda: lab.online("bob") == {"alice", "bob"})
     assert "fenced" not in drill(lab, USER, PASSWORD, "--move")
     # Else it goes back to that node after a failure, with a second outage.
     assert "cli-" not in lab.execute("bob", ["cibadmin", "--query"], timeout=60).stdout
-
-
-@pytest.mark.matrix
-def test_the_way_back_leads_to_one_machine_with_the_mail(lab):
-    for node in lab.plan.nodes:
-        runbooks.play(lab, node, "one-machine.timer")
-    for block in ("one-machine.stop.pcs", "one-machine.stop.crm"):
-        runbooks.play(lab, "bob", block, "mailha-cyrus")
-    for node in lab.plan.nodes:
-        runbooks.play(lab, node, "one-machine.free")
-    # Setup cannot disable a unit where an init script stands in the way.
-    lab.execute("bob", ["env", "SYSTEMCTL_SKIP_SYSV=1", "systemctl", "enable", "cyrus-imapd"],
-                timeout=60)
-    runbooks.play(lab, "bob", "one-machine.other", "mailha-cyrus")
-    assert lab.execute("bob", ["env", "SYSTEMCTL_SKIP_SYSV=1", "systemctl", "is-enabled",
-                               "cyrus-imapd"], timeout=60, check=False).stdout == "disabled\n"
-    runbooks.play(lab, "alice", "one-machine.copy", san="san-mail")
-    runbooks.play(lab, "alice", "one-machine.boot", "mailha-cyrus")
-    runbooks.play(lab, "alice", "one-machine.postfix", "mailha-cyrus")
-    wait_for("Cyrus", lambda: has_old_mail(lab, lab.plan.address("alice")))
-    letter_arrives(lab, "last", lab.plan.address("alice"))

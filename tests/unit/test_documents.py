@@ -56,6 +56,11 @@ cp -p 'a' \\
 - `call NAME`"""}
 
 
+def test_no_command_of_a_runbook_is_split_across_lines() -> None:
+    assert [line for line in documents.runbooks().splitlines()
+            if line.count("`") % 2 and not line.startswith("```")] == []
+
+
 @pytest.mark.parametrize("command", COMMANDS)
 def test_the_tool_knows_each_command_that_a_page_names(command: str) -> None:
     """A page may name one without what belongs to it."""

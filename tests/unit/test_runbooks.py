@@ -73,10 +73,9 @@ def test_the_commands_of_a_page_are_about_resources_of_its_example(page: str) ->
 @pytest.mark.parametrize("server", MAIL_SERVERS, ids=lambda server: str(server.name))
 def test_what_setup_makes_has_the_names_of_the_page(server: Product) -> None:
     name = server.agent.name
-    said = runbooks.script("one-machine.stop.crm", f"mailha-{name}")
-    assert said.startswith(f"crm resource stop {name}\n")
-    assert f"mailha guards on {server.resource}\n" in runbooks.script("replace.guards",
-                                                                      f"mailha-{name}")
+    assert runbooks.script("maintenance.clear", f"mailha-{name}").endswith(f" -r {name}\n")
+    assert f"mailha guards on {server.resource};" in runbooks.script("replace.guards",
+                                                                     f"mailha-{name}")
 
 
 def test_every_runbook_is_part_of_the_manual() -> None:
@@ -86,8 +85,25 @@ def test_every_runbook_is_part_of_the_manual() -> None:
 
 
 def test_a_word_of_the_manual_is_replaced_as_a_whole_and_names_may_be_swapped() -> None:
-    said = runbooks.script("replace.files", bob="alice", alice="bob")
-    assert "alice:/etc/corosync/" in said and "bob" not in said
-    assert "\\-" not in said and "\\\n    alice:" in said
+    assert runbooks.script("no-power.confirm", bob="alice", alice="bob") == \
+        "stonith_admin --confirm alice\n"
+    said = runbooks.script("night.fencing")
+    assert "\\-" not in said and "\\\n    -t" in said
     assert runbooks.script("restore.stop.pcs", kopano="x").startswith(
-        "pcs resource disable kopano_services\n")
+        "pcs resource disable kopano_services;")
+
+
+@pytest.mark.parametrize("page", runbooks.PAGES)
+def test_every_named_command_is_found_and_the_shell_can_read_it(page: str) -> None:
+    blocks = runbooks.blocks(page)
+    marks = re.findall(r"(?:PLAYED|CHECKED) (\S+)", runbooks.manual.render(f"{page}.7"))
+    assert sorted(marks) == sorted(block.name for block in blocks)
+    subprocess.run(["bash", "-n"], input="".join(block.text for block in blocks), text=True,
+                   check=True)
+
+
+def test_every_block_that_a_test_plays_is_in_the_manual() -> None:
+    known = {block.name for page in runbooks.PAGES for block in runbooks.blocks(page)}
+    chapters = "|".join({name.partition(".")[0] for name in known if "." in name})
+    tests = "".join(path.read_text() for path in (TESTS / "lab").glob("*.py"))
+    assert set(re.findall(rf'"((?:{chapters})\.[a-z.-]+)"', tests)) - known == set()
