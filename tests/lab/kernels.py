@@ -117,11 +117,11 @@ class Kernels(Lab):
             place = "/etc" if unit == "cards" else "/lib"
             (wants / f"{unit}.service").symlink_to(f"{place}/systemd/system/{unit}.service")
 
-    def shutdown(self, node, timeout=1200.0):
-        """Let a machine shut itself down. Its kernel does not hear the signal of a node."""
-        self.execute(node, ["systemctl", "start", "--no-block", "poweroff.target"], timeout=60,
-                     check=False)
-        super().shutdown(node, timeout)
+    def shutdown(self, node, timeout=120.0):
+        """Stop the cluster on a machine, and switch it off. Its own shutdown may never end."""
+        self.execute(node, ["sh", "-euc", "systemctl stop pacemaker corosync; sync"],
+                     timeout=timeout)
+        self.poweroff(node)
 
     def renew(self, node):
         """Let a machine that is off begin again with what the node has; its second disk stays."""

@@ -157,10 +157,10 @@ def boot_alone(lab, node):
 def test_a_takeover_with_the_proven_copy_needs_no_option(lab, traffic):
     node = active(lab)
     standby = other(lab, node)
-    lab.shutdown(standby, timeout=PATIENCE)
+    lab.shutdown(standby)
     traffic.flows("on one copy")
     shows(lab, node, "cibadmin --query --scope constraints", "drbd-newest")
-    lab.shutdown(node, timeout=PATIENCE)
+    lab.shutdown(node)
     boot_alone(lab, standby)
     assert "--accept-data-loss" in task(lab, standby, "takeover", "--yes").stderr
     lab.poweroff(standby)
