@@ -182,3 +182,5 @@ def test_a_takeover_after_a_blackout_needs_accept_data_loss(lab, traffic):
     assert refused.returncode == 1 and "nothing proves" in refused.stderr and not active(lab)
     assert task(lab, standby, "takeover", "--yes", "--accept-data-loss").returncode == 0
     traffic.flows("after the takeover")
+    lab.poweron(node)
+    assert wait_for_both_copies(lab) == standby
