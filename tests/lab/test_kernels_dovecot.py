@@ -10,12 +10,13 @@ import pytest
 
 import dovecot_site
 import runbooks
-from bare_machines import ADDRESS, let_in, machines, set_up_unattended
+from bare_machines import ADDRESS, install_again, let_in, machines, set_up_unattended
 from failover import mailboxes
 from failover.mail import Postman, Smtp
 from kernels import Kernels
 from mailserver.recipe import DOVECOT
-from mirrored import PATIENCE, Traffic, active, ask, hurry, other, task, wait_for_both_copies
+from mirrored import (PATIENCE, Traffic, active, ask, hurry, other, replace, task,
+                      wait_for_both_copies)
 from waiting import wait_for
 from whole_sites import check, sh, words
 
@@ -23,6 +24,7 @@ pytestmark = [pytest.mark.kernels, pytest.mark.timeout(7200)]
 
 USER = "anna@town.example"
 MANUAL = "mailha-drbd.8"
+RESOURCE = "/etc/drbd.d/mail.res"
 DISK = "disk=$(drbdadm sh-ll-dev mail)\n"
 
 FAIL = DISK + """dmsetup table $disk >/run/table
@@ -184,3 +186,20 @@ def test_a_takeover_after_a_blackout_needs_accept_data_loss(lab, traffic):
     traffic.flows("after the takeover")
     lab.poweron(node)
     assert wait_for_both_copies(lab) == standby
+
+
+def test_a_replaced_node_gets_a_whole_copy_and_serves_after_a_power_cut(lab, traffic):
+    node = active(lab)
+    new, secret = other(lab, node), f"grep shared-secret {RESOURCE}"
+    before = sh(lab, node, secret), sh(lab, node, "systemctl show --property=MainPID dovecot")
+    lab.shutdown(new)
+    install_again(lab, new)
+    # Its disk for DRBD still has the old copy.
+    refused = replace(lab, node, new, answer="yes\n")
+    assert refused.returncode == 1 and f"/dev/data/mailha on {new} holds" in words(refused)
+    done = replace(lab, node, new, answer="/dev/data/mailha\n")
+    assert done.returncode == 0 and "DRBD: both copies are up to date" in done.stdout
+    assert sh(lab, new, secret) == sh(lab, node, secret) != before[0]
+    assert sh(lab, node, "systemctl show --property=MainPID dovecot") == before[1]
+    wait_for_both_copies(lab)
+    traffic.cut_power(lab, node)

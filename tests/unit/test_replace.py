@@ -1,0 +1,45 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What `mailha replace` decides about disks before it erases one."""
+
+from __future__ import annotations
+
+import subprocess
+from types import SimpleNamespace
+
+import pytest
+
+from mailha import errors
+from mailha.site.model import Pair, backing_disks
+from mailha.steps import drbd, replacement
+
+RESOURCE = """resource mail {
+    disk { c-max-rate 50M; }
+    volume 0 { device /dev/drbd0 minor 0; meta-disk internal; }
+    on alice { volume 0 { disk "/dev/a0"; } volume 1 { disk /dev/a1; } }
+    on bob { volume 0 { disk "/dev/b0"; } volume 1 { disk /dev/b1; } }
+}
+"""
+
+
+@pytest.mark.parametrize("node", ["alice", "bob"])
+def test_new_disks_are_written_for_the_replaced_node_alone(node):
+    changed = drbd.with_disks(RESOURCE, node, ["/dev/new0", "/dev/new1"])
+    assert backing_disks(changed) == {**backing_disks(RESOURCE), node: ["/dev/new0", "/dev/new1"]}
+
+
+class Files(SimpleNamespace):
+    """A node whose disks are files."""
+
+    def run(self, script):
+        script = script.replace("blockdev --getsize64", "stat -c %s").replace("iflag=direct", "")
+        return subprocess.run(["sh", "-euc", script], check=True, capture_output=True).stdout
+
+
+def test_the_disk_of_the_surviving_copy_is_refused_by_its_last_block(tmp_path):
+    for name, last in (("own", b"1"), ("same", b"1"), ("old copy", b"2")):
+        (tmp_path / name).write_bytes(b"mail" * 2048 + last * 4096)
+    pair = Pair(SimpleNamespace(active="alice", backing={"alice": [str(tmp_path / "own")]}),
+                Files(name="alice"), Files(name="bob"))
+    replacement.require_other_disk(pair, str(tmp_path / "old copy"))
+    with pytest.raises(errors.Failed, match="alice has the only copy"):
+        replacement.require_other_disk(pair, str(tmp_path / "same"))
