@@ -13,7 +13,7 @@ from kopano_node import mysql_greeting, mysql_refusal
 
 from mailha.agent import run
 from mailha.mariadb import agent as mariadb
-from mailha.services import data
+from mailha.services import data, updating
 
 SOCKET = "/run/mysqld/mysqld.sock"
 TIMEOUTS = {"start": 900, "stop": 300, "monitor": 100}
@@ -183,6 +183,15 @@ def test_a_dead_server_is_not_running(started):
     code, reason = started.monitor()
     assert code == 7 and "mariadb.service is failed" in reason
     assert started.call("start") == started.monitor() == (0, "")
+
+
+def test_a_server_that_mailha_update_has_stopped_is_left_alone_for_a_while(started):
+    machine = started.machine
+    machine.files.put(updating.ANNOUNCEMENT, b"")
+    machine.files.times[updating.ANNOUNCEMENT] += 100
+    machine.systemd.stop("mariadb.service")
+    assert started.call("monitor")[0] == 7, "a probe tells the truth"
+    assert started.watch(200) == [0, 7]
 
 
 def test_a_systemd_that_does_not_answer_says_nothing_about_mariadb(started):

@@ -114,6 +114,16 @@ def test_a_stopped_service_is_started_again_alone_but_not_during_an_update(make,
     assert (WEB in node.running()) != is_updating and node.units[REDIS].starts == 1
 
 
+def test_mailha_update_pauses_only_the_monitor_of_a_resource_that_runs_here(make):
+    node = make(MAILSERVER)
+    node.machine.files.put(updating.ANNOUNCEMENT, b"")
+    node.machine.files.times[updating.ANNOUNCEMENT] += 1000
+    assert node.watch(20) == [7]
+    node.call("start")
+    node.machine.systemd.stop(WEB)
+    assert node.watch(200) == [0] and node.running() == [REDIS]
+
+
 def test_a_service_that_ignores_the_stop_is_killed(make):
     node = make()
     node.units[WEB].program.term_takes = 9999

@@ -20,7 +20,7 @@ from mailha.mariadb.database import Database
 from mailha.mariadb.durability import Danger
 from mailha.node.files import of_resource, pack, unpack
 from mailha.node.machine import Machine
-from mailha.services import data, evidence, hanging, managers, records
+from mailha.services import data, evidence, hanging, managers, records, updating
 from mailha.services.evidence import STARTING, STOPPING
 from mailha.services.lasting import Lasting
 from mailha.services.mailserver import MailServer
@@ -133,6 +133,10 @@ def _stop(call: Call, machine: Machine) -> None:
 
 
 def _monitor(call: Call, machine: Machine) -> None:
+    updating.unless_announced(call, machine, lambda: _check(call, machine))
+
+
+def _check(call: Call, machine: Machine) -> None:
     """Return if the server answers; a probe asks only whether a process of the unit lives.
 
     Raises errors.NotRunning, errors.Failed after a long silence, and errors.Degraded before that

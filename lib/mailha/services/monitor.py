@@ -15,7 +15,7 @@ from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.node.mounts import Mount
 from mailha.node.sockets import is_local
-from mailha.services import data, evidence, hanging, records, restarts
+from mailha.services import data, evidence, hanging, records, restarts, updating
 from mailha.services.evidence import DOWN, Health
 from mailha.services.mailserver import MailServer
 from mailha.services.parameters import optional_services
@@ -29,6 +29,10 @@ PAUSE = 0.5
 
 def monitor(server: MailServer) -> None:
     """Return if the group runs here; raise as judge_services() does, and for a probe as probe()."""
+    updating.unless_announced(server.call, server.machine, lambda: _monitor(server))
+
+
+def _monitor(server: MailServer) -> None:
     call, machine = server.call, server.machine
     record, damaged = None, False
     try:

@@ -5,21 +5,29 @@ An update of packages on the active node stops services, and starts them when it
 them. A recovery in between works against it, and a failover then meets a node with the old version.
 So for a while that is "degraded". Only for a while: an update may hang at a question that nobody
 answers.
+
+`mailha update` announces its work by a file, and starts the services again itself. Until then no
+monitor judges them, because a library's update may restart any of them.
 """
 
 from __future__ import annotations
 
-from typing import Sequence
+from typing import Callable, Sequence
 
 from mailha import errors
+from mailha.agent.declaration import Call
 from mailha.node.commands import ChildFailed
 from mailha.node.files import of_resource, pack, unpack
 from mailha.node.machine import Machine
+from mailha.services import records
 
 DIRECTORY = "/run/mailha/updating"
 LOCKS = ("/var/lib/dpkg/lock", "/var/lib/dpkg/lock-frontend", "/var/lib/rpm/.rpm.lock",
          "/usr/lib/sysimage/rpm/.rpm.lock")
 """Files that dpkg, apt and rpm lock (fcntl) for as long as they change something."""
+
+ANNOUNCEMENT = "/run/mailha/update/in-place"
+"""`mailha update` installs packages on the active node until this file's time of modification."""
 
 FORGOTTEN_AFTER = 600.0
 """Seconds without an update after which the next one counts as new."""
@@ -27,6 +35,30 @@ FORGOTTEN_AFTER = 600.0
 _COMPLETE = ("installed", "config-files", "not-installed")
 _DPKG = ("dpkg-query", "-W", "-f", "${db:Status-Status} ${Package}\\n")
 _RPM = ("rpm", "-qa", "--qf", "%{NAME}\\n")
+
+
+def unless_announced(call: Call, machine: Machine, monitor: Callable[[], None]) -> None:
+    """Run a monitor, but let it succeed while `mailha update` restarts the resource's services.
+
+    "Degraded" would send an alert, and stay in crm_mon for minutes after the update.
+    """
+    try:
+        if not _is_announced(call, machine):
+            monitor()
+            return
+    except (errors.Failed, errors.NotRunning):
+        if not _is_announced(call, machine):
+            raise
+    call.log.info("'mailha update' installs packages, so the services are not checked")
+
+
+def _is_announced(call: Call, machine: Machine) -> bool:
+    try:
+        end = machine.files.modified(ANNOUNCEMENT)
+        return end is not None and machine.clock.wall() < end and not call.is_probe \
+            and records.is_active(machine, call.resource)
+    except errors.Failed:
+        return False
 
 
 def excuse(machine: Machine, resource: str, packages: Sequence[str], *, longest: float,

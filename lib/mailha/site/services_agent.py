@@ -170,6 +170,10 @@ def _running(call: Call, machine: Machine, patterns: Sequence[str]) -> list[str]
 
 def monitor(call: Call, machine: Machine) -> None:
     """Start a dead service again, alone. Raises errors.Degraded while one stays down."""
+    updating.unless_announced(call, machine, lambda: _monitor(call, machine))
+
+
+def _monitor(call: Call, machine: Machine) -> None:
     if not records.is_active(machine, call.resource):
         # A process counts only where it can touch the mail disk: a failed probe on the standby
         # would restart the mail on the active node.
