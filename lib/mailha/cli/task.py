@@ -69,6 +69,11 @@ def is_agreed(terminal: Terminal, options: argparse.Namespace, introduction: str
     """Show the plan and return whether to begin: not in a dry run. Raises errors.Failed for no."""
     terminal.say(introduction)
     runner.show(plan, terminal.line)
+    return confirm(terminal, options)
+
+
+def confirm(terminal: Terminal, options: argparse.Namespace) -> bool:
+    """Return whether to begin with the plan that was shown. Raises errors.Failed for no."""
     if options.dry_run:
         terminal.say("Nothing was changed.")
     elif not options.yes and not questions.agrees("begin", OTHERWISE):

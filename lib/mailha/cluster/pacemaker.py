@@ -25,6 +25,9 @@ NODE_STATES = ("/usr/sbin/cibadmin", "--query", "--local", "--no-children", "--x
 _KEPT_VARIABLES = ("PCMK_ipc_buffer", "PCMK_ipc_type")
 """Variables of our environment that tools of Pacemaker are given."""
 
+TASK = "mailha-task"
+"""The node attribute with the command that is under way. It ends with its unit, or the node."""
+
 ONLINE = "online"
 STOPPED = "stopped"
 OFF = "off"

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import contextlib
 from dataclasses import dataclass
-from typing import Callable, Sequence
+from typing import Callable, Iterable, Sequence
 
 from mailha import errors
 from mailha.cluster import pacemaker
@@ -27,19 +27,23 @@ LOG, RECORD = f"{DIRECTORY}/log", f"{DIRECTORY}/record.json"
 IN_UNIT = "--in-unit"
 """The option with which the unit calls the command."""
 
-LOCK = "mailha-task"
-"""The node attribute with the command that is under way. It ends with the unit, or the node."""
+LOCK = pacemaker.TASK
 
 TIMEOUT, POLL = 30.0, 0.5
 
 
+class HandedOver(errors.Failed):
+    """The task has ended on this node, and goes on on the other one."""
+
+
 @dataclass
 class TaskRecord:
-    """The last task of this boot. arguments: of `mailha`. error: why it has failed."""
+    """The last task of this boot. arguments: of `mailha`. error: why it has ended early."""
 
     arguments: list[str]
     is_done: bool = False
     error: str = ""
+    is_handed_over: bool = False
 
 
 def running(machine: Machine) -> list[str]:
@@ -71,8 +75,9 @@ def start(machine: Machine, arguments: Sequence[str]) -> None:
         timeout=TIMEOUT)
 
 
-def work(machine: Machine, steps: Callable[[], Sequence[Step]], say: Say) -> None:
-    """Apply the steps, as the unit, and record the result."""
+def work(machine: Machine, steps: Callable[[], Iterable[Step]], say: Say,
+         explain: Callable[[errors.MailhaError], str] = str) -> None:
+    """Apply the steps, as the unit, and record the result. explain: words a failure."""
     record = documents.read(machine, RECORD, TaskRecord) or TaskRecord([])
     try:
         # Of two tasks that begin at once, at least one sees the other. An undo may have no cluster.
@@ -81,9 +86,16 @@ def work(machine: Machine, steps: Callable[[], Sequence[Step]], say: Say) -> Non
         require_none_elsewhere(machine)
         runner.run(steps(), say)
         record.is_done = True
+    except HandedOver as error:
+        record.error, record.is_handed_over = str(error), True
     except errors.MailhaError as error:
-        record.error = str(error)
+        record.error = explain(error)
     documents.write(machine, RECORD, record)
+
+
+def unlock(machine: Machine) -> None:
+    """Let the other node start a task while this unit still runs. Raises errors.Failed."""
+    pacemaker.set_attribute(machine, LOCK, "", TIMEOUT)
 
 
 def follow(machine: Machine, show: Say) -> None:
@@ -99,5 +111,7 @@ def follow(machine: Machine, show: Say) -> None:
             break
         machine.clock.sleep(POLL)
     record = documents.read(machine, RECORD, TaskRecord) or TaskRecord([])
+    if record.is_handed_over:
+        raise HandedOver(record.error)
     if not record.is_done:
         raise errors.Failed(record.error or "the task was interrupted; call it again to go on")

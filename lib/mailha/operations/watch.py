@@ -15,7 +15,9 @@ from mailha import errors
 from mailha.alerts import delivery, records, states
 from mailha.alerts.delivery import Alert
 from mailha.alerts.records import AlertRecord
+from mailha.check.examine import QUESTION
 from mailha.check.finding import Finding
+from mailha.cluster import pacemaker
 from mailha.flow import result
 from mailha.node import documents
 from mailha.node.machine import Machine
@@ -100,6 +102,8 @@ def _alert(machine: Machine, settings: WatchSettings, view: View | Finding, repo
 def _seen(machine: Machine, view: View | Finding, report: StatusReport, topics: Topics,
           ledger: states.Ledger) -> states.Seen:
     """Return a report as the decision about alerts needs it."""
+    topics = topics._replace(
+        is_updating="update" in pacemaker.attributes(machine, pacemaker.TASK, QUESTION).values())
     problems = topics.problems([finding for finding in report.findings
                                 if finding.check != parts.ALERT_FAILED])
     all_well = f"{parts.how_mail_flows(report)} on {report.mail.node}"

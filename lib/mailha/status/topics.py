@@ -42,10 +42,12 @@ class Topics(NamedTuple):
     """The meaning of findings in one cluster.
 
     agents: by resource. was_fault: whether a node is lost, or was fenced a short time ago.
+    is_updating: whether `mailha update` is under way, which reports its own problems.
     """
 
     agents: dict[str, str]
     was_fault: bool = False
+    is_updating: bool = False
 
     @classmethod
     def of(cls, cib: Cib, was_fault: bool) -> Topics:
@@ -123,7 +125,7 @@ class Topics(NamedTuple):
 
     def _grace(self, finding: Finding) -> float:
         topic = self.topic(finding)
-        is_planned = topic == STANDBY and not self.was_fault \
+        is_planned = (topic == STANDBY or self.is_updating) and not self.was_fault \
             or finding.check in ("stopped", "starting")
         # Pacemaker shows the failure of a BMC for minutes after it has answered again.
         return GRACE if is_planned or topic == FENCING and finding.level != CRITICAL else 0.0

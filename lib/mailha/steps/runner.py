@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import contextlib
-from typing import Callable, Sequence
+from typing import Callable, Iterable, Sequence
 
 from mailha.site.node import CommandFailed
 from mailha.steps.interruptions import Uninterrupted
@@ -13,7 +13,7 @@ from mailha.steps.step import Step
 Say = Callable[[str], None]
 
 
-def run(steps: Sequence[Step], say: Say) -> None:
+def run(steps: Iterable[Step], say: Say) -> None:
     """Apply each step that is not done. Raises errors.Failed and KeyboardInterrupt."""
     for step in steps:
         if not step.done():
