@@ -101,7 +101,7 @@ class Product:
     its agent, so it needs another one, such as "cyrus_imapd"."""
 
     package: str = ""
-    """The package whose version is that of the product, unless installed_version() says it."""
+    """The package whose version is that of the product. installed_version() may know better."""
     keeper: str = ""
     """The service that upgrades the data, or the only one: at its start versions are compared."""
     has_mailboxes: bool = True

@@ -161,7 +161,7 @@ PRODUCT = CyrusProduct(
     units=("cyrus.service", "cyrus-imapd.service", "cyrus-imap.service", "cyrus-master.service"),
     users=(USER,), files=(CONFIGURATION, SERVICES),
     directories=("/var/lib/cyrus", "/var/spool/cyrus"), resource="cyrus_imapd", keeper=NAME,
-    has_instances=True, starts=(saslauthd.UNIT,),
+    package="cyrus-common", has_instances=True, starts=(saslauthd.UNIT,),
     new_user="'saslpasswd2 -u {realm} -c USER' on the active node; then make the mailbox, "
              "as before. 'man mailha-cyrus' has more, and users of the system, under A user, a "
              "password.")

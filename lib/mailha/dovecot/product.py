@@ -72,4 +72,4 @@ PRODUCT = DovecotProduct(
     units=("dovecot.socket", SERVICE.unit), users=("vmail",),
     files=("/etc/dovecot/*.conf", "/etc/dovecot/*.ext", "/etc/dovecot/conf.d/*"),
     directories=("/var/vmail",), resource="dovecot_imapd", keeper=NAME,
-    may_need=(MARIADB,))
+    package="dovecot-core", may_need=(MARIADB,))

@@ -27,19 +27,19 @@ INSTALLING = "/run/mailha-installing"
 TIMEOUT = 3 * 3600.0
 LARGEST = 64 << 20
 
-_ENVIRONMENT = {**ENVIRONMENT, "DEBIAN_FRONTEND": "noninteractive", "NEEDRESTART_SUSPEND": "1",
-                "APT_LISTCHANGES_FRONTEND": "none", "APT_LISTBUGS_FRONTEND": "none",
-                "UCF_FORCE_CONFFOLD": "1", "HOME": "/root"}
-_INSTALL = ["install", "--yes", "--no-install-recommends", "--allow-downgrades",
-            "-o", "APT::Get::AutomaticRemove=false", "-o", "DPkg::Lock::Timeout=600",
-            "-o", "Dpkg::Use-Pty=0", "-o", "Dpkg::Options::=--force-confold"]
+UNATTENDED = {**ENVIRONMENT, "DEBIAN_FRONTEND": "noninteractive", "NEEDRESTART_SUSPEND": "1",
+              "APT_LISTCHANGES_FRONTEND": "none", "APT_LISTBUGS_FRONTEND": "none",
+              "UCF_FORCE_CONFFOLD": "1", "HOME": "/root"}
+OPTIONS = ["--yes", "-o", "APT::Get::AutomaticRemove=false", "-o", "DPkg::Lock::Timeout=600",
+           "-o", "Dpkg::Use-Pty=0", "-o", "Dpkg::Options::=--force-confold"]
+_INSTALL = ["install", "--no-install-recommends", "--allow-downgrades", *OPTIONS]
 _FORMAT = ("${binary:Package}\\t${db:Status-Status}\\t${Pre-Depends},${Depends}\\t${Recommends}\\t"
            "${Provides}\\n")
 
 
 def _run(machine: Machine, *argv: str) -> Finished:
     """Run a program, whatever its exit code."""
-    return machine.children.run(argv, timeout=TIMEOUT, environment=_ENVIRONMENT, accept=range(256))
+    return machine.children.run(argv, timeout=TIMEOUT, environment=UNATTENDED, accept=range(256))
 
 
 def _output(machine: Machine, *argv: str) -> str:
@@ -201,6 +201,15 @@ def _restore_policy(machine: Machine) -> None:
     machine.files.remove(INSTALLING)
 
 
+def policy(exceptions: Sequence[str]) -> str:
+    """Return a policy-rc.d that forbids every action. exceptions: lines that may allow one."""
+    return "\n".join([
+        "#!/bin/sh", "# Temporary: mailha is installing packages.",
+        f"if [ ! -e {INSTALLING} ]; then",
+        f'    [ ! -x {POLICY}{BEFORE} ] || exec {POLICY}{BEFORE} "$@"', "    exit 0", "fi",
+        *exceptions, "exit 101\n"])
+
+
 @contextlib.contextmanager
 def no_service_starts(machine: Machine, may_stop: Sequence[str] = ()) -> Iterator[None]:
     """Forbid package scripts to start or stop services. may_stop: those that are being removed."""
@@ -209,12 +218,9 @@ def no_service_starts(machine: Machine, may_stop: Sequence[str] = ()) -> Iterato
         if machine.files.exists(POLICY):
             os.rename(machine.root + POLICY, machine.root + POLICY + BEFORE)
         machine.files.write_atomic(INSTALLING, b"")
-        machine.files.write_atomic(POLICY, "\n".join([
-            "#!/bin/sh", "# Temporary: 'mailha setup' is installing packages.",
-            f"if [ ! -e {INSTALLING} ]; then",
-            f'    [ ! -x {POLICY}{BEFORE} ] || exec {POLICY}{BEFORE} "$@"', "    exit 0", "fi",
-            *(f'case "$*" in *{shlex.quote(name)}*" stop"*) exit 0; esac' for name in may_stop),
-            "exit 101\n"]).encode(), 0o755)
+        machine.files.write_atomic(POLICY, policy([
+            f'case "$*" in *{shlex.quote(name)}*" stop"*) exit 0; esac' for name in may_stop
+        ]).encode(), 0o755)
         yield
     finally:
         _restore_policy(machine)
@@ -227,7 +233,7 @@ def _logged(machine: Machine, *argv: str, stdin: str = "") -> str:
         start = log.tell()
     code = machine.children.run(
         ["sh", "-c", 'umask 022; exec "$@" >>"$0" 2>&1', machine.root + LOG, *argv],
-        timeout=TIMEOUT, environment=_ENVIRONMENT, stdin=os.fsencode(stdin), accept=range(256)).code
+        timeout=TIMEOUT, environment=UNATTENDED, stdin=os.fsencode(stdin), accept=range(256)).code
     output = os.fsdecode(machine.files.read(LOG, LARGEST)[start:])
     return (cause(output) or f"exit code {code}") if code else ""
 

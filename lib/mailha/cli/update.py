@@ -1,0 +1,134 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""``mailha update``: update the packages of both nodes, and reboot them if needed."""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+from typing import Iterator, Mapping
+
+from mailha import errors
+from mailha.cli import switchover, task
+from mailha.cli.terminal import Terminal
+from mailha.node.machine import Machine
+from mailha.operations import roles, unit, update
+from mailha.operations.update import UpdatePlan
+from mailha.site import access
+from mailha.site.node import SiteNode, in_time, local
+from mailha.steps import apt, upgrades
+from mailha.steps.step import Step
+
+DESCRIPTION = """\
+Update the packages of both nodes with apt. The standby gets all of them first.
+The active node then gets the site's packages while the mail runs there. If the
+rest needs a reboot, one switchover comes before it. The command stops at the
+first problem, and a second call goes on from there. It refuses a new
+distribution, and major versions that convert data."""
+
+EPILOG = """\
+exit code:
+  0  both nodes are up to date
+  1  it has refused, or has stopped at a problem
+  3  this node reboots, and the update goes on on the other node"""
+
+HANDED_OVER = 3
+
+
+def declare(parser: argparse.ArgumentParser) -> None:
+    """Give the parser its arguments."""
+    switchover.declare_ignore(parser)
+    task.declare(parser)
+    parser.add_argument(update.SUCCEED, action="store_true", help=argparse.SUPPRESS)
+
+
+def needs_root(options: argparse.Namespace) -> bool:
+    """Return True: it installs packages."""
+    return True
+
+
+def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> int:
+    """Update the pair, and return the exit code. Raises errors.Failed."""
+    try:
+        if options.in_unit:
+            _work(machine, terminal, options)
+        elif options.succeed:
+            unit.start(machine, update.arguments(options.ignore))
+        elif not task.is_resumed(machine, terminal, options) \
+                and _is_agreed(machine, terminal, options):
+            task.launch(machine, terminal, update.arguments(options.ignore))
+    except unit.HandedOver as news:
+        terminal.say(str(news))
+        return HANDED_OVER
+    return 0
+
+
+def _work(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
+    """Apply the steps, as the unit. It uses the package lists that the plan has shown."""
+    with contextlib.ExitStack() as stack:
+        def steps() -> Iterator[Step]:
+            view = roles.look(machine)
+            other = stack.enter_context(access.other_node(machine, update.require_supported(view)))
+            update.wait_for_predecessor(other)
+            return update.steps(machine, update.plan(machine, view, other), options.ignore,
+                                lambda member: member.node.exists(upgrades.REBOOT_FLAG))
+
+        unit.work(machine, steps, terminal.line, lambda error: update.explain(machine, error))
+
+
+def _is_agreed(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> bool:
+    """Show the plan, and return whether to begin. Raises errors.Failed to refuse."""
+    with access.other_node(machine, update.require_supported(roles.look(machine))) as other:
+        nodes = [local(machine), other]
+        update.require_tools(nodes)
+        for node in nodes:
+            _wait_for_apt(terminal, node)
+            upgrades.refresh(node)
+        planned = update.plan(machine, roles.look(machine), other)
+        if not planned.is_empty:
+            update.require_healthy(machine, planned, options.ignore)
+    for member in (planned.standby, planned.active):
+        if member.offer.kept_back:
+            terminal.say(f"apt keeps back on {member.name}: {' '.join(member.offer.kept_back)}")
+    if planned.is_empty:
+        terminal.say("There is nothing to update, and no node needs a reboot.")
+        if planned.differing:
+            terminal.warn(f"the nodes have different versions of {errors.listed(planned.differing)}"
+                          ", and apt offers no update; compare 'apt-cache policy NAME' on both")
+        return False
+    _introduce(terminal, planned)
+    for step in update.steps(machine, planned, options.ignore, lambda member: False):
+        terminal.line(f"[open] {step.node.name}: {step.title}")
+    return task.confirm(terminal, options)
+
+
+def _wait_for_apt(terminal: Terminal, node: SiteNode) -> None:
+    if upgrades.is_installing(node):
+        terminal.say(f"apt is still at work on {node.name}; {upgrades.LOG} there has its output.")
+        in_time(apt.TIMEOUT, lambda: not upgrades.is_installing(node))
+
+
+def _introduce(terminal: Terminal, planned: UpdatePlan) -> None:
+    """Show the packages of each phase, the reboots, and what users will notice."""
+    active, standby = planned.active, planned.standby
+
+    def show(heading: str, versions: Mapping[str, str]) -> None:
+        if versions:
+            terminal.say(heading)
+            terminal.say(" ".join(sorted(versions)), indent=4)
+
+    show(f"{standby.name}, the standby, gets:", standby.offer.pending)
+    show(f"{active.name} gets while the mail runs there; their services restart:", planned.in_place)
+    show(f"{active.name} gets {'after the switchover' if planned.needs_move else 'last'}:",
+         planned.rest)
+    if planned.new_release:
+        terminal.say(f"{planned.new_release} is approved, and first opens the mail on "
+                     f"{standby.name}.")
+    reboots = [member.name for member in (standby, active) if update.needs_reboot(member.offer)]
+    terminal.say(f"Reboot: {errors.listed(reboots) or 'none, unless a package asks for one'}.")
+    terminal.say(f"Switchover: one, to {standby.name}. Users are disconnected for a moment."
+                 if planned.needs_move else
+                 f"Switchover: none, unless {active.name} needs a reboot.")
+    here = planned.view.situation.here
+    terminal.say(f"{'When' if here in reboots else 'If'} {here} reboots, this connection ends. The "
+                 f"update goes on on {roles.other_than(planned.view, here)}, where 'mailha update' "
+                 "follows it.")

@@ -1,0 +1,424 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""An update of both nodes: what it refuses, and the order of its steps.
+
+The standby gets everything first, so old software never opens newer data. The active node gets the
+site's packages while it is active, because only there do their scripts see the data. The plan
+comes from the present state of the nodes alone, so a second call goes on where the first one ended.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from typing import Callable, Collection, Iterator, Mapping, NamedTuple, Sequence
+
+from mailha import errors
+from mailha.bluemind.product import PRODUCT as BLUEMIND
+from mailha.cluster import mirrors
+from mailha.cluster.cib import every
+from mailha.node.machine import Machine
+from mailha.node.packages import Version
+from mailha.operations import roles, unit
+from mailha.products import in_cluster, mail_servers
+from mailha.services import contents, release
+from mailha.site.model import SYNC
+from mailha.site.node import SiteNode, in_time, local
+from mailha.site.packages import DPKG, MACHINE, kind_of, matcher
+from mailha.status.gather import View
+from mailha.steps import cluster, updating, upgrades
+from mailha.steps.roles import (CONFIG_SYNC, QUESTION, ClusterStep, FinishSync, MoveMail,
+                                SetService, under_way)
+from mailha.steps.step import Step
+from mailha.steps.updating import PauseSync, Reboot, RequireMail, TakeOut, WaitForSync
+from mailha.steps.upgrades import Download, Install, Offer
+
+SUCCEED = "--succeed"
+"""The option with which a node takes the update over. Every later release must keep it."""
+
+BY_HAND = "update each node by hand, between 'mailha maintenance on' and 'off'"
+
+READY = 900.0
+"""Seconds for a standby that is back until it can take over, which includes DRBD's resync."""
+
+DIFFERENCES = (CONFIG_SYNC, "version-differs", "file-differs")
+"""The findings that are normal while the nodes have different packages."""
+
+_disturbs_mail = matcher("""corosync* pacemaker* libqb kronosnet drbd* sbd dlm* open-iscsi
+    multipath-tools network-manager ifupdown* netplan* watchdog""".split())
+"""The sources of packages that restart the cluster, the disks or the network. Only a node that is
+out of service gets them, and a reboot restarts them."""
+
+_serves_mail = matcher(["postfix", "exim4", "dovecot", "cyrus-imapd", "kopano*", "mariadb*",
+                        "mysql*", "postgresql*", "openldap"])
+"""Sources whose services may be down from the beginning of apt's run to its end. On the active
+node they get a short run of their own."""
+
+_needs_boot = matcher(["linux-image*", "pve-kernel*", "proxmox-kernel*", "*-microcode", "libc6"])
+
+_is_unaffected = matcher(["ocf:mailha:*", "ocf:pacemaker:*", "ocf:linbit:*", "stonith:*", *(
+    f"ocf:heartbeat:{name}" for name in ("Filesystem", "IP*", "LVM*", "SendArp", "Route", "MailTo",
+                                         "ethmonitor", "iscsi", "Raid1", "mdraid", "crypt"))])
+"""The agents whose monitors do not fail when a package restarts its service."""
+
+_DATABASES = {"slapd": "slapd", "mariadb-server": "MariaDB"}
+"""Packages that convert their data when one of the first two numbers changes."""
+
+
+class Member(NamedTuple):
+    """A node of the pair. name: in the cluster. is_paused: whether an update has paused its
+    config-sync."""
+
+    name: str
+    node: SiteNode
+    offer: Offer
+    is_paused: bool = False
+
+
+class UpdatePlan(NamedTuple):
+    """What one update does.
+
+    in_place: what the active node gets first. rest: what it gets then. needs_move: whether the mail
+    has to leave it before that. differing: the copied packages that differ between the nodes now.
+    new_release: the mail server's, if the administrator has approved one. sync: the resource of
+    config-sync, "" without one.
+    """
+
+    view: View
+    active: Member
+    standby: Member
+    in_place: dict[str, str]
+    rest: dict[str, str]
+    needs_move: bool
+    differing: list[str]
+    new_release: str
+    sync: str
+
+    @property
+    def is_resumed(self) -> bool:
+        """True if an earlier call has left a pause, a node out of service, or a constraint."""
+        cib = self.view.situation.cib
+        return self.active.is_paused or self.standby.is_paused \
+            or updating.is_taken_out(cib, self.standby.name) \
+            or bool(under_way(cib, self.view.service))
+
+    @property
+    def is_empty(self) -> bool:
+        """True if there is nothing to do."""
+        return not self.is_resumed and not any(
+            member.offer.pending or member.offer.asks_for_reboot
+            for member in (self.active, self.standby))
+
+
+def needs_reboot(offer: Offer, versions: Collection[str] | None = None) -> bool:
+    """Return whether a node is known to need a reboot after its update, or after a part of it."""
+    return offer.asks_for_reboot or any(
+        _needs_boot(name) or _disturbs_mail(offer.source(name))
+        for name in (offer.pending if versions is None else versions))
+
+
+def require_supported(view: View) -> str:
+    """Return the other node. Raises errors.Failed for a cluster that this cannot update."""
+    situation = view.situation
+    other = roles.other_than(view, situation.here)
+    if BLUEMIND in in_cluster(situation.cib).values():
+        raise errors.Failed("BlueMind needs its own setup wizard after each update",
+                            remedy="follow 'Updating BlueMind' in 'man mailha-bluemind'")
+    members = {member.identifier for member in view.service.members}
+    if any(server.identifier not in members for server in mail_servers(situation.cib)):
+        raise errors.Failed("this cluster has several mail servers, and so no standby",
+                            remedy=BY_HAND)
+    if other not in situation.status.online:
+        raise errors.Failed(f"{other} is not online", remedy="wait for its boot, or switch it on; "
+                            f"if it is up, call 'systemctl start corosync pacemaker' on {other}")
+    roles.require_active(view)
+    return other
+
+
+def require_tools(nodes: Sequence[SiteNode]) -> None:
+    """Raise errors.Failed unless each node has apt, and a mailha that knows this command."""
+    for node in nodes:
+        if not node.test(f"[ -s {DPKG}/status ] && command -v apt-get"):
+            raise errors.Failed(f"{node.name} has no apt, and this command supports neither dnf "
+                                "nor zypper", remedy=BY_HAND)
+        if not node.test("mailha update --help"):
+            raise errors.Failed(f"mailha on {node.name} is older, and has no command 'update'",
+                                remedy="install this release of mailha there first")
+
+
+def plan(machine: Machine, view: View, other: SiteNode) -> UpdatePlan:
+    """Return the plan from the present package lists. Raises errors.Failed to refuse the update."""
+    situation, name = view.situation, roles.require_active(view)
+    sync = next((resource.identifier for resource in every(situation.cib)
+                 if resource.agent == SYNC), "")
+    active, standby = (
+        Member(name, node, upgrades.offer(node), bool(sync) and updating.is_sync_paused(node, sync))
+        for name in (name, roles.other_than(view, name))
+        for node in [local(machine) if name == situation.here else other])
+    for member in (standby, active):
+        _refuse_conversions(member)
+    server, new_release = _new_release(view, active, standby)
+    offer = active.offer
+    copied = _copied(offer, contents.read(machine).machine
+                     if machine.files.exists(contents.FILE) else ())
+    shared = sorted(copied & {*standby.offer.installed, *standby.offer.pending})
+    _require_same_versions(active, standby, shared)
+
+    def waits(name: str) -> bool:
+        return bool(_disturbs_mail(offer.source(name))) or offer.source(name) == server
+
+    in_place = upgrades.with_dependencies(active.node, {
+        name: version for name, version in offer.pending.items()
+        if name in copied and not waits(name)})
+    if needed := sorted(filter(waits, in_place)):
+        raise errors.Failed(f"the site's packages need the new {errors.listed(needed)}, which "
+                            f"{active.name} cannot get while it has the mail", remedy=BY_HAND)
+    if in_place:
+        _refuse_other_agents(view)
+    return UpdatePlan(
+        view, active, standby, in_place,
+        {name: version for name, version in offer.pending.items() if name not in in_place},
+        needs_reboot(offer) or bool(new_release),
+        [name for name in shared if name in standby.offer.installed
+         and standby.offer.installed[name].version != offer.installed[name].version],
+        new_release, sync)
+
+
+def _copied(offer: Offer, staying: Collection[str]) -> set[str]:
+    """Return the packages whose configuration config-sync copies, with their siblings.
+
+    That includes the base system. If the active node got those packages only after a switchover,
+    config-sync would have replaced the standby's new files with the old ones, for good.
+    """
+    sources = {package.source for name, package in offer.installed.items()
+               if kind_of(name, package.source) != MACHINE} \
+        - {offer.source(name) for name in staying}
+    return {name for name, package in offer.installed.items() if package.source in sources}
+
+
+def _refuse_conversions(member: Member) -> None:
+    """Raise errors.Failed for a new distribution, and for a database that converts its data."""
+    offer = member.offer
+    present = offer.installed.get("base-files")
+    if present and offer.system and _distribution(offer.system) != _distribution(present.version):
+        raise errors.Failed(
+            f"the repositories of {member.name} have a new distribution (base-files "
+            f"{present.version} would become {offer.system})",
+            remedy=f"correct its sources in /etc/apt, or {BY_HAND}")
+    servers = list(filter(matcher(["postgresql-[0-9]", "postgresql-[0-9][0-9]"]),
+                          [*offer.installed, *offer.pending]))
+    majors = [f"PostgreSQL {name.partition('-')[2]}" for name in servers
+              if name not in offer.installed and servers[0] in offer.installed]
+    majors += [f"{title} {offer.pending[name]}" for name, title in _DATABASES.items()
+               if name in offer.pending and name in offer.installed
+               and Version(offer.pending[name]).newer_release(
+                   Version(offer.installed[name].version))]
+    if majors:
+        raise errors.Failed(
+            f"{member.name} would get {majors[0]}, a major version that converts the data",
+            remedy="see 'Package upgrades' in /usr/share/doc/mailha/docs/site.md; 'apt-mark hold' "
+                   "on both nodes leaves a package out")
+
+
+def _distribution(version: str) -> str:
+    """Return what names the distribution in a version of base-files: 12.4+deb12u5, 13ubuntu10."""
+    return version.partition("ubuntu")[0] if "ubuntu" in version else re.split(r"\D", version)[0]
+
+
+def _new_release(view: View, active: Member, standby: Member) -> tuple[str, str]:
+    """Return the source package and the name of an approved new release of the mail server.
+
+    Both are "" without a new release. Raises errors.Failed if it lacks the approval, which names
+    the installed version: so the administrator has to install it on the standby first.
+    """
+    resource = view.service.server
+    product = in_cluster(view.situation.cib).get(resource)
+    if product is None or product.package not in active.offer.installed:
+        return "", ""
+    present = active.offer.installed[product.package]
+    new = Version(standby.offer.final(product.package) or present.version)
+    if not new.newer_release(Version(present.version)):
+        return "", ""
+    title = f"{product.name} {new.software}"
+    approval = re.search(r"(?m)^version (\S+)", standby.node.ask(
+        f"cat {shlex.quote(release.path_of(resource))}"))
+    if product.package in standby.offer.pending or not approval \
+            or Version(approval[1]).release != new.release:
+        raise errors.Failed(
+            f"{title} is a new release, which may convert the mail with no way back",
+            remedy=f"make a backup; on {standby.name} call 'apt install {product.package}', adapt "
+                   f"the configuration, and call 'mailha accept-version {resource}'; then call "
+                   "'mailha update' again")
+    return present.source, title
+
+
+def _require_same_versions(active: Member, standby: Member, shared: Sequence[str]) -> None:
+    for name in shared:
+        ours, theirs = active.offer.final(name), standby.offer.final(name)
+        if ours != theirs and (name in active.offer.pending or name in standby.offer.pending):
+            raise errors.Failed(
+                f"{name} would be {ours} on {active.name} and {theirs} on {standby.name}",
+                remedy=f"compare 'apt-cache policy {name}' and 'apt-mark showhold' on both nodes")
+
+
+def _refuse_other_agents(view: View) -> None:
+    for resource in every(view.situation.cib):
+        if not _is_unaffected(resource.agent) and not resource.is_stopped:
+            raise errors.Failed(
+                f"Pacemaker would treat a restart of '{resource.identifier}' ({resource.agent}) "
+                "by its package as a failure", remedy=BY_HAND)
+
+
+def require_healthy(machine: Machine, planned: UpdatePlan, ignored: Collection[str]) -> None:
+    """Raise errors.Failed unless the standby could take over, as far as the update leaves it so."""
+    if needs_reboot(planned.standby.offer) or planned.needs_move:
+        updating.require_spare_vote(planned.active.node)
+    if not updating.is_taken_out(planned.view.situation.cib, planned.standby.name):
+        is_begun = planned.is_resumed or planned.differing
+        roles.require_ready(machine, planned.view, planned.standby.name,
+                            [*ignored, *(DIFFERENCES if is_begun else ())])
+
+
+def arguments(ignored: Collection[str]) -> list[str]:
+    """Return the arguments of `mailha` for the unit."""
+    return ["update", *(f"--ignore={name}" for name in ignored)]
+
+
+def steps(machine: Machine, planned: UpdatePlan, ignored: Collection[str],
+          asks_for_reboot: Callable[[Member], bool]) -> Iterator[Step]:
+    """Yield the steps. Each must be applied before the next one is taken.
+
+    asks_for_reboot: whether the script of a package has asked for a reboot by now.
+    """
+    view, active, standby = planned.view, planned.active, planned.standby
+    service = view.service
+
+    def install(member: Member, versions: Mapping[str, str], *, in_place: bool) -> Iterator[Step]:
+        if versions:
+            yield Install(member.node, versions, in_place=in_place,
+                          needs_reboot=needs_reboot(member.offer, versions))
+        if versions and in_place:
+            yield RequireMail(machine)
+
+    def out_of_service(member: Member, versions: Mapping[str, str]) -> Iterator[Step]:
+        yield TakeOut(machine, service, member.name)
+        yield from install(member, versions, in_place=False)
+        if needs_reboot(member.offer) or asks_for_reboot(member):
+            other = active if member is standby else standby
+            yield HandOver(machine, other.node, ignored) if member.name == view.situation.here \
+                else Reboot(machine, service, member.node, member.name)
+        yield SetService(machine, member.name, in_service=True)
+        yield WaitForStandby(machine, member.name, ignored)
+
+    has_sync = bool(planned.sync) and CONFIG_SYNC not in ignored
+    push = [FinishSync(machine, active.name, view.situation.here)] * has_sync
+    pauses = bool(planned.sync and (standby.offer.pending or planned.in_place))
+    if under_way(view.situation.cib, service):
+        yield MoveMail(machine, service, active.name)       # it only removes the constraint
+    if not planned.is_resumed and not planned.differing:
+        yield from push
+    yield from (Download(member.node, member.offer.pending) for member in (standby, active)
+                if member.offer.pending)
+    if pauses:
+        yield PauseSync(active.node, planned.sync, paused=True)
+    if standby.offer.pending or standby.offer.asks_for_reboot \
+            or updating.is_taken_out(view.situation.cib, standby.name):
+        yield from out_of_service(standby, standby.offer.pending)
+    for serves in (False, True):
+        yield from install(active, {
+            name: version for name, version in planned.in_place.items()
+            if bool(_serves_mail(active.offer.source(name))) == serves}, in_place=True)
+    yield from (PauseSync(member.node, planned.sync, paused=False) for member in (active, standby)
+                if member.is_paused or pauses and member is active)
+    rest = planned.rest
+    if not planned.needs_move and not asks_for_reboot(active):
+        yield from install(active, rest, in_place=True)
+        rest = {}
+    if planned.needs_move or asks_for_reboot(active):
+        yield WaitForStandby(machine, standby.name, ignored)
+        yield from push * (not planned.new_release)
+        yield MoveMail(machine, service, standby.name)
+        yield RequireMail(machine)
+        yield from out_of_service(active, rest)
+    if planned.sync:
+        yield WaitForSync(machine, planned.sync)
+
+
+class WaitForStandby(ClusterStep):
+    """Wait until the standby could take over."""
+
+    def __init__(self, machine: Machine, name: str, ignored: Collection[str]) -> None:
+        super().__init__(machine)
+        self.title = f"wait until {name} can take over"
+        self._name = name
+        self._ignored = [*ignored, *DIFFERENCES]
+
+    def done(self) -> bool:
+        """Return False: apply() looks."""
+        return False
+
+    def apply(self) -> None:
+        """Wait. Raises errors.Failed with the finding that remains."""
+        machine = self._machine
+        deadline = machine.clock.monotonic() + READY
+        while True:
+            cluster.settle(self.node)
+            try:
+                self._require_ready()
+                return
+            except errors.Failed as error:
+                if machine.clock.monotonic() > deadline:
+                    raise errors.Failed(f"{self._name} cannot take over: " + error.reason
+                                        .removeprefix("nothing was changed: "),
+                                        remedy=error.remedy) from None
+            machine.clock.sleep(10)
+
+    def _require_ready(self) -> None:
+        view = roles.look(self._machine)
+        roles.require_ready(self._machine, view, self._name, self._ignored)
+        # The constraint may outlast the resync until the next monitor of the guard.
+        for resource in every(view.situation.cib):
+            name = resource.value("drbd_resource")
+            if resource.agent == mirrors.AGENT and mirrors.newest(view.situation.cib, name):
+                raise errors.Failed(f"the constraint {mirrors.constraint(name)} bars its copy",
+                                    remedy=f"see 'drbdadm status {name}'")
+
+
+class HandOver(ClusterStep):
+    """Let the other node go on, because a node cannot watch its own reboot."""
+
+    def __init__(self, machine: Machine, other: SiteNode, ignored: Collection[str]) -> None:
+        super().__init__(machine)
+        self.title = f"reboot; the update goes on on {other.name}"
+        self._other = other
+        self._ignored = ignored
+
+    def done(self) -> bool:
+        """Return whether nothing asks for a reboot."""
+        return not self.node.exists(upgrades.REBOOT_FLAG)
+
+    def apply(self) -> None:
+        """Start the unit there. Raises unit.HandedOver, or errors.Failed."""
+        unit.unlock(self._machine)
+        self._other.run(shlex.join(["mailha", *arguments(self._ignored), SUCCEED]))
+        raise unit.HandedOver(f"{self.node.name} reboots now, which ends this connection. Call "
+                              f"'mailha update' on {self._other.name} to follow the rest.")
+
+
+def wait_for_predecessor(other: SiteNode) -> None:
+    """Wait until the unit that has handed the update over has removed its key, and has ended."""
+    in_time(QUESTION, lambda: not other.test(f"systemctl --quiet is-active {unit.UNIT}"))
+
+
+def explain(machine: Machine, error: errors.MailhaError) -> str:
+    """Return a failure with what runs where, and what to type."""
+    try:
+        view = roles.look(machine)
+    except errors.Failed:
+        return f"{error}. The update has stopped; 'mailha status' says what runs."
+    status = view.situation.status
+    state = [f"{view.service.title} runs on {view.active or 'no node'}", *(
+        f"{name} is out of service, so no failover is possible" if name in status.standby
+        else f"{name} is {'in service' if name in status.online else 'not online'}"
+        for name in status.nodes if name != view.active)]
+    return f"{error}. The update has stopped: {', and '.join(state)}. Remove the cause, and call " \
+        "'mailha update' again."

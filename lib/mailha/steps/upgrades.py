@@ -1,0 +1,250 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What apt offers to a node, and how it is installed there.
+
+All of it is plain shell. mailha itself may be among the packages, so the nodes may have different
+releases, and SiteNode.call() needs the same one.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from dataclasses import dataclass, field
+from typing import Mapping, NamedTuple
+
+from mailha import errors
+from mailha.postfix.agent import STANDBY
+from mailha.services.updating import ANNOUNCEMENT
+from mailha.site.node import BEFORE, SiteNode
+from mailha.steps import apt
+from mailha.steps.step import Step
+
+UNIT = "mailha-update.service"
+"""dpkg runs in a unit of its own, so the end of the task does not interrupt it."""
+
+DIRECTORY = os.path.dirname(ANNOUNCEMENT)
+LOG = "/var/lib/mailha/update.log"
+REBOOT_FLAG = "/run/reboot-required"
+
+UNCHECKED, READY = 1800, 60
+"""Promise: the monitors pause for these seconds at most while apt works on the active node, and
+for these after its end, until the services are ready."""
+
+QUESTION = 600.0
+
+# Ubuntu would offer a phased update to only one of two nodes.
+_APT = shlex.join(["apt-get", *apt.OPTIONS, "--fix-broken",
+                   "-o", "APT::Get::Never-Include-Phased-Updates=true"])
+_FORMAT = "${db:Status-Status} ${binary:Package} ${source:Package} ${Version}\\n"
+
+_ONLY_RESTARTS = """\
+[ "$1" != --quiet ] || shift
+case $1 in corosync*|pacemaker*|drbd*|sbd*|dlm*) exit 101; esac
+case $2 in *restart|*reload) ! systemctl --quiet is-active "$1" || exit 0; esac
+case "$1 $2 $(systemctl is-enabled "$1" 2>&1)" in *".target restart static") exit 0; esac"""
+"""For policy-rc.d on the standby: a service that runs there may be restarted. sshd's package asks
+for a static target along with it, which deb-systemd-invoke then skips."""
+
+_ON_STANDBY = f"""\
+finish() {{
+    cp -a {DIRECTORY}/dbconfig/. /etc/dbconfig-common/ 2>/dev/null
+    rm -rf {DIRECTORY}/dbconfig {apt.POLICY} {apt.INSTALLING}
+    [ ! -L {apt.POLICY}{BEFORE} ] && [ ! -e {apt.POLICY}{BEFORE} ] ||
+        mv {apt.POLICY}{BEFORE} {apt.POLICY}
+    systemctl try-restart {STANDBY}
+}}
+grep -qs {apt.INSTALLING} {apt.POLICY} || mv {apt.POLICY} {apt.POLICY}{BEFORE} 2>/dev/null
+install -m 755 {DIRECTORY}/policy {apt.POLICY} && touch {apt.INSTALLING} || exit
+if [ -d /etc/dbconfig-common ]; then
+    [ -d {DIRECTORY}/dbconfig ] || cp -a /etc/dbconfig-common {DIRECTORY}/dbconfig || exit
+    find /etc/dbconfig-common -name '*.conf' -exec \\
+        sed -i "s/^dbc_upgrade=.*/dbc_upgrade='false'/" {{}} + || exit
+fi"""
+"""The scripts of dbconfig-common would find no database, or the live one on another host."""
+
+_IN_PLACE = f"""\
+finish() {{
+    for unit in $running; do
+        systemctl --quiet is-active "$unit" || systemctl start "$unit"
+    done
+    touch -d '{READY} seconds' {ANNOUNCEMENT}
+}}
+running=$(systemctl list-units --plain --no-legend --state=active --type=service,socket,timer,path |
+    cut -d ' ' -f 1 | grep -Ev '^(user|session|systemd|mailha|corosync|pacemaker|ssh@|run-)')
+touch -d '{UNCHECKED} seconds' {ANNOUNCEMENT} || exit"""
+"""A package may stop its service, and not start it again because the unit is disabled."""
+
+
+class InstalledVersion(NamedTuple):
+    """A package on a node. is_complete: False if its installation has failed or was cut short."""
+
+    source: str
+    version: str
+    is_complete: bool = True
+
+
+@dataclass
+class Offer:
+    """The packages of one node, and what `apt upgrade` would do there.
+
+    pending: the version of each package to upgrade, to add or to finish. kept_back: upgrades that
+    apt leaves out. system: the newest version of base-files, which names the distribution.
+    """
+
+    installed: dict[str, InstalledVersion]
+    pending: dict[str, str]
+    kept_back: list[str] = field(default_factory=list)
+    system: str = ""
+    asks_for_reboot: bool = False
+
+    def source(self, name: str) -> str:
+        """Return the source of a package; of a new one its name."""
+        return self.installed[name].source if name in self.installed else name
+
+    def final(self, name: str) -> str:
+        """Return the version of a package after the update, "" if the node will not have it."""
+        return self.pending.get(name) or (self.installed[name].version
+                                          if name in self.installed else "")
+
+
+def refresh(node: SiteNode) -> None:
+    """Fetch the package lists. Raises errors.Failed, also if only one repository fails."""
+    _apt(node, "read its repositories", "apt-get -o APT::Update::Error-Mode=any update")
+
+
+def is_installing(node: SiteNode) -> bool:
+    """Return whether the installation of an interrupted call is still under way."""
+    return node.test(f"systemctl --quiet is-active {UNIT}")
+
+
+def installed(node: SiteNode) -> dict[str, InstalledVersion]:
+    """Return the packages of a node by the names that apt uses."""
+    architecture, *lines = node.run("dpkg --print-architecture; dpkg-query --show --showformat "
+                                    f"'{_FORMAT}'").splitlines()
+    rows = [line.split(" ") for line in lines]
+    return {name.removesuffix(f":{architecture}"): InstalledVersion(source, version,
+                                                                    state == "installed")
+            for state, name, source, version in rows
+            if state not in ("not-installed", "config-files")}
+
+
+def offer(node: SiteNode) -> Offer:
+    """Return what apt offers to a node. Changes nothing. Raises errors.Failed."""
+    packages = installed(node)
+    output = _apt(node, "plan the update", f"{_APT} --simulate --no-remove --with-new-pkgs upgrade")
+    unfinished = {name: package.version for name, package in packages.items()
+                  if not package.is_complete}
+    kept_back = re.search(r"(?m)kept back:\n((?: .*\n)+)", output)
+    system = re.search(r"Candidate: (\d\S*)", node.run("apt-cache policy base-files",
+                                                       timeout=QUESTION))
+    return Offer(packages, {**unfinished, **_changes(output)},
+                 kept_back[1].split() if kept_back else [], system[1] if system else "",
+                 node.exists(REBOOT_FLAG))
+
+
+def with_dependencies(node: SiteNode, versions: Mapping[str, str]) -> dict[str, str]:
+    """Return some upgrades with all others that they need. Raises errors.Failed."""
+    if not versions:
+        return {}
+    return {**versions, **_changes(_apt(node, "plan the update",
+                                        f"{_command(versions)} --simulate"))}
+
+
+def _changes(simulation: str) -> dict[str, str]:
+    return dict(re.findall(r"(?m)^Inst (\S+) (?:\[\S+\] )?\((\S+)", simulation))
+
+
+def _command(versions: Mapping[str, str]) -> str:
+    """Return the call of apt. It adds new packages only as dependencies, marked as automatic."""
+    return f"{_APT} --no-remove --only-upgrade install " + shlex.join(
+        f"{name}={version}" for name, version in sorted(versions.items()))
+
+
+def _apt(node: SiteNode, action: str, command: str, timeout: float = QUESTION) -> str:
+    output, _, code = node.run(f"{command} 2>&1 && echo 0 || echo 1",
+                               timeout=timeout).rpartition("\n")
+    if code != "0":
+        raise errors.Failed(f"apt on {node.name} cannot {action}: {apt.cause(output)}")
+    return f"{output}\n"
+
+
+def _counted(versions: Mapping[str, str]) -> str:
+    return f"{len(versions)} package{'s' * (len(versions) != 1)}"
+
+
+class Download(Step):
+    """Fetch the packages first, so that both nodes can get the same versions."""
+
+    def __init__(self, node: SiteNode, versions: Mapping[str, str]) -> None:
+        super().__init__(node)
+        self.title = f"download {_counted(versions)}"
+        self._versions = versions
+
+    def done(self) -> bool:
+        """Return False: apt knows what it has."""
+        return False
+
+    def apply(self) -> None:
+        """Download. The lock of dpkg would refuse that after an interrupted installation."""
+        _apt(self.node, "download the packages", f"{_command(self._versions)} --download-only "
+             "-o Debug::NoLocking=true", apt.TIMEOUT)
+
+
+class Install(Step):
+    """Install packages in certain versions, and finish an installation that was cut short.
+
+    in_place: on the active node, where the scripts of the packages restart the site's services.
+    needs_reboot: whether to ask for a reboot, as a package would.
+    """
+
+    def __init__(self, node: SiteNode, versions: Mapping[str, str], *, in_place: bool,
+                 needs_reboot: bool) -> None:
+        super().__init__(node)
+        self.title = f"install {_counted(versions)}" + (
+            " while the mail runs here" if in_place else "; no service of the site starts")
+        self._versions = versions
+        self._in_place = in_place
+        self._needs_reboot = needs_reboot
+
+    def done(self) -> bool:
+        """Return whether each package is complete in its version. apt decides about new ones."""
+        return not self._missing()
+
+    def _missing(self) -> list[str]:
+        packages = installed(self.node)
+        return [name for name, version in self._versions.items() if name in packages
+                and not (packages[name].is_complete and packages[name].version == version)]
+
+    def script(self) -> str:
+        """Return what the unit runs."""
+        return "\n".join([
+            f"exec >{LOG} 2>&1 </dev/null",
+            f"export {shlex.join(f'{name}={value}' for name, value in apt.UNATTENDED.items())}",
+            _IN_PLACE if self._in_place else _ON_STANDBY,
+            # apt marks a package as manual if it is named with a version.
+            "automatic=$(apt-mark showauto)",
+            "trap 'code=$?; finish; apt-mark auto $automatic >/dev/null; sync; exit $code' EXIT",
+            "trap 'exit 1' TERM",
+            *[f"touch {REBOOT_FLAG}"] * self._needs_reboot,
+            "dpkg --force-confold --configure --pending >/dev/null 2>&1",
+            f"{_command(self._versions)} || exit",
+            # The sender of config-sync would go on with the old release.
+            *["systemctl try-restart 'mailha-sync@*.service'"] * ("mailha" in self._versions),
+            "exit 0\n"])
+
+    def apply(self) -> None:
+        """Run apt in its unit. Raises errors.Failed with the complaint of the package."""
+        node = self.node
+        node.write(f"{DIRECTORY}/policy", apt.policy([_ONLY_RESTARTS]))
+        node.write(f"{DIRECTORY}/install", self.script())
+        has_passed = node.test(
+            f"mkdir -p {os.path.dirname(LOG)}; systemd-run --quiet --wait --collect --unit={UNIT} "
+            f"--description='mailha update' sh {DIRECTORY}/install", timeout=apt.TIMEOUT)
+        missing = self._missing()
+        if missing or not has_passed:
+            cause = apt.cause(node.ask(f"cat {LOG}"))
+            raise errors.Failed(
+                f"apt has failed on {node.name}"
+                f"{f' at {errors.listed(missing)}' if missing else ''}: {cause}",
+                remedy=f"{LOG} there has its output")

@@ -1,0 +1,320 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""`mailha update` on a pair that setup has made, with newer builds of its installed packages.
+
+Messages arrive during each test, and none that was acknowledged may be missing at its end.
+"""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+import dovecot_site
+from alert_relay import AlertRelay
+from bare_machines import ADDRESS, booted, let_in, machines, set_up_unattended
+from failover import mailboxes
+from failover.mail import Postman, Smtp
+from mailserver.recipe import DOVECOT
+from mirrored import PATIENCE, Traffic, active, ask, other, task
+from waiting import wait_for
+from whole_sites import sh, succeeds, wait_for_pair, words
+
+pytestmark = pytest.mark.matrix
+
+USER = "anna@town.example"
+REPOSITORY = "/root/repository"
+
+BUILD = r"""
+# Pack an installed package again with a higher version, and offer it in the repository.
+import hashlib, os, re, shutil, subprocess, sys
+repository, name, version, script = sys.argv[1:]
+def run(*argv):
+    return subprocess.run(argv, check=True, text=True, stdout=subprocess.PIPE).stdout
+tree = "/root/tree"
+shutil.rmtree(tree, ignore_errors=True)
+os.makedirs(f"{tree}/DEBIAN")
+for path in run("dpkg-query", "-L", name).splitlines():
+    if path.startswith("/") and os.path.lexists(path):
+        if os.path.isdir(path) and (path.count("/") == 1 or not os.path.islink(path)):
+            os.makedirs(tree + path, exist_ok=True)
+        else:
+            shutil.copy2(path, tree + path, follow_symlinks=False)
+for path in run("dpkg-query", "--control-path", name).split():
+    shutil.copy(path, f"{tree}/DEBIAN/{path.rpartition('.')[2]}")
+status = run("dpkg-query", "-s", name)
+with open(f"{tree}/DEBIAN/conffiles", "w") as file:
+    file.writelines(f"{path}\n" for path in re.findall(r"(?m)^ (/\S+) \w{32}$", status)
+                    if os.path.exists(tree + path))
+control = re.sub(r"(?m)^(Status|Conffiles|Config-Version):.*\n( .*\n)*", "", status)
+control = re.sub(r"(?m)^(Source: \S+) .*", r"\1", control)
+control = re.sub(r" \(= [^)]*\)", "", control).strip() + "\n"
+old = re.search(r"(?m)^Version: (.*)", control)[1]
+control = control.replace(f"Version: {old}", f"Version: {version or old + '+1'}")
+open(f"{tree}/DEBIAN/control", "w").write(control)
+subprocess.run(["sh", "-ec", script], cwd=tree, check=True)
+file = f"{repository}/{name}.deb"
+run("dpkg-deb", "-Znone", "-b", tree, file)
+data = open(file, "rb").read()
+open(f"{repository}/{name}.entry", "w").write(
+    f"{control}Filename: ./{name}.deb\nSize: {len(data)}\n"
+    f"SHA256: {hashlib.sha256(data).hexdigest()}\n\n")
+"""
+
+SIBLINGS = {"dovecot-core": [name for name in DOVECOT.packages if name.startswith("dovecot-")]
+            + ["dovecot-sieve"]}
+"""The packages that depend on the exact version of another one."""
+
+INDEX = f"cat {REPOSITORY}/*.entry >{REPOSITORY}/Packages"
+
+
+def add_repository(lab):
+    for node in lab.plan.nodes:
+        sh(lab, node, f"mkdir -p {REPOSITORY}; touch {REPOSITORY}/Packages; "
+           f"echo 'deb [trusted=yes] file:{REPOSITORY} ./' >/etc/apt/sources.list")
+
+
+@pytest.fixture(scope="module")
+def lab(image):
+    with machines("u", dovecot_site.package_defaults, disks={"mail": 256},
+                  layers=(DOVECOT,)) as made:
+        made.execute("alice", ["sh", "-eux"], input=dovecot_site.VIRTUAL, timeout=120)
+        let_in(made)
+        assert set_up_unattended(made).returncode == 0
+        yield made
+
+
+@pytest.fixture(scope="module")
+def relay(lab):
+    add_repository(lab)
+    with AlertRelay(lab) as server:
+        for node in lab.plan.nodes:
+            sh(lab, node, "printf 'alert-to: admin@elsewhere.example\\nalert-relay: "
+               f"{server.address}\\n' >/etc/mailha/watch.conf")
+        assert task(lab, "alice", "alert", "test").returncode == 0
+        yield server
+
+
+@pytest.fixture(autouse=True)
+def traffic(lab, relay, monkeypatch):
+    def port(number):
+        return lambda timeout: lab.connect(ADDRESS, number, timeout)
+
+    wait_for_pair(lab)
+    wait_for("a healthy pair", lambda: succeeds(lab, "alice", "mailha status --probe"))
+    relay.messages.clear()
+    postman = Postman(port(25), [USER], 1, protocol=Smtp)
+    sent = Traffic(monkeypatch, postman,
+                   lambda: mailboxes.by_imap(port(143), [(USER, dovecot_site.PASSWORD)]))
+    yield sent
+    sent.require_all()
+    times = [receipt.when for receipt in postman.receipts]
+    print("seconds without mail:", [round(later - earlier) for earlier, later
+                                    in zip(times, times[1:]) if later - earlier > 3])
+
+
+def publish(lab, name, *, version="", script="", nodes=("alice", "bob")):
+    """Offer a newer build of a package. script: changes its tree."""
+    for node in nodes:
+        for package in [name, *SIBLINGS.get(name, ())]:
+            lab.execute(node, ["python3", "-c", BUILD, REPOSITORY, package, version,
+                               script if package == name else ""], timeout=300)
+        sh(lab, node, INDEX)
+
+
+def withdraw(lab):
+    for node in lab.plan.nodes:
+        sh(lab, node, f"rm {REPOSITORY}/*; touch {REPOSITORY}/Packages")
+
+
+def postinst(line):
+    """Return the script that gives a package this postinst."""
+    return f"printf '#!/bin/sh\\n%s\\n' '{line}' >DEBIAN/postinst; chmod 755 DEBIAN/postinst"
+
+
+def packages(lab, node):
+    return sh(lab, node, "dpkg-query -W -f '${db:Status-Status} ${Package} ${Version}\\n'")
+
+
+def boots(lab):
+    return {node: sh(lab, node, "systemctl show -p UserspaceTimestampMonotonic")
+            for node in lab.plan.nodes}
+
+
+def starts(lab):
+    """Return how often Pacemaker has started Dovecot on both nodes."""
+    return sum(int(sh(lab, node, "journalctl -q --merge -u pacemaker | grep -c 'Result of start "
+                      "operation for dovecot_imapd' || :")) for node in lab.plan.nodes)
+
+
+def finish(lab):
+    """Follow the update on whichever node it runs; return when no node has a task."""
+    def is_over():
+        said = [ask(lab, node, "systemctl is-active mailha-task; attrd_updater -n mailha-task -QA "
+                    "| grep -o update; crm_mon -1 | grep -o standby") for node in lab.plan.nodes]
+        return said == ["inactive\n"] * 2
+
+    wait_for("the end of the update", is_over, timeout=PATIENCE)
+    for node in lab.plan.nodes:
+        print(ask(lab, node, "cat /run/mailha/task/log /run/mailha/task/record.json"))
+
+
+def require_finished(lab, relay=None):
+    assert packages(lab, "alice") == packages(lab, "bob")
+    assert "nothing to update" in task(lab, "alice", "update").stdout
+    assert "in doubt" not in task(lab, "bob", "status", "--probe").stdout
+    assert succeeds(lab, "bob", "mailha status")
+    for node in lab.plan.nodes:
+        assert not succeeds(lab, node, "ls /usr/sbin/policy-rc.d || ls /run/reboot-required || "
+                            "crm_mon -1rf | grep -E 'standby|fail-count'")
+    assert not relay or [message["Subject"] for message in relay.messages] == []
+
+
+def test_with_nothing_to_update_nothing_changes(lab):
+    done = task(lab, "bob", "update", "--yes")
+    assert done.returncode == 0 and "nothing to update" in done.stdout
+
+
+@pytest.mark.parametrize("name, version, nodes, refusal", [
+    ("base-files", "99.1", ("bob",), "a new distribution"),
+    ("dovecot-core", "1:9.1.0-1", ("alice", "bob"), "mailha accept-version dovecot_imapd"),
+    ("mariadb-server", "1:99.1.0-1", ("alice", "bob"), "a major version"),
+    ("rsync", "", ("alice",), "apt-cache policy rsync")])
+def test_it_refuses_before_any_change(lab, name, version, nodes, refusal):
+    before = [packages(lab, node) for node in lab.plan.nodes]
+    publish(lab, name, version=version, nodes=nodes)
+    done = task(lab, "alice", "update", "--yes")
+    withdraw(lab)
+    assert done.returncode == 1 and refusal in words(done)
+    assert [packages(lab, node) for node in lab.plan.nodes] == before
+
+
+def test_the_sites_packages_and_mailha_need_no_switchover(lab, relay):
+    node, before, started = active(lab), boots(lab), starts(lab)
+    standby = other(lab, node)
+    automatic = sh(lab, node, "apt-mark showauto")
+    sh(lab, node, "mkdir -p /etc/dbconfig-common; "
+       "echo \"dbc_upgrade='true'\" >/etc/dbconfig-common/webmail.conf")
+    sshd = sh(lab, standby, "systemctl show -p MainPID ssh")
+    # The last three restart what the update itself works with.
+    for name in ("postfix", "zlib1g", "mailha", "openssh-server", "systemd"):
+        publish(lab, name)
+    # Dovecot is down for longer than two of its monitors take.
+    publish(lab, "dovecot-core", script="sed -i '2i cp /etc/dbconfig-common/webmail.conf /root; "
+            "[ $1 != configure ] || ! mailha here || { systemctl stop dovecot; sleep 25; }' "
+            "DEBIAN/postinst")
+    sh(lab, standby, "systemctl mask --runtime dovecot")
+    refused = task(lab, node, "update", "--yes")
+    sh(lab, standby, "systemctl unmask --runtime dovecot")
+    assert refused.returncode == 1 and "systemctl unmask" in refused.stderr
+    old = packages(lab, standby)
+    plan = words(task(lab, standby, "update", "--dry-run"))
+    assert re.search("restart: dovecot-core .* postfix .* last: mailha openssh-server .*"
+                     "Switchover: none", plan)
+    assert packages(lab, standby) == old
+    assert task(lab, node, "update", "--yes").returncode == 0
+    assert packages(lab, standby) != old and sh(lab, node, "apt-mark showauto") == automatic
+    assert sh(lab, standby, "systemctl show -p MainPID ssh") != sshd
+    assert (active(lab), boots(lab), starts(lab)) == (node, before, started)
+    assert [sh(lab, name, "cat /root/webmail.conf /etc/dbconfig-common/webmail.conf").split()
+            for name in (standby, node)] == [["dbc_upgrade='false'", "dbc_upgrade='true'"],
+                                             ["dbc_upgrade='true'"] * 2]
+    require_finished(lab, relay)
+
+
+@pytest.mark.parametrize("on_the_standby", [False, True])
+def test_both_nodes_reboot_with_one_switchover(lab, relay, on_the_standby):
+    node, before, started = active(lab), boots(lab), starts(lab)
+    if on_the_standby:
+        publish(lab, "pacemaker")
+        publish(lab, "corosync")
+        publish(lab, "postfix")
+    else:
+        publish(lab, "procps", script="echo '# newer' >>etc/sysctl.conf; "
+                + postinst("touch /run/reboot-required"))
+    done = task(lab, other(lab, node) if on_the_standby else node, "update", "--yes")
+    assert done.returncode == 3 and "to follow the rest" in words(done)
+    assert ("Switchover: one" in done.stdout) == on_the_standby
+    if not on_the_standby:
+        followed = task(lab, other(lab, node), "update")
+        assert followed.returncode == 0 and f"{node}: reboot" in followed.stdout
+        assert sh(lab, node, "tail -n 1 /etc/sysctl.conf") == "# newer"
+    finish(lab)
+    assert active(lab) == other(lab, node) and starts(lab) == started + 1
+    assert all(boots(lab)[name] != before[name] for name in before)
+    require_finished(lab, relay)
+
+
+def test_a_failing_script_on_the_standby_leaves_the_active_node_untouched(lab):
+    node = active(lab)
+    standby, before = other(lab, node), packages(lab, node)
+    publish(lab, "rsync", script=postinst("[ ! -e /root/broken ] || { echo no room; exit 1; }"))
+    sh(lab, standby, "touch /root/broken")
+    done = task(lab, node, "update", "--yes")
+    assert done.returncode == 1 and packages(lab, node) == before
+    assert re.search(f"apt has failed on {standby} at rsync: .*no room.* Dovecot runs on {node}, "
+                     f"and {standby} is out of service.* 'mailha update' again", words(done))
+    sh(lab, standby, "rm /root/broken")
+    assert task(lab, standby, "update", "--yes").returncode == 0 and active(lab) == node
+    require_finished(lab)
+
+
+def test_a_second_call_waits_for_the_apt_of_a_task_that_was_killed(lab):
+    node = active(lab)
+    standby = other(lab, node)
+    publish(lab, "rsync", script=postinst("[ ! -p /root/pipe ] || cat /root/pipe"))
+    sh(lab, standby, "mkfifo /root/pipe")
+    sh(lab, node, "mailha update --yes >/dev/null 2>&1 &")
+    wait_for("dpkg", lambda: succeeds(lab, standby, "pgrep -fx 'cat /root/pipe'"))
+    sh(lab, node, "systemctl stop mailha-task; "
+       "{ set +e; mailha update --yes; echo code $?; } >/root/said 2>&1 &")
+    wait_for("the second call", lambda: succeeds(lab, node, "grep 'still at work' /root/said"))
+    sh(lab, standby, "echo >/root/pipe; rm /root/pipe")
+    assert wait_for("its end", lambda: ask(lab, node, "grep ^code /root/said")) == "code 0\n"
+    require_finished(lab)
+
+
+def test_a_second_call_goes_on_after_a_power_cut_in_dpkg(lab):
+    node = active(lab)
+    standby = other(lab, node)
+    publish(lab, "rsync", script=postinst("! mv /root/hang /root/hangs || { sync; sleep 999; }"))
+    sh(lab, standby, "touch /root/hang; mailha update --yes >/dev/null 2>&1 &")
+    wait_for("dpkg", lambda: succeeds(lab, standby, "ls /root/hangs"))
+    assert f"is under way on {standby}" in task(lab, node, "switchover", "--yes").stderr
+    lab.reset(standby)
+    wait_for("the boot", lambda: booted(lab, standby))
+    wait_for_pair(lab)
+    assert task(lab, node, "update", "--yes").returncode == 0 and active(lab) == node
+    require_finished(lab)
+
+
+def test_a_failing_script_on_the_active_node_leaves_the_mail_running(lab, traffic):
+    node = active(lab)
+    publish(lab, "postfix", script="sed -i '2i [ ! -e /root/broken ] || exit 1' DEBIAN/postinst")
+    sh(lab, node, "touch /root/broken")
+    done = task(lab, other(lab, node), "update", "--yes")
+    assert done.returncode == 1 and f"apt has failed on {node} at postfix" in words(done)
+    traffic.flows("after the failure")
+    sh(lab, node, "rm /root/broken")
+    assert task(lab, node, "update", "--yes").returncode == 0 and active(lab) == node
+    require_finished(lab)
+
+
+def test_an_approved_release_comes_with_a_switchover(lab):
+    node = active(lab)
+    standby = other(lab, node)
+    # The agent asks the program for its version.
+    lab.copy_in(node, "/usr/local/sbin/dovecot", b"""#!/bin/sh
+[ "$1" = --version ] || exec /usr/sbin/dovecot "$@"
+dpkg-query -W -f '${source:Upstream-Version}' dovecot-core
+""", 0o755)
+    sh(lab, node, "mailha sync push")
+    publish(lab, "dovecot-core", version="1:9.1.0-1")
+    sh(lab, standby, "apt-get update; DEBIAN_FRONTEND=noninteractive apt-get -y "
+       "-o Dpkg::Options::=--force-confold upgrade")
+    assert "mailha accept-version dovecot_imapd" in words(task(lab, node, "update", "--yes"))
+    sh(lab, standby, "mailha accept-version dovecot_imapd")
+    done = task(lab, node, "update", "--yes")
+    assert done.returncode == 0 and "degraded" not in done.stdout and active(lab) == standby
+    assert "9.1.0" in sh(lab, standby, "cat /var/lib/mailha-disk/.mailha-last-run")
+    require_finished(lab)

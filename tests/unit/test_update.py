@@ -1,0 +1,231 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What `mailha update` refuses, and in which order it works, on a node in memory."""
+
+from __future__ import annotations
+
+import contextlib
+
+import pytest
+from cli_machine import call
+from configurations import configuration
+from test_check import DEVICES, GUARD, IP, disk, group, primitive
+from test_cli_check import CRM_MON, answer_for_bob, node, played  # noqa: F401
+from test_cli_tasks import MIRROR, newest
+
+from mailha import errors
+from mailha.check import services
+from mailha.check.finding import WARNING, Finding
+from mailha.cluster import pacemaker
+from mailha.cluster.cib import QUERY
+from mailha.node.commands import Finished
+from mailha.operations import unit, update
+from mailha.site import access
+from mailha.site.node import SiteNode
+from mailha.status.topics import GRACE, Topics
+from mailha.steps import upgrades
+from mailha.steps.upgrades import InstalledVersion, Offer
+
+MAIL = group(GUARD, disk("lib"), primitive("imapd", "ocf:mailha:cyrus"), IP)
+
+INSTALLED = {name: InstalledVersion(source, version) for name, source, version in map(str.split, (
+    "base-files base-files 12.4+deb12u5", "cyrus-common cyrus-imapd 3.6.1-4", "libc6 glibc 2.36-9",
+    "postfix postfix 3.7.9-1", "pacemaker pacemaker 2.1.5-1", "openssh-server openssh 1:9.2p1-2",
+    "slapd openldap 2.5.13+dfsg-5", "postgresql-15 postgresql-15 15.5-0", "libqb100 libqb 2.0.6-2",
+    "linux-libc-dev linux 6.1.1-1"))}
+
+
+class Pair:
+    """alice with the mail, and bob. answers: what a script prints that has these words."""
+
+    def __init__(self, machine):
+        self.machine = machine
+        self.offers = {name: Offer(dict(INSTALLED), {}) for name in ("alice", "bob")}
+        self.answers = {"command -v apt-get": "", "mailha update --help": "", "Error-Mode": "0",
+                        "corosync-quorumtool": "Total votes:      2\nQuorum:           1  ",
+                        "--only-upgrade": "0"}
+
+    def run(self, ran):
+        printed = [text for words, text in self.answers.items() if words in ran.argv[-1]]
+        return Finished(0, printed[0].encode()) if printed else Finished(1)
+
+    def offer(self, versions):
+        for offer in self.offers.values():
+            offer.pending.update(versions)
+
+    def plan(self):
+        said = call(self.machine, "update", "--dry-run")
+        assert said.code == 0, said.err
+        return [line.split(": ", 1)[1].split(";")[0].split(",")[0]
+                for line in said.out.splitlines() if line.startswith("[open]")], \
+            " ".join(said.out.split())
+
+    def refusal(self):
+        said = call(self.machine, "update", "--yes")
+        assert said.code == 1
+        assert not [ran for ran in self.machine.children.ran if ran.argv[0] == "systemd-run"]
+        return said.err
+
+
+@pytest.fixture
+def pair(node, monkeypatch):  # noqa: F811
+    made = Pair(node)
+    bob = SiteNode(node, "bob")
+    monkeypatch.setattr(update, "local", lambda machine: SiteNode(machine, "alice"))
+    monkeypatch.setattr(access, "other_node", lambda *_: contextlib.nullcontext(bob))
+    monkeypatch.setattr(upgrades, "offer", lambda site_node: made.offers[site_node.name])
+    node.children.answer(QUERY, stdout=configuration(resources=DEVICES + MAIL))
+    monkeypatch.setattr(services, "_units", lambda situation: [])
+    answer_for_bob(node)
+    node.children.answer(["sh"], function=made.run)
+    return made
+
+
+STANDBY = ["stop all resources on bob", "install 2 packages"]
+BACK = ["let bob run resources again", "wait until bob can take over"]
+IN_PLACE = ["install 1 package while the mail runs here", "probe the mail"]
+
+
+def test_with_nothing_to_update_it_says_so(pair):
+    said = call(pair.machine, "update")
+    assert said.code == 0 and "nothing to update" in said.out and not said.err
+    pair.offers["bob"].installed["postfix"] = InstalledVersion("postfix", "3.7.6-1")
+    assert "different versions of postfix" in call(pair.machine, "update").err
+
+
+@pytest.mark.parametrize("name", ["openssh-server", "linux-libc-dev"])
+def test_without_a_reboot_the_mail_stays_where_it_is(pair, name):
+    pair.offer({"postfix": "3.7.11-1", name: "9:9"})
+    steps, text = pair.plan()
+    assert steps[2:] == [*STANDBY, *BACK, *IN_PLACE, *IN_PLACE]
+    assert f"restart: postfix alice gets last: {name} Reboot: none" in text
+
+
+@pytest.mark.parametrize("name", ["pacemaker", "libqb100", "linux-image-6.1.0-99-amd64"])
+def test_the_cluster_and_the_kernel_come_after_the_only_switchover(pair, name):
+    pair.offer({"postfix": "3.7.11-1", name: "9"})
+    steps, text = pair.plan()
+    assert steps[2:] == [
+        *STANDBY, "reboot", *BACK, *IN_PLACE, BACK[1], "move the mail to bob", "probe the mail",
+        "stop all resources on alice", "install 1 package", "reboot",
+        "let alice run resources again", "wait until alice can take over"]
+    assert f"after the switchover: {name} Reboot: bob and alice. Switchover: one" in text
+    assert "When alice reboots, this connection ends" in text
+
+
+def test_postfix_is_not_down_while_the_base_system_is_installed(pair):
+    pair.offer({"postfix": "3.7.11-1", "libc6": "2.36-10"})
+    assert pair.plan()[0][7:11] == [*IN_PLACE, *IN_PLACE]
+
+
+def test_a_reboot_that_is_left_over_is_done(pair):
+    pair.offers["bob"].asks_for_reboot = True
+    assert pair.plan()[0] == [STANDBY[0], "reboot", *BACK]
+
+
+@pytest.mark.parametrize("name, version, words", [
+    ("slapd", "2.6.10+dfsg-1", "slapd 2.6.10+dfsg-1, a major version"),
+    ("postgresql-17", "17.2-1", "PostgreSQL 17, a major version"),
+    ("cyrus-common", "3.10.1-1", "mailha accept-version imapd")])
+def test_a_version_that_converts_data_is_refused(pair, name, version, words):
+    pair.offer({name: version})
+    assert words in pair.refusal()
+
+
+@pytest.mark.parametrize("old, new, is_refused", [
+    ("12.4+deb12u5", "13.8+deb13u1", True), ("12.4+deb12u5", "12.4+deb12u6", False),
+    ("13ubuntu10", "13.6ubuntu2", True), ("13ubuntu10", "13ubuntu10.2", False)])
+def test_a_new_distribution_is_refused(pair, old, new, is_refused):
+    pair.offers["bob"].installed["base-files"] = InstalledVersion("base-files", old)
+    pair.offers["bob"].system = new
+    assert ("a new distribution" in call(pair.machine, "update").err) == is_refused
+
+
+def test_an_approved_release_first_opens_the_mail_through_its_agent(pair):
+    pair.offers["alice"].pending["cyrus-common"] = "3.10.1-1"
+    pair.offers["bob"].installed["cyrus-common"] = InstalledVersion("cyrus-imapd", "3.10.1-1")
+    answer_for_bob(pair.machine, versions={"Cyrus": "3.10.1"})
+    assert "mailha accept-version" in pair.refusal()
+    pair.answers["accepted/imapd"] = "format 1\nversion 3.10.1\nend"
+    steps, text = pair.plan()
+    assert IN_PLACE[0] not in steps and "reboot" not in steps
+    assert "after the switchover: cyrus-common" in text
+
+
+def test_different_versions_on_the_nodes_are_refused(pair):
+    pair.offers["bob"].pending["postfix"] = "3.7.11-1"
+    assert "postfix would be 3.7.9-1 on alice and 3.7.11-1 on bob" in pair.refusal()
+
+
+def test_a_site_package_never_pulls_the_cluster_onto_the_active_node(pair):
+    pair.offer({"postfix": "3.7.11-1", "pacemaker": "2.1.6-1"})
+    pair.answers["--only-upgrade"] = "Inst pacemaker [2.1.5-1] (2.1.6-1 Debian [amd64])\n0"
+    assert "need the new pacemaker" in pair.refusal()
+
+
+@pytest.mark.parametrize("script, answer, words", [
+    ("command -v apt-get", None, "'mailha maintenance on'"),
+    ("mailha update --help", None, "has no command 'update'"),
+    ("Error-Mode", "E: Failed to fetch x\n1", "cannot read its repositories: E: Failed to fetch"),
+    ("corosync-quorumtool", "Total votes: 2\nQuorum: 2", "would take the quorum")])
+def test_a_node_that_is_not_fit_is_refused(pair, script, answer, words):
+    pair.offer({"libc6": "2.36-10"})
+    del pair.answers[script]
+    pair.answers.update({script: answer} if answer else {})
+    assert words in pair.refusal()
+
+
+@pytest.mark.parametrize("agent, words", [
+    ("ocf:mailha:bluemind", "Updating BlueMind"), ("systemd:apache2", "'web' (systemd:apache2)")])
+def test_a_cluster_that_it_cannot_update_is_refused(pair, agent, words):
+    pair.offer({"postfix": "3.7.11-1"})
+    pair.machine.children.answer(QUERY, stdout=configuration(
+        resources=DEVICES + MAIL + primitive("web", agent)))
+    assert words in pair.refusal()
+
+
+@pytest.mark.parametrize("identifier", ["nodes-2-standby", "mailha-update-bob"])
+def test_only_its_own_maintenance_is_ended(pair, identifier):
+    pair.offer({"postfix": "3.7.11-1"})
+    pair.machine.children.answer(QUERY, stdout=configuration(resources=DEVICES + MAIL, nodes=(
+        '<node id="1" uname="alice"/><node id="2" uname="bob"><instance_attributes id="i">'
+        f'<nvpair id="{identifier}" name="standby" value="on"/></instance_attributes></node>')))
+    pair.machine.children.answer(pacemaker.MONITOR, stdout=CRM_MON.format(
+        '<resource id="imapd"><node name="alice"/></resource>').replace(
+            'name="bob"', 'name="bob" standby="true"').encode())
+    if identifier.startswith("mailha"):
+        assert BACK[0] in pair.plan()[0]
+    else:
+        assert "mailha maintenance off bob" in pair.refusal()
+
+
+def test_the_switchover_waits_until_drbd_no_longer_bars_the_standby(pair, monkeypatch):
+    monkeypatch.setattr(update.roles, "require_ready", lambda *_: None)
+    monkeypatch.setattr(update, "READY", 20)
+    pair.answers["crm_resource --wait"] = ""
+    pair.machine.children.answer(QUERY, stdout=configuration(
+        resources=DEVICES + MAIL + MIRROR, constraints=newest("alice")))
+    with pytest.raises(errors.Failed, match="bob cannot take over: the constraint drbd-newest"):
+        update.WaitForStandby(pair.machine, "bob", []).apply()
+
+
+def test_a_failure_says_what_runs_and_what_to_type(pair):
+    assert update.explain(pair.machine, errors.Failed("it broke")) == (
+        "it broke. The update has stopped: Cyrus runs on alice, and bob is in service. Remove the "
+        "cause, and call 'mailha update' again.")
+
+
+def test_a_task_that_was_handed_over_has_not_failed(pair):
+    def steps():
+        raise unit.HandedOver("bob goes on")
+
+    pair.machine.files.put(unit.LOG, b"")
+    unit.work(pair.machine, steps, print)
+    with pytest.raises(unit.HandedOver, match="bob goes on"):
+        unit.follow(pair.machine, print)
+
+
+@pytest.mark.parametrize("topics, grace", [
+    (Topics({}), 0), (Topics({}, is_updating=True), GRACE), (Topics({}, True, True), 0)])
+def test_different_versions_send_no_alert_during_an_update(topics, grace):
+    [problem] = topics.problems([Finding("version-differs", WARNING, "it differs", "", "")])
+    assert problem.grace == grace
