@@ -44,7 +44,8 @@ def is_resumed(machine: Machine, terminal: Terminal, options: argparse.Namespace
     command = shlex.join(["mailha", *arguments])
     if arguments[0] != options.command or options.dry_run:
         raise errors.Failed(f"'{command}' is under way on this node",
-                            remedy=f"'mailha {arguments[0]}' shows how far it is")
+                            remedy=f"'mailha {arguments[0]}' shows how far it is, and 'systemctl "
+                                   f"stop {unit.UNIT}' ends it")
     terminal.say(f"'{command}' is under way.")
     follow(machine, terminal, arguments)
     conclude(machine, terminal)

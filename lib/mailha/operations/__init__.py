@@ -9,6 +9,7 @@ undo        the way back from all that comes before the move
 afterwards  what the administrator does next
 roles       a switchover, and the maintenance of a node
 takeover    a node that is alone starts the mail
+update      the packages of both nodes
 replace     a new machine takes the place of a node
 backup      dumps, the administrator's backup program, and the stop of the services for it
 unit        runs the steps of a task as a systemd unit

@@ -13,6 +13,7 @@ from typing import Callable, Iterable, Sequence
 
 from mailha import errors
 from mailha.cluster import pacemaker
+from mailha.cluster.pacemaker import TASK
 from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.steps import runner
@@ -26,8 +27,6 @@ LOG, RECORD = f"{DIRECTORY}/log", f"{DIRECTORY}/record.json"
 
 IN_UNIT = "--in-unit"
 """The option with which the unit calls the command."""
-
-LOCK = pacemaker.TASK
 
 TIMEOUT, POLL = 30.0, 0.5
 
@@ -56,7 +55,7 @@ def running(machine: Machine) -> list[str]:
 
 def require_none_elsewhere(machine: Machine) -> None:
     """Raise errors.Failed if a task is under way on another node."""
-    for node, command in pacemaker.attributes(machine, LOCK, TIMEOUT).items():
+    for node, command in pacemaker.attributes(machine, TASK, TIMEOUT).items():
         if node != pacemaker.own_name(machine, TIMEOUT):
             raise errors.Failed(f"'mailha {command}' is under way on {node}",
                                 remedy="call that command there to see how far it is")
@@ -70,7 +69,7 @@ def start(machine: Machine, arguments: Sequence[str]) -> None:
         ["systemd-run", "--quiet", "--collect", f"--unit={UNIT}", "--working-directory=/",
          f"--description=mailha {arguments[0]}", f"--property=StandardOutput=append:{LOG}",
          f"--property=StandardError=append:{LOG}",
-         f"--property=ExecStopPost=-/bin/sh -c '{pacemaker.ATTRIBUTES} --name {LOCK} --delete "
+         f"--property=ExecStopPost=-/bin/sh -c '{pacemaker.ATTRIBUTES} --name {TASK} --delete "
          "2>/dev/null'", "/usr/sbin/mailha", arguments[0], IN_UNIT, *arguments[1:]],
         timeout=TIMEOUT)
 
@@ -82,7 +81,7 @@ def work(machine: Machine, steps: Callable[[], Iterable[Step]], say: Say,
     try:
         # Of two tasks that begin at once, at least one sees the other. An undo may have no cluster.
         with contextlib.suppress(errors.Failed):
-            pacemaker.set_attribute(machine, LOCK, "".join(record.arguments[:1]), TIMEOUT)
+            pacemaker.set_attribute(machine, TASK, "".join(record.arguments[:1]), TIMEOUT)
         require_none_elsewhere(machine)
         runner.run(steps(), say)
         record.is_done = True
@@ -95,7 +94,7 @@ def work(machine: Machine, steps: Callable[[], Iterable[Step]], say: Say,
 
 def unlock(machine: Machine) -> None:
     """Let the other node start a task while this unit still runs. Raises errors.Failed."""
-    pacemaker.set_attribute(machine, LOCK, "", TIMEOUT)
+    pacemaker.set_attribute(machine, TASK, "", TIMEOUT)
 
 
 def follow(machine: Machine, show: Say) -> None:

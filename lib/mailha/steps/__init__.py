@@ -14,6 +14,7 @@ units               guards, and the stop and start of the single server
 rehearsal           the site runs from the copy with clients locked out
 cluster             the cluster's configuration is patched, after a simulation
 roles, takeover     the mail moves; a node leaves the service; a node goes on alone
+upgrades, updating  apt's upgrades on one node; config-sync and the reboots around them
 replacement         a new machine takes the place of a node
 adoption            a running pair takes in services and directories
 postfix             Postfix joins a running cluster
