@@ -185,6 +185,9 @@ def test_a_takeover_after_a_blackout_needs_accept_data_loss(lab, traffic):
     assert task(lab, standby, "takeover", "--yes", "--accept-data-loss").returncode == 0
     traffic.flows("after the takeover")
     lab.poweron(node)
+    shows(lab, standby, "dmesg", "Split-Brain detected")
+    runbooks.play(lab, node, "discard", MANUAL)
+    runbooks.play(lab, standby, "reconnect", MANUAL)
     assert wait_for_both_copies(lab) == standby
 
 

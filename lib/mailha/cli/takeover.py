@@ -55,8 +55,8 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
         takeover.require_alone(machine, roles.look(machine), other)
 
     fencing = FenceOther(machine, other, confirm)
-    loss = f" What only {other} has is missing then. If {other} returns with newer mail, DRBD " \
-        "keeps both copies apart: see 'man mailha-drbd', Split brain." if doubt else ""
+    loss = f" What only {other} has is missing then. When {other} returns, DRBD keeps both " \
+        "copies apart: see 'man mailha-drbd', Split brain." if doubt else ""
     if task.is_agreed(terminal, options, f"{here} runs the mail without {other}.{loss}",
                       [fencing, *takeover.steps(machine, view)]):
         runner.run([fencing], terminal.line)
