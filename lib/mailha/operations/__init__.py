@@ -11,6 +11,7 @@ roles       a switchover, and the maintenance of a node
 takeover    a node that is alone starts the mail
 update      the packages of both nodes
 replace     a new machine takes the place of a node
+grow        the mail disks are enlarged
 backup      dumps, the administrator's backup program, and the stop of the services for it
 unit        runs the steps of a task as a systemd unit
 watch       one run of the timer: the probe, alerts, metrics

@@ -12,6 +12,7 @@ mounts_agent        ocf:mailha:site-mounts
 services_agent      ocf:mailha:site-services
 guarding            the guards of all their units
 devices             a fencing device, and what its agent needs to know
+disks               the layers below a mail disk, and their sizes
 model               the pair, as the questions describe it and as it is read from the cluster
 service             the mail service of any cluster: its address, disks and active node
 render              the cluster's configuration for it, as XML

@@ -8,6 +8,7 @@ packages            and its software: by apt with its repositories, or by rpm
 corosync            the two machines become a cluster
 fencing             each node switches the other one off once; bmc finds out how
 volumes             the mail disk gets its mirror and file system, with disk, blocks and drbd
+growing             the mail disk is enlarged while it is mounted
 data                the directories are copied to the mail disk
 configuration       /etc and /usr/local are copied to the standby; settings that the pair needs
 units               guards, and the stop and start of the single server

@@ -194,7 +194,7 @@ def make_primary(node: SiteNode, other: SiteNode) -> None:
 
     def connected() -> bool:
         nonlocal seen
-        seen = _status(node)
+        seen = status(node)
         return seen is not None and len(seen.own) == len(seen.peer) > 0
 
     if not in_time(CONNECT, connected):
@@ -220,13 +220,13 @@ def behind(host: SiteNode) -> str:
 
     That is also the answer of a machine without a mirrored disk.
     """
-    mirror = _status(host)
+    mirror = status(host)
     return mirror.behind if mirror else ""
 
 
-def _status(host: SiteNode) -> Mirror | None:
+def status(host: SiteNode, resource: str = NAME) -> Mirror | None:
     """Return the state of the mirrored disks, None while DRBD has none of them."""
-    return parse(host.ask(f"drbdadm status {NAME} 2>/dev/null")).get(NAME)
+    return parse(host.ask(f"drbdadm status {shlex.quote(resource)} 2>/dev/null")).get(resource)
 
 
 class WaitForMirror(Uncommitted):

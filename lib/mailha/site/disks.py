@@ -1,0 +1,148 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The layers below a mail disk on one node: how large each one is, and how large it could be."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+from typing import Any, NamedTuple
+
+from mailha import errors
+from mailha.site.node import SiteNode
+
+LVM = "--noheadings --nosuffix --units b"
+
+
+class Device(NamedTuple):
+    """A block device. kind: as lsblk calls it. size: bytes. parents: what it is made of."""
+
+    name: str
+    kind: str
+    size: int
+    parents: list[Any]
+
+    @property
+    def limit(self) -> int:
+        """The bytes that it can have. A multipath map keeps its size when its paths grow."""
+        paths = [path.size for path in self.parents if self.kind == "mpath"]
+        return max(self.size, min(paths, default=0))
+
+
+class PhysicalVolume(NamedTuple):
+    """A disk of a volume group. unused: the bytes that pvresize would add to the group."""
+
+    device: Device
+    unused: int
+
+
+class VolumeGroup(NamedTuple):
+    """A volume group of LVM. extent, free: bytes."""
+
+    name: str
+    extent: int
+    free: int
+    disks: list[PhysicalVolume]
+
+    @property
+    def room(self) -> int:
+        """The bytes that are free after pvresize."""
+        return self.free + sum(disk.unused for disk in self.disks)
+
+
+class DrbdVolume(NamedTuple):
+    """A device of DRBD. disk: the one below it."""
+
+    minor: int
+    resource: str
+    disk: str
+
+
+class FileSystem(NamedTuple):
+    """A mounted file system. size: bytes with its metadata, 0 for a kind that is not known."""
+
+    source: str
+    kind: str
+    size: int
+
+
+def path_of(device: str) -> str:
+    """Return the path for the parameter "device" of Filesystem, which may be a label or UUID."""
+    spelled = re.sub(r"^-([LU]) *", lambda option: "LABEL=" if option[1] == "L" else "UUID=",
+                     device)
+    tag = re.fullmatch(r"((?:PART)?(?:UUID|LABEL))=(.+)", spelled)
+    return f"/dev/disk/by-{tag[1].lower()}/{tag[2]}" if tag else device
+
+
+def device(node: SiteNode, path: str, *, rescan: bool = False) -> Device:
+    """Return a block device. Raises errors.Failed.
+
+    rescan: first let the kernel ask each SCSI disk below it for its size.
+    """
+    lsblk = f"lsblk --inverse {shlex.quote(path)}"
+    script = f"""for name in $({lsblk} --noheadings --list --output KNAME); do
+    file=/sys/class/block/$name/device/rescan
+    [ ! -e $file ] || echo 1 >$file || :
+done
+""" if rescan else ""
+    listed = node.run(f"{script}{lsblk} --json --bytes --paths --output NAME,TYPE,SIZE")
+
+    def of(row: dict[str, Any]) -> Device:
+        return Device(row["name"], row["type"], int(row["size"] or 0),
+                      [of(parent) for parent in row.get("children", [])])
+
+    rows = json.loads(listed or "{}").get("blockdevices")
+    if not rows:
+        raise errors.Failed(f"{node.name} has no disk {path}", remedy="'mailha check' says why")
+    return of(rows[0])._replace(name=path)
+
+
+def volume_group(node: SiteNode, volume: Device) -> VolumeGroup | None:
+    """Return the group of a linear logical volume, None for any other device.
+
+    The free space of a group does not say how far a thin, striped or mirrored volume can grow.
+    Raises errors.Failed.
+    """
+    if volume.kind != "lvm":
+        return None
+    segments = [line.split() for line in node.run(
+        f"lvs {LVM} --options segtype,vg_name,vg_extent_size,vg_free {shlex.quote(volume.name)}"
+    ).splitlines()]
+    if {segment[0] for segment in segments} != {"linear"}:
+        return None
+    name, extent, free = segments[0][1], int(segments[0][2]), int(segments[0][3])
+    members = []
+    for path, start, used in map(str.split, node.run(
+            f"pvs {LVM} --options pv_name,pe_start,pv_size --select vg_name={name}").splitlines()):
+        disk = device(node, path, rescan=True)
+        unused = (disk.limit - int(start)) // extent * extent - int(used)
+        members.append(PhysicalVolume(disk, max(0, unused)))
+    return VolumeGroup(name, extent, free, members)
+
+
+def drbd_volume(node: SiteNode, path: str) -> DrbdVolume | None:
+    """Return the volume of DRBD that a path names, None for any other. Raises errors.Failed."""
+    words = node.run(f"""device=$(readlink -m {shlex.quote(path)}); minor=${{device#/dev/drbd}}
+case $minor in [0-9]*) ;; *) exit 0 ;; esac
+for resource in $(drbdadm sh-resources); do
+    drbdadm sh-minor $resource | grep -qx $minor || continue
+    echo $minor; echo $resource; drbdadm sh-ll-dev minor-$minor
+done""").splitlines()
+    return DrbdVolume(int(words[0]), words[1], words[2]) if words else None
+
+
+def file_system(node: SiteNode, place: str) -> FileSystem | None:
+    """Return the file system that is mounted at a directory, if any. Raises errors.Failed."""
+    mounted = node.ask("findmnt --noheadings --first-only --nofsroot --output SOURCE,FSTYPE "
+                       f"--mountpoint {shlex.quote(place)}").split()
+    if not mounted:
+        return None
+    source, kind = mounted
+    numbers = None
+    if kind in ("ext3", "ext4"):
+        numbers = re.search(r"^Block count: +(\d+).*^Block size: +(\d+)", node.run(
+            f"dumpe2fs -h {shlex.quote(source)}"), re.MULTILINE | re.DOTALL)
+    elif kind == "xfs":
+        numbers = re.search(r"^data += +bsize=(\d+) +blocks=(\d+)", node.run(
+            f"xfs_growfs -n {shlex.quote(place)}"), re.MULTILINE)
+    return FileSystem(source, kind, int(numbers[1]) * int(numbers[2]) if numbers else 0)
