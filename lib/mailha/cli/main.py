@@ -33,6 +33,7 @@ GROUPS = {
         "switchover": "move the mail to the other node",
         "maintenance": "take a node out of service, and back",
         "update": "update the packages of both nodes, and reboot them if needed",
+        "grow": "enlarge the mail's disk while mail runs",
         "drill": "test a failover: cut the power of the node with the mail",
         "accept-version": "allow a new release to upgrade the data"},
     "when something has failed": {
