@@ -38,7 +38,8 @@ def of_mail(spaces: Mapping[str, Sequence[Space]]) -> Iterator[Finding]:
         yield Finding(MAIL_DISK, CRITICAL if is_full else _level(space),
                       f"the mail's disk {describe(space)}", "Mail is refused, and waits at its "
                       "senders." if is_full else "When it is full, mail is refused.",
-                      f"delete what is not needed, or enlarge the disk; {_largest(space)}", node)
+                      "'mailha grow' enlarges the disk; or delete what is not needed: "
+                      + _largest(space), node)
 
 
 def of_nodes(spaces: Mapping[str, Sequence[Space]]) -> Iterator[Finding]:

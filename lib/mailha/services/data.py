@@ -108,9 +108,9 @@ def find(machine: Machine, where: Iterable[str], timeout: float) -> errors.Degra
         return b""
 
     found = paths.touch(machine, ", ".join(places), look, timeout)
-    return errors.Degraded(os.fsdecode(found), remedy="make room there; what was refused waits at "
-                           "its senders, and the cluster leaves the mail server alone") \
-        if found else None
+    return errors.Degraded(os.fsdecode(found), remedy="make room there, or call 'mailha grow'; "
+                           "what was refused waits at its senders, and the cluster leaves the mail "
+                           "server alone") if found else None
 
 
 def directories(call: Call, group: Group) -> list[str]:
