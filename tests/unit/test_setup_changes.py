@@ -19,7 +19,8 @@ from mailha.services.contents import Contents
 from mailha.site import addresses, render
 from mailha.site.devices import FencingDevice
 from mailha.site.model import Pair
-from mailha.steps import fencing_changes
+from mailha.steps import fencing_changes, runner
+from mailha.steps.single import SingleMachine
 
 OLD, NEW, NEW6, OWN = "192.0.2.10", "192.0.2.100", "2001:db8::7", "192.0.2.101"
 MASTER, MACROS = "/etc/postfix/master.cf", "/etc/exim4/exim4.conf.localmacros"
@@ -103,7 +104,16 @@ def configuration(site):
 
 
 @pytest.mark.parametrize("server", sample_sites.SERVERS)
-def test_undo_accepts_a_shared_disk_and_names_the_runbook_for_drbd(server):
-    dissolve.require_possible(configuration(sample_sites.site(server)))
-    with pytest.raises(errors.Failed, match="DRBD.*the runbook 'Back to one machine'"):
-        dissolve.require_possible(configuration(sample_sites.site(server, mirror="mail")))
+@pytest.mark.parametrize("mirror", ["", "mail"])
+def test_undo_accepts_a_shared_disk_and_drbd(server, mirror):
+    dissolve.require_possible(configuration(sample_sites.site(server, mirror=mirror)))
+
+
+@pytest.mark.parametrize("state", ["Diskless", "Inconsistent", "Outdated", ""])
+def test_a_resumed_undo_keeps_the_standby_if_the_active_copy_has_gone_bad(state):
+    alice = ScriptedNode("alice", {"drbdadm status": state and f"mail role:Primary disk:{state}"})
+    bob = ScriptedNode("bob")
+    planned = SingleMachine("alice", "Dovecot", "", OLD, mirrors=["mail"])
+    with pytest.raises(errors.Failed, match=f"is {state or 'down'}, not UpToDate"):
+        runner.run(dissolve.steps([bob, alice], planned), print)
+    assert "systemctl" not in alice.log + bob.log

@@ -51,10 +51,12 @@ def follow(machine: Machine, terminal: Terminal) -> None:
     terminal.say()
     terminal.say(f"{planned.title} runs on {planned.node} alone, at {planned.address}, and listens "
                  f"on port {', '.join(map(str, planned.ports))} as before.")
+    disk = "Its disk keeps an old copy of the mail, which you may erase." if planned.mirrors \
+        else "It must never mount the mail disk: take the disk away from it."
     terminal.items([
         ("Boot:", f"{SINGLE_UNIT} mounts the mail disk and adds the address; {single.SCRIPT} has "
                   "its commands. It does not need mailha."),
-        ("The other machine:", "its guards keep the site's services off. It must never mount the "
-                               "mail disk: take the disk away from it. It still relays its own "
-                               f"mail through {planned.address}; when you retire it, delete its "
-                               f"addresses from {programs.TRUSTED} if you have that file.")])
+        ("The other machine:", f"its guards keep the site's services off. {disk} It still relays "
+                               f"its own mail through {planned.address}; when you retire it, "
+                               f"delete its addresses from {programs.TRUSTED} if you have that "
+                               "file.")])

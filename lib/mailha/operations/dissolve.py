@@ -9,10 +9,11 @@ from __future__ import annotations
 import json
 import shlex
 from dataclasses import asdict
-from typing import Iterator, Sequence
+from typing import Iterator, Mapping, Sequence
 
 from mailha import errors
 from mailha.check.cluster import is_on
+from mailha.cluster import mirrors
 from mailha.cluster.cib import Cib, Resource, every
 from mailha.cluster.disks import FILESYSTEM
 from mailha.node import documents, mounts
@@ -21,7 +22,7 @@ from mailha.postfix.agent import INSTANCE, PLAIN
 from mailha.postfix.product import PRODUCT as POSTFIX
 from mailha.products import in_cluster
 from mailha.services import contents, guards, records
-from mailha.site import model
+from mailha.site import disks, model
 from mailha.site.model import ADDRESS, PING, Pair
 from mailha.site.node import DIRECTORY, SiteNode, leave, remote
 from mailha.steps import addresses, cluster, single, units
@@ -46,16 +47,13 @@ def record(nodes: Sequence[SiteNode], planned: SingleMachine) -> None:
 
 def require_possible(running: Cib) -> None:
     """Raise errors.Failed for a cluster with anything that the single machine would lack."""
-    site = model.of_configuration(running, contents.Contents())
-    if site.mirror:
-        raise errors.Failed("the mail is on DRBD, which --undo does not take out of a cluster; "
-                            "nothing was changed", remedy=BY_HAND)
+    model.of_configuration(running, contents.Contents())
     if is_on(running, "have-watchdog"):
         raise errors.Failed("this cluster has a watchdog (SBD), which --undo does not switch off; "
                             "nothing was changed", remedy=BY_HAND)
     for resource in every(running):
         if not (resource.standard in ("stonith", "systemd") or resource.provider == "mailha"
-                or resource.agent in (ADDRESS, PING)
+                or resource.agent in (ADDRESS, PING, mirrors.AGENT)
                 or resource.agent == FILESYSTEM and resource.value("device").startswith("/")):
             raise errors.Failed(f"--undo cannot run '{resource.identifier}' ({resource.agent}) "
                                 "without the cluster; nothing was changed", remedy=BY_HAND)
@@ -75,6 +73,9 @@ def plan(pair: Pair) -> SingleMachine:
         if model.locate(active, name) != site.active:
             raise errors.Failed(f"'{name}' does not run on {active.name}; nothing was changed",
                                 remedy="'mailha status' says why")
+    resources = [resource.value("drbd_resource") for resource in every(running)
+                 if resource.agent == mirrors.AGENT]
+    backing = _backing(pair, used, resources)
     started = [*active.call(_recorded_units, resources=names),
                *(unit.name for unit in site.contents.units),
                *(resource.type if "." in resource.type else f"{resource.type}.service"
@@ -82,12 +83,32 @@ def plan(pair: Pair) -> SingleMachine:
     started += [PLAIN] if INSTANCE in started else []
     guarded = active.run(f"cd {guards.DIRECTORY}; ls */{guards.NAME} 2>/dev/null || :").split()
     return SingleMachine(
-        active.name, site.title, _script(pair, used), site.ip, site.nodes,
+        active.name, site.title, _script(pair, used, backing), site.ip, site.nodes,
         list(dict.fromkeys(started)),
         sorted(name for name in {*started, *(path.rpartition(".d/")[0] for path in guarded)}
                if name.endswith(".service")),
         [volume.place for volume in site.volumes],
-        sorted(single.listening(active).intersection(addresses.MAIL_PORTS)))
+        sorted(single.listening(active).intersection(addresses.MAIL_PORTS)), resources)
+
+
+def _backing(pair: Pair, used: Sequence[Resource], resources: Sequence[str]) -> dict[str, str]:
+    """Return the active node's disk below each mounted device of DRBD. Raises errors.Failed.
+
+    The metadata of DRBD are behind the file system, so that disk can be mounted as it is.
+    """
+    devices = [resource.value("device") for resource in used if resource.agent == FILESYSTEM]
+    volumes = {device: volume for device in devices if resources
+               if (volume := disks.drbd_volume(pair.active, device))}
+    for name in resources:
+        if name not in (volume.resource for volume in volumes.values()):
+            raise errors.Failed(f"the cluster mounts no device of DRBD's '{name}' directly; "
+                                "nothing was changed", remedy=BY_HAND)
+        for node in pair.nodes:
+            if not node.exists(single.resource_file(name)):
+                raise errors.Failed(f"{node.name} has no {single.resource_file(name)}; nothing was "
+                                    "changed", remedy=f"move DRBD's '{name}' into that file")
+    single.require_good_copy(pair.active, resources)
+    return {device: volume.disk for device, volume in volumes.items()}
 
 
 @remote
@@ -102,18 +123,19 @@ def _mounted_below(machine: Machine, directory: str) -> list[str]:
     return [mount.mount_point for mount in mounts.mounts(machine).below(directory)]
 
 
-def _script(pair: Pair, used: Sequence[Resource]) -> str:
+def _script(pair: Pair, used: Sequence[Resource], backing: Mapping[str, str]) -> str:
     """Return the script that mounts what the cluster has mounted, and adds its addresses."""
     start: list[str] = []
     stop: list[str] = []
-    for words, undo in (*_mounts(pair, used), *_addresses(pair, used)):
+    for words, undo in (*_mounts(pair, used, backing), *_addresses(pair, used)):
         start.append(f"    {shlex.join(words)}\n")
         stop.insert(0, f"    {shlex.join(undo)} || :\n")
     return f"{single.FUNCTIONS}\ncase $1 in\nstart)\n{''.join(start)}    ;;\n" \
         f"stop)\n{''.join(stop)}    ;;\nesac\n"
 
 
-def _mounts(pair: Pair, used: Sequence[Resource]) -> Iterator[tuple[list[str], list[str]]]:
+def _mounts(pair: Pair, used: Sequence[Resource], backing: Mapping[str, str]
+            ) -> Iterator[tuple[list[str], list[str]]]:
     """Yield the commands that make and remove each mount, disks first."""
     binds = []
     for resource in used:
@@ -122,8 +144,9 @@ def _mounts(pair: Pair, used: Sequence[Resource]) -> Iterator[tuple[list[str], l
             if "bind" in options.split(","):
                 binds.append(("directory", device, place))
             else:
-                yield ["disk", device, place, resource.value("fstype") or "auto",
-                       options or "defaults"], ["umount", "--recursive", place]
+                yield ["disk", backing.get(device, device), place,
+                       resource.value("fstype") or "auto", options or "defaults"], \
+                    ["umount", "--recursive", place]
     binds += [("directory", source, place) for place, source in pair.site.contents.mounts.items()]
     binds += [("queue", resource.value("queue_dir"), pair.active.run("postconf -h queue_directory"))
               for resource in used if POSTFIX.runs(resource)]
@@ -160,8 +183,11 @@ def guard_steps(pair: Pair) -> list[Step]:
 def steps(nodes: Sequence[SiteNode], planned: SingleMachine) -> list[Step]:
     """Return the steps. nodes: this machine first."""
     active, standby = sorted(nodes, key=lambda node: node.name != planned.node)
-    return [single.StopTimer(standby), single.StopTimer(active),
+    return [*([single.VerifyCopy(active, standby, planned)] if planned.mirrors else []),
+            single.StopTimer(standby), single.StopTimer(active),
             single.LeaveCluster(standby, planned), single.LeaveCluster(active, planned),
+            *(single.RemoveMirror(node, name) for node in (active, standby)
+              for name in planned.mirrors),
             single.KeepSite(active, planned), single.StartSite(active, planned), Forget(nodes)]
 
 

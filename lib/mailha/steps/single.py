@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import shlex
 from dataclasses import dataclass, field
+from typing import Sequence
 
 from mailha import errors
 from mailha.check.fencing import TRIED
@@ -20,7 +21,7 @@ from mailha.services.contents import SINGLE_UNIT
 from mailha.site import programs, watching
 from mailha.site.devices import BMC_PASSWORD, PASSWORD
 from mailha.site.node import SiteNode, in_time
-from mailha.steps import corosync, units
+from mailha.steps import corosync, drbd, units
 from mailha.steps.step import Step
 
 SCRIPT = "/usr/local/sbin/mail-site"
@@ -89,6 +90,7 @@ class SingleMachine:
     node: its name. title: of the mail server. script: the text of SCRIPT. units: what starts at
     boot. guarded: the services that need the mail disk. places: where the disks are mounted.
     address: the floating one. nodes: the names of both. ports: those of mail on which it listens.
+    mirrors: the resources of DRBD, without which the node mounts its own disks.
     """
 
     node: str
@@ -100,6 +102,43 @@ class SingleMachine:
     guarded: list[str] = field(default_factory=list)
     places: list[str] = field(default_factory=list)
     ports: list[int] = field(default_factory=list)
+    mirrors: list[str] = field(default_factory=list)
+
+
+def resource_file(name: str) -> str:
+    """Return the file of a resource of DRBD."""
+    return f"/etc/drbd.d/{name}.res"
+
+
+def require_good_copy(node: SiteNode, resources: Sequence[str]) -> None:
+    """Raise errors.Failed unless the node's own disks have the newest data."""
+    for name in resources:
+        mirror = drbd.status(node, name)
+        if not mirror or not mirror.is_up_to_date:
+            raise errors.Failed(
+                f"the disk of {node.name} below DRBD's '{name}' is "
+                f"{'/'.join(mirror.own) if mirror else 'down'}, not UpToDate; nothing was changed",
+                remedy="'mailha status' says how to repair it; call 'mailha setup --undo' again "
+                       "when it is synchronised")
+
+
+class VerifyCopy(Step):
+    """Look at the active node's copy again: the plan may be old, as after an interruption."""
+
+    title = "verify that this node's copy of DRBD is up to date"
+
+    def __init__(self, node: SiteNode, standby: SiteNode, single: SingleMachine) -> None:
+        super().__init__(node)
+        self._standby = standby
+        self._single = single
+
+    def done(self) -> bool:
+        """Return whether the standby has left, after which its copy cannot become newer."""
+        return not self._standby.exists(corosync.FILE)
+
+    def apply(self) -> None:
+        """Raise errors.Failed unless it is."""
+        require_good_copy(self.node, self._single.mirrors)
 
 
 class StopTimer(Step):
@@ -151,6 +190,30 @@ mkdir -p -m 700 {KEPT}
 [ ! -e {corosync.CIB}/cib.xml ] || cp {corosync.CIB}/cib.xml {KEPT}
 rm -f {corosync.CIB}/cib* {corosync.KEY} {BMC_PASSWORD} {PASSWORD} {KEY} {KEY}.pub {TRIED}
 mv {corosync.FILE} {KEPT}; sync""", timeout=units.RELOAD)
+
+
+class RemoveMirror(Step):
+    """Remove a resource of DRBD. Its metadata would not show what is written to the disk later."""
+
+    def __init__(self, node: SiteNode, resource: str) -> None:
+        super().__init__(node)
+        self._resource = resource
+        self.title = f"remove DRBD's '{resource}' and its metadata; the data stay on the disk"
+
+    def done(self) -> bool:
+        """Return whether the node has no configuration of the resource."""
+        return not self.node.exists(resource_file(self._resource))
+
+    def apply(self) -> str | None:
+        """Remove it. Raises errors.Failed if its device is in use."""
+        name = shlex.quote(self._resource)
+        self.node.run(f"! drbdadm status {name} >/dev/null 2>&1 || drbdadm down {name}")
+        # A standby's disk that has failed must not keep the mail down.
+        is_wiped = self.node.test(f"drbdadm -- --force wipe-md {name}", timeout=drbd.METADATA)
+        self.node.run(f"mv {shlex.quote(resource_file(self._resource))} {KEPT}; sync",
+                      timeout=units.RELOAD)
+        return None if is_wiped else \
+            "warning: the metadata could not be removed; never use this disk with DRBD again"
 
 
 class KeepSite(Step):
