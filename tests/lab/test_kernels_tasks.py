@@ -1,0 +1,111 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The tasks that change the disks of a pair with a real DRBD. The last test ends the pair.
+
+Messages arrive during each test, and none that was acknowledged may be missing at its end.
+"""
+
+from __future__ import annotations
+
+import pytest
+
+from bare_machines import booted
+from mirrored import PATIENCE, active, other, task, wait_for_both_copies
+from test_kernels_dovecot import lab, shows, traffic  # noqa: F401 (fixtures)
+from waiting import wait_for
+from whole_sites import sh, succeeds, words
+
+# flake8: noqa: F811 (the fixtures are parameters)
+
+pytestmark = [pytest.mark.kernels, pytest.mark.timeout(7200)]
+
+PLACE, VOLUME = "/var/lib/mailha-disk", "/dev/data/mailha"
+
+
+def volumes(lab):
+    """Return the MiB of the logical volume of each node."""
+    return [int(sh(lab, node, f"blockdev --getsize64 {VOLUME}")) >> 20 for node in lab.plan.nodes]
+
+
+def file_system(lab, node):
+    """Return the MiB that df shows."""
+    return int(sh(lab, node, f"df -m --output=size {PLACE}").split()[-1])
+
+
+def test_grow_refuses_a_lost_standby_and_says_what_to_enlarge(lab, traffic):
+    node, before = active(lab), volumes(lab)
+    standby = other(lab, node)
+    refused = task(lab, node, "grow", "+1G", "--yes")
+    assert refused.returncode == 1
+    assert all(f"on {name}, enlarge /dev/ubdb (256 MiB)" in words(refused)
+               for name in lab.plan.nodes)
+    sh(lab, standby, "drbdadm disconnect mail")
+    refused = task(lab, node, "grow", "--yes")
+    sh(lab, standby, "drbdadm connect mail")
+    assert refused.returncode == 1 and "no second copy" in words(refused)
+    assert volumes(lab) == before
+
+
+def test_grow_adds_a_size_on_both_nodes_while_mail_runs(lab, traffic):
+    node = active(lab)
+    sizes, before = volumes(lab), file_system(lab, node)
+    done = task(lab, other(lab, node), "grow", "+32M", "--yes")
+    assert done.returncode == 0 and "No failover is possible until" in words(done)
+    assert volumes(lab) == [size + 32 for size in sizes]
+    assert file_system(lab, node) > before + 24
+    assert wait_for_both_copies(lab) == node
+
+
+def test_grow_goes_on_after_a_power_cut_before_drbd_was_resized(lab, traffic):
+    # The metadata are no longer at the end of either disk. The node that boots is the one that
+    # was the standby when the disk last grew.
+    survivor = active(lab)
+    node, before = other(lab, survivor), file_system(lab, survivor)
+    for name in lab.plan.nodes:
+        sh(lab, name, f"pvresize /dev/ubdb; lvextend --size +32M {VOLUME}")
+    sizes = volumes(lab)
+    lab.poweroff(node)
+    lab.poweron(node)
+    wait_for("the boot", lambda: booted(lab, node), timeout=PATIENCE)
+    assert wait_for_both_copies(lab) == survivor
+    assert task(lab, survivor, "grow", "+32M", "--yes").returncode == 0
+    assert volumes(lab) == sizes and file_system(lab, survivor) > before + 24
+
+
+def test_grow_takes_all_that_is_free(lab, traffic):
+    node = active(lab)
+    assert task(lab, node, "grow", "--yes").returncode == 0
+    assert volumes(lab) == [252, 252] and file_system(lab, node) > 220
+    wait_for_both_copies(lab)
+    assert "no room to grow" in words(task(lab, node, "grow", "--yes"))
+
+
+def test_undo_refuses_an_active_node_whose_own_disk_has_failed(lab, traffic):
+    node = active(lab)
+    # Else the cluster would move the mail to the node with the disk.
+    sh(lab, node, f"crm_resource -r drbd_mail_clone --ban --promoted --node {other(lab, node)}\n"
+       "drbdadm detach mail")
+    refused = task(lab, node, "setup", "--undo", "--dry-run")
+    sh(lab, node, "drbdadm attach mail")
+    wait_for_both_copies(lab)
+    shows(lab, node, "attrd_updater --query --name master-drbd_mail", 'value="10000"')
+    sh(lab, node, "crm_resource -r drbd_mail_clone --clear")
+    assert refused.returncode == 1 and "is Diskless, not UpToDate" in words(refused)
+
+
+def test_undo_leaves_one_machine_that_boots_alone_without_drbd(lab, traffic):
+    node = active(lab)
+    retired = other(lab, node)
+    traffic.flows("before the undo")
+    done = task(lab, retired, "setup", "--undo", "--yes")
+    assert done.returncode == 0 and f"Dovecot runs on {node} alone" in words(done)
+    traffic.flows("without the cluster")
+    for name in lab.plan.nodes:
+        assert not succeeds(lab, name, "drbdadm up mail")
+        assert sh(lab, name, f"blkid -p -s TYPE -o value {VOLUME}") == "ext4"
+    assert sh(lab, retired, f"mount -o ro {VOLUME} /mnt; find /mnt/var/vmail -type f; umount /mnt")
+    lab.poweroff(retired)
+    sh(lab, node, "mv /usr/lib/ocf/lib/mailha /root/removed; sync")
+    lab.poweroff(node)
+    lab.poweron(node)
+    traffic.flows("after the reboot")
+    assert "data-mailha" in sh(lab, node, "findmnt -no SOURCE /var/spool/postfix")

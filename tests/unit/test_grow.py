@@ -1,0 +1,181 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The plan of `mailha grow` for the sizes that the nodes report, and what it refuses."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+from cli_machine import call, node
+from scripted_node import ScriptedNode
+
+from mailha import errors
+from mailha.operations import grow
+from mailha.product import Volume
+from mailha.site import disks
+
+M, G = 1 << 20, 1 << 30
+MIRRORED, SHARED = Volume("/dev/drbd0", "/mail", ["/var/vmail"]), Volume("/dev/san", "/san", [])
+VOLUME = "/dev/data/mailha"
+
+CONNECTED = "mail role:Primary\n  disk:UpToDate\n  peer role:Secondary\n    peer-disk:UpToDate"
+COPYING = CONNECTED.replace("peer-disk:UpToDate", "peer-disk:Inconsistent done:12.50")
+ALONE = "mail role:Primary\n  disk:UpToDate\n  peer connection:Connecting"
+
+
+def row(name, kind, size, *parents):
+    return {"name": name, "type": kind, "size": size, "children": parents}
+
+
+def lsblk(device):
+    return {f"--inverse {device['name']} ": json.dumps({"blockdevices": [device]})}
+
+
+def mounted(place, size, kind="ext4"):
+    return {f"--mountpoint {place}": f"/dev/source {kind}",
+            "dumpe2fs": f"Block count:   {size // 4096}\nFree blocks: 7\nBlock size:    4096",
+            "xfs_growfs -n": f"data     =      bsize=4096   blocks={size // 4096}, imaxpct=25"}
+
+
+def below_drbd(name, *, volume=100 * G, free=0, disk=0, drbd=100 * G - 4 * M, segment="linear",
+               state=CONNECTED, plain=None):
+    """Return a node with DRBD on a logical volume. disk: what its disk has gained."""
+    backing = plain or row(VOLUME, "lvm", volume)
+    return ScriptedNode(name, {
+        "readlink -m /dev/drbd0": f"0\nmail\n{backing['name']}", "drbdadm status": state,
+        "lvs ": f"{segment} data {4 * M} {free}", "pvs ": f"/dev/sdb {M} {volume + free}",
+        **lsblk(backing), **lsblk(row("/dev/drbd0", "disk", drbd)),
+        **lsblk(row("/dev/sdb", "disk", volume + free + disk + 4 * M)),
+        **(mounted("/mail", 100 * G - 4 * M) if name == "alice" else {})})
+
+
+def with_shared(name, device, kind="ext4"):
+    return ScriptedNode(name, {**lsblk(device),
+                               **(mounted("/san", 100 * G, kind) if name == "alice" else {})})
+
+
+def multipath(size, *paths):
+    return row("/dev/san", "mpath", size,
+               *(row(f"/dev/sd{letter}", "disk", path) for letter, path in zip("cd", paths)))
+
+
+def titles(alice, bob, size="", volumes=(MIRRORED,)):
+    plan = grow.plan([bob, alice], volumes, grow.Request.parse(size) if size else None)
+    return [f"{step.node.name}: {step.title}" for step in plan.steps]
+
+
+def test_both_volumes_grow_by_what_the_smaller_group_has_and_the_file_system_is_last():
+    assert titles(below_drbd("alice", free=80 * G), below_drbd("bob", disk=50 * G)) == [
+        f"alice: extend {VOLUME} from 100 GiB to 150 GiB",
+        "bob: let the volume group data use all 150 GiB of /dev/sdb",
+        f"bob: extend {VOLUME} from 100 GiB to 150 GiB",
+        "alice: resize /dev/drbd0 on both nodes",
+        "alice: grow the file system at /mail from 100 GiB to 150 GiB"]
+
+
+@pytest.mark.parametrize("size", ["+20G", "120G", "120GiB", "+20480m"])
+def test_a_second_call_does_not_add_the_size_again(size):
+    assert titles(below_drbd("alice", volume=120 * G, free=G), below_drbd("bob", free=80 * G),
+                  size)[0] == f"bob: extend {VOLUME} from 100 GiB to 120 GiB"
+
+
+def test_the_present_size_needs_no_step():
+    assert not titles(below_drbd("alice", free=G), below_drbd("bob", free=G), "100G")
+
+
+def test_after_an_interruption_the_file_system_grows_while_the_new_part_is_copied():
+    nodes = [below_drbd(name, volume=120 * G, drbd=120 * G - 4 * M, state=COPYING)
+             for name in ("alice", "bob")]
+    assert titles(*nodes) == ["alice: grow the file system at /mail from 100 GiB to 120 GiB"]
+
+
+@pytest.mark.parametrize("alice, bob, size, words", [
+    ({}, {"free": 0}, "", "no room to grow; on bob, enlarge /dev/sdb .100 GiB., or add a disk to "
+                          "the volume group data with vgextend; then call"),
+    ({}, {"free": 10 * G}, "+20G", "room for 110 GiB, not for 120 GiB; on bob, enlarge"),
+    ({}, {}, "50G", "never shrinks"),
+    ({}, {}, "+1M", "too little"),
+    ({"state": COPYING}, {}, "", "no second copy .12.50 % copied"),
+    ({"state": ALONE}, {}, "", "no second copy .not connected"),
+    ({"segment": "thin"}, {}, "", "on alice, enlarge /dev/data/mailha .100 GiB: use lvextend"),
+    ({}, {"plain": row("/dev/sdc1", "part", 100 * G, row("/dev/sdc", "disk", 200 * G))}, "",
+     "on bob, enlarge /dev/sdc1 .100 GiB, a partition of /dev/sdc: use growpart")])
+def test_a_refusal_says_what_to_do(alice, bob, size, words):
+    with pytest.raises(errors.Failed, match=words):
+        titles(below_drbd("alice", **{"free": 50 * G, **alice}),
+               below_drbd("bob", **{"free": 50 * G, **bob}), size)
+
+
+def test_plain_disks_below_drbd_are_rescanned_and_the_smaller_one_counts():
+    alice, bob = (below_drbd(name, plain=row("/dev/sdc", "disk", size))
+                  for name, size in (("alice", 300 * G), ("bob", 200 * G)))
+    assert titles(alice, bob) == ["alice: resize /dev/drbd0 on both nodes",
+                                  "alice: grow the file system at /mail from 100 GiB to 200 GiB"]
+    assert "device/rescan" in alice.log and "device/rescan" in bob.log
+
+
+def test_the_multipath_maps_of_both_nodes_grow_before_the_file_system():
+    device = multipath(100 * G, 200 * G, 200 * G)
+    assert titles(with_shared("alice", device), with_shared("bob", device), volumes=[SHARED]) == [
+        "alice: resize the multipath map /dev/san to 200 GiB",
+        "bob: resize the multipath map /dev/san to 200 GiB",
+        "alice: grow the file system at /san from 100 GiB to 200 GiB"]
+
+
+@pytest.mark.parametrize("here, there, kind, words", [
+    (multipath(100 * G, 200 * G, 200 * G), multipath(100 * G, 200 * G, 100 * G), "ext4",
+     "grow; on bob, enlarge /dev/san .100 GiB, on each of its paths /dev/sdc and /dev/sdd"),
+    (row("/dev/san", "disk", 300 * G), row("/dev/san", "disk", 200 * G), "xfs", "grow; on bob"),
+    (row("/dev/san", "lvm", 200 * G), row("/dev/none", "lvm", 0), "ext4", "lvextend --resizefs"),
+    (row("/dev/san", "disk", 200 * G), row("/dev/none", "disk", 0), "ext4", "bob has no disk"),
+    (row("/dev/san", "disk", 200 * G), row("/dev/san", "disk", 200 * G), "btrfs", "only ext4")])
+def test_a_shared_disk_is_refused_unless_both_nodes_see_all_of_it(here, there, kind, words):
+    with pytest.raises(errors.Failed, match=words):
+        titles(with_shared("alice", here, kind), with_shared("bob", there), volumes=[SHARED])
+
+
+def test_a_map_that_has_kept_its_size_stops_the_task():
+    alice = with_shared("alice", multipath(200 * G, 200 * G))
+    bob = with_shared("bob", multipath(100 * G, 200 * G))
+    resize_map, file_system = grow.plan([alice, bob], [SHARED], None).steps
+    with pytest.raises(errors.Failed, match="multipathd on bob has not resized"):
+        resize_map.apply()
+    with pytest.raises(errors.Failed, match="but 100 GiB on bob"):
+        file_system.apply()
+    assert "resize2fs" not in alice.log
+
+
+def test_a_disk_without_room_does_not_hold_back_another_one():
+    nodes = [below_drbd(name, free=G) for name in ("alice", "bob")]
+    for each in nodes:
+        each.says = {**with_shared(each.name, row("/dev/san", "disk", 100 * G)).says, **each.says}
+    plan = grow.plan(nodes, [SHARED, MIRRORED], None)
+    assert "at /mail" in plan.steps[-1].title and "/san has 100 GiB, and no room" in plan.remarks[0]
+
+
+def test_two_disks_in_one_volume_group_need_a_size():
+    with pytest.raises(errors.Failed, match="several mail disks are in the volume group data"):
+        titles(below_drbd("alice", free=G), below_drbd("bob", free=G), volumes=[MIRRORED] * 2)
+
+
+def test_a_disk_is_named_by_any_directory_on_it():
+    both, size = [SHARED, MIRRORED], grow.Request.parse("+1G")
+    for directory in ("/mail", "/mail/", "/var/vmail/town.example"):
+        assert grow.choose(both, directory, size) == [MIRRORED]
+    with pytest.raises(errors.Failed, match="the site has /san and /mail"):
+        grow.choose(both, "/mailbox", None)
+    with pytest.raises(errors.Failed, match="name the directory of one"):
+        grow.choose(both, "", size)
+
+
+@pytest.mark.parametrize("device, path", [
+    ("-U 12-ab", "/dev/disk/by-uuid/12-ab"), ("LABEL=mail", "/dev/disk/by-label/mail"),
+    ("/dev/sdb1", "/dev/sdb1")])
+def test_a_label_or_uuid_names_a_disk(device, path):
+    assert disks.path_of(device) == path
+
+
+@pytest.mark.usefixtures("as_root")
+@pytest.mark.parametrize("words", [["50"], ["vmail"], ["+5G", "6G"], ["/a", "/b"], [""]])
+def test_what_is_no_size_is_a_wrong_command_line(words):
+    assert call(node(), "grow", *words).code == 2
