@@ -49,6 +49,8 @@ def test_a_node_is_taken_out_and_replaced(lab, traffic):
     done = replace(lab, "bob", "alice")
     assert done.returncode == 0 and "gets no cron jobs" in words(done)
     assert not succeeds(lab, "alice", "ls /etc/mailha/site.json || ls /etc/cron.d/nightly")
+    assert "degraded" not in done.stdout
+    sh(lab, "bob", "rm /etc/cron.d/nightly")
     wait_for("a clean check", lambda: check(lab, "bob").returncode == 0)
     assert task(lab, "bob", "switchover", "--yes").returncode == 0 and active(lab) == "alice"
     traffic.flows("on the new machine")

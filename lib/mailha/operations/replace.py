@@ -31,6 +31,7 @@ from mailha.steps import (cluster, configuration, corosync, disk, drbd, fencing,
                           postfix, replacement, watching)
 from mailha.steps.roles import QUESTION, SetService
 from mailha.steps.step import Step
+from mailha.steps.updating import WaitForSync
 
 RECORD = f"{DIRECTORY}/replace.json"
 
@@ -274,7 +275,8 @@ def steps(machine: Machine, new_pair: NewPair, planned: Replacement) -> list[Ste
                replacement.BeginService(machine, name, in_service=True)]
     if watching.StartTimer(here).done():
         result.append(watching.StartTimer(new))
-    return [*result, Finish(pair), *[replacement.WaitForCopy(machine, name)] * bool(site.mirror)]
+    return [*result, Finish(pair), *[replacement.WaitForCopy(machine, name)] * bool(site.mirror),
+            WaitForSync(machine, site.sync)]
 
 
 class Finish(Step):

@@ -74,7 +74,7 @@ class PauseSync(Step):
 
 
 class WaitForSync(ClusterStep):
-    """Wait for config-sync's next monitor, so that the status no longer shows the pause."""
+    """Wait for config-sync's next monitor, so that the status no longer shows a past complaint."""
 
     title = "wait for the monitor of config-sync"
 
