@@ -48,7 +48,7 @@ def mebibytes(lab, node):
 def test_a_shared_disk_grows_when_both_nodes_see_its_new_size(lab, traffic):  # noqa: F811
     before = mebibytes(lab, "alice")
     refused = task(lab, "alice", "grow", "--yes")
-    assert refused.returncode == 1 and "on alice, enlarge /dev/san-mail (320 MiB)" in words(refused)
+    assert refused.returncode == 1 and "the shared disk /dev/san-mail (320 MiB)" in words(refused)
 
     os.truncate(lab.places.disk_image("mail"), 480 << 20)
     sh(lab, "alice", "losetup --set-capacity /dev/san-mail")

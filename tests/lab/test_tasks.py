@@ -152,8 +152,12 @@ def test_a_node_that_boots_alone_takes_over(lab, traffic, has_bmc):
     lab.poweroff(node)
     (lab.poweroff if has_bmc else lab.pull_plug)(dead)
     lab.poweron(node)
-    wait_for("the boot", lambda: booted(lab, node))
-    wait_for("the finding", lambda: "mailha takeover" in task(lab, node, "status").stdout)
+    if has_bmc:
+        # The administrator is quicker than the cluster.
+        wait_for("the boot", lambda: succeeds(lab, node, "systemctl is-active basic.target"))
+    else:
+        wait_for("the boot", lambda: booted(lab, node))
+        wait_for("the finding", lambda: "mailha takeover" in task(lab, node, "status").stdout)
     done = task(lab, node, "takeover", "--yes", answer="" if has_bmc else f"{dead}\n")
     assert done.returncode == 0 and ("cannot be switched off" in done.stdout) != has_bmc
     traffic.flows("after the takeover")

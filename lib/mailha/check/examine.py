@@ -134,7 +134,8 @@ def no_cluster(machine: Machine, node: str) -> Finding:
     return Finding("no-cluster", CRITICAL, f"Pacemaker does not run on {node}",
                    "Nothing watches the mail here, and nothing takes over.",
                    "systemctl start corosync pacemaker" if machine.files.exists(stonith.COROSYNC)
-                   else "make a cluster of two machines: mailha setup", node)
+                   else "'mailha setup' makes a new pair; if this machine replaces a node, call "
+                   f"'mailha replace {node}' on the other one", node)
 
 
 def _situation(machine: Machine, cib: Cib, question: float, *, quick: bool) -> Situation:

@@ -80,7 +80,7 @@ def _cause(found: Situation, needed: list[Resource], disabled: list[Resource]) -
     if is_on(found.cib, "stop-all-resources"):
         return "stop-all-resources is on", RESUME
     if not status.quorate:
-        return "there is no quorum", "see with 'corosync-quorumtool' which nodes are missing"
+        return "there is no quorum", "start the nodes that are missing"
     if status.online and not usable:
         return (f"{listed(status.online)} {'is' if len(status.online) == 1 else 'are'} in standby",
                 leave_standby(found, status.online[0]))

@@ -72,7 +72,7 @@ def _off(machine: Machine, terminal: Terminal, options: argparse.Namespace, view
                                     f"is up, call 'systemctl start corosync pacemaker' on {node}")
         waiting = [node for node in nodes if node in status.standby]
         return f"{errors.listed(waiting)} may run the mail again." if waiting \
-            else "No node is out of service."
+            else f"{options.node or 'Each node'} is in service already."
 
     task.perform(machine, terminal, options, ["maintenance", "off", *filter(None, [options.node])],
                  lambda: [SetService(machine, node, in_service=True) for node in nodes], introduce)

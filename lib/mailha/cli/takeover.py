@@ -35,6 +35,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     """Take over. Raises errors.Failed."""
     if task.is_resumed(machine, terminal, options):
         return
+    takeover.wait_for_boot(machine, terminal.say)
     view = roles.look(machine)
     here = view.situation.here
     other = roles.other_than(view, here)
@@ -47,8 +48,8 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
         raise errors.Failed(f"{doubt}, so mail may be missing", remedy=f"start {other} if you can; "
                             f"if it is dead for good: mailha takeover {takeover.ACCEPT}")
 
-    def confirm(reason: str) -> None:
-        _explain(terminal, other, reason)
+    def confirm() -> None:
+        _explain(terminal, other)
         if questions.read(f"type '{other}' to confirm that it is off: ", "call it in a terminal"
                           ).lower() != other.lower():
             raise errors.Failed("that is not its name, so nothing was started")
@@ -57,15 +58,15 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     fencing = FenceOther(machine, other, confirm)
     loss = f" What only {other} has is missing then. When {other} returns, DRBD keeps both " \
         "copies apart: see 'man mailha-drbd', Split brain." if doubt else ""
-    if task.is_agreed(terminal, options, f"{here} runs the mail without {other}.{loss}",
+    if task.is_agreed(terminal, options, f"{here} is to run the mail without {other}.{loss}",
                       [fencing, *takeover.steps(machine, view)]):
         runner.run([fencing], terminal.line)
         task.launch(machine, terminal, ["takeover"])
 
 
-def _explain(terminal: Terminal, other: str, reason: str) -> None:
-    terminal.say(f"{other} cannot be switched off ({reason}). If it still runs, both nodes write "
-                 "to the mail's disk, and destroy it. One of these must be true:")
+def _explain(terminal: Terminal, other: str) -> None:
+    terminal.say(f"{other} cannot be switched off. If it still runs, both nodes write to the "
+                 "mail's disk, and destroy it. One of these must be true:")
     terminal.items([
         ("  -", f"You have pulled all plugs of {other}, or see that it has no power."),
         ("  -", "You have switched off all of its outlets, and have read that they are off."),

@@ -61,7 +61,13 @@ def perform(machine: Machine, terminal: Terminal, options: argparse.Namespace,
     """
     if options.in_unit:
         unit.work(machine, steps, terminal.line)
-    elif is_agreed(terminal, options, introduce(), steps()):
+        return
+    introduction, plan = introduce(), steps()
+    if all(step.done() for step in plan):
+        terminal.say(introduction)
+        if not options.dry_run:
+            conclude(machine, terminal)
+    elif is_agreed(terminal, options, introduction, plan):
         launch(machine, terminal, arguments)
 
 

@@ -154,7 +154,8 @@ def examine(machine: Machine, cib: Cib, node: str, resource: str, timeout: float
         else:
             reason = (f"node '{other.name}' cannot be fenced: "
                       f"{obstacle(cib, other, usable, failed)}")
-            remedy = f"give every node a fencing device that another node may use: {_CREATE}"
+            remedy = "repair that device" if usable.intersection(failed) else \
+                f"give every node a fencing device that another node may use: {_CREATE}"
             # Pacemaker starts nothing before a lost node is off, so without any device a person has
             # confirmed it. The success of an ineffective device proves nothing.
             if ineffective or pacemaker.node_states(machine, timeout).get(

@@ -206,6 +206,9 @@ def _goal(backings: Sequence[Backing], place: str, present: int, request: Reques
         # Of one shared disk, a node that sees less has not noticed the new size.
         short = [backing for backing in backings if fills(present, backing.limit)
                  or is_shared and backing.limit < max(limits)]
+        if is_shared and len(short) == len(backings):
+            raise NoRoom(f"{place} has {size(present)}, and no room to grow", remedy=(
+                f"enlarge the shared disk {_describe(short[0].device)} in the SAN or hypervisor"))
         if short:
             raise _no_room(f"{place} has {size(present)}, and no room to grow", short)
         return min(limits)

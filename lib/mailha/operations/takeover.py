@@ -11,8 +11,11 @@ from mailha.cluster import mirrors, pacemaker, quorum
 from mailha.cluster.cib import every
 from mailha.node import drbd
 from mailha.node.machine import Machine
+from mailha.site.node import in_time, local
+from mailha.status import gather
 from mailha.status.gather import View
 from mailha.steps.roles import QUESTION, SetService
+from mailha.steps.runner import Say
 from mailha.steps.step import Step
 from mailha.steps.takeover import GoOnAlone, RaiseEpoch, UseOwnCopy, WaitForMail
 
@@ -21,7 +24,20 @@ ACCEPT = "--accept-data-loss"
 ANSWER = 3.0
 """Seconds for a sign of life."""
 
+BOOT = 300.0
+
 PORTS = (22, 25, 143)
+
+
+def wait_for_boot(machine: Machine, say: Say) -> None:
+    """Wait while the cluster starts on this node, as it does in the first minute after a boot."""
+    def is_starting() -> bool:
+        return not isinstance(gather.look(machine), View) and local(machine).test(
+            "systemctl --quiet is-active pacemaker || systemctl list-jobs | grep -q pacemaker")
+
+    if is_starting():
+        say("Waiting for the cluster to start on this node. That takes about a minute.")
+        in_time(BOOT, lambda: not is_starting())
 
 
 def require_alone(machine: Machine, view: View, other: str) -> None:

@@ -50,7 +50,9 @@ def other_node(machine: Machine, name: str) -> Iterator[SiteNode]:
             node.run(":")
         except Unreachable as error:
             if REFUSED not in error.reason:
-                raise
+                raise Unreachable(error.reason, remedy="this command needs both nodes; if "
+                                  f"{node.name} is a new machine, call 'mailha replace {name}' "
+                                  "first") from None
             raise errors.Failed(f"root cannot log in to {node.name}", remedy=(
                 "its sshd needs 'PermitRootLogin prohibit-password'; if it has that, call this "
                 f"there and try again: mailha setup --join '{public_key(machine)}'")) from None

@@ -20,12 +20,12 @@ FENCING = 60
 
 
 class FenceOther(ClusterStep):
-    """Have the other node off. confirm: called with the reason if no device can switch it off.
+    """Have the other node off. confirm: called if no device can switch it off.
 
     It raises errors.Failed unless the administrator has seen that the node is off.
     """
 
-    def __init__(self, machine: Machine, other: str, confirm: Callable[[str], None]) -> None:
+    def __init__(self, machine: Machine, other: str, confirm: Callable[[], None]) -> None:
         super().__init__(machine)
         self.title = f"switch {other} off; if no device can, ask you to confirm that it is off"
         self._other = other
@@ -42,8 +42,8 @@ class FenceOther(ClusterStep):
         try:
             self.node.run(f"stonith_admin --fence {other} --timeout {FENCING}",
                           timeout=4 * FENCING)
-        except CommandFailed as error:
-            self._confirm(error.reason)
+        except CommandFailed:
+            self._confirm()
             self.node.run(f"stonith_admin --confirm {other}")
             remark = f"{self._other} counts as off."
         if not in_time(cluster.SIMULATION, self.done):
