@@ -7,10 +7,13 @@ that it waits for. No default of sbd, Pacemaker or corosync-qdevice is safe for 
 
 from __future__ import annotations
 
+import math
 import re
 from typing import NamedTuple
 
 from mailha import errors
+from mailha.cluster import quorum
+from mailha.cluster.cib import Cib, property_values, renamed_property_values
 from mailha.node import typed
 from mailha.node.machine import Machine
 
@@ -30,6 +33,12 @@ FENCING = SYNC + TIMEOUT + MARGIN
 MESSAGE_WAIT = 2 * TIMEOUT
 """The same with a disk for sbd (msgwait)."""
 
+GUARD_START = 120
+"""Seconds for the start of a fencing-guard, which may have to wait for a node that has rejoined."""
+
+LEVEL = "watchdog"
+"""The name of the watchdog in a fencing topology. It is no resource."""
+
 PROPERTIES = {"stonith-watchdog-timeout": f"{FENCING}s", "no-quorum-policy": "suicide",
               "fence-reaction": "panic"}
 """Of a pair with a witness. With "freeze", a quorum that comes back could give two writers."""
@@ -39,6 +48,14 @@ FILES = ("/etc/default/sbd", "/etc/sysconfig/sbd")
 
 HEURISTIC = "/usr/sbin/mailha-vote"
 """Succeeds where the directory in its argument is mounted, so the mail's node wins a split."""
+
+LINK = "/etc/systemd/system/corosync.service.requires/sbd.service"
+"""Exists where sbd is enabled."""
+
+VOTES = ("/usr/sbin/corosync-quorumtool", "-s")
+
+_UNITS = {"": 1.0, "s": 1.0, "sec": 1.0, "ms": 0.001, "msec": 0.001, "m": 60.0, "min": 60.0,
+          "h": 3600.0, "hr": 3600.0}
 
 
 class SbdSettings(NamedTuple):
@@ -52,7 +69,8 @@ class SbdSettings(NamedTuple):
     def to_text(self) -> str:
         """Return the file. The boot delay of mailha holds back Corosync, so sbd needs none."""
         return "".join(f"{line}\n" for line in (
-            "# Made by 'mailha setup'.", *[f'SBD_DEVICE="{";".join(self.disks)}"'] * bool(self.disks),
+            "# Made by 'mailha setup'.",
+            *[f'SBD_DEVICE="{";".join(self.disks)}"'] * bool(self.disks),
             f"SBD_WATCHDOG_DEV={self.device}", f"SBD_WATCHDOG_TIMEOUT={self.timeout}",
             "SBD_DELAY_START=no", "SBD_PACEMAKER=yes", "SBD_STARTMODE=always",
             "SBD_SYNC_RESOURCE_STARTUP=yes", "SBD_TIMEOUT_ACTION=noflush,reboot"))
@@ -102,3 +120,91 @@ quorum {{
     }}
 }}
 """
+
+
+# The rules
+
+def fencing_time(cib: Cib, sbd: SbdSettings) -> float:
+    """Return the seconds after which Pacemaker counts a lost node as off; 0 without a timeout.
+
+    A negative timeout means twice that of sbd. Of several values the longest one counts.
+    """
+    def seconds(value: str) -> float:
+        match = re.fullmatch(r"\s*\+?(\d+)\s*([a-z]*)\s*", value.lower())
+        if match and match[2] in _UNITS:
+            return int(match[1]) * _UNITS[match[2]]
+        return 2.0 * sbd.timeout
+
+    return max(seconds(value or "0") for value in renamed_property_values(
+        cib, "fencing-watchdog-timeout", "stonith-watchdog-timeout"))
+
+
+def witness_votes(quorumtool: str) -> bool:
+    """Return True if this node has the vote of the witness. quorumtool: the output of VOTES."""
+    return re.search(r"(?m)^\s*0\s+[1-9]\d*\s+Qdevice\s*$", quorumtool) is not None
+
+
+def ask_witness(machine: Machine, timeout: float) -> bool:
+    """Return the same for this node now. Raises errors.Failed if Corosync does not answer."""
+    # 2: no quorum.
+    said = machine.children.run(VOTES, timeout=timeout, accept=(0, 2)).stdout
+    return witness_votes(typed.decode(said))
+
+
+def witness_away(corosync: str) -> errors.Degraded:
+    """Return the finding for a witness without a vote. corosync: the text of corosync.conf."""
+    host = quorum.settings(corosync)[0].get("quorum.device.net.host", "")
+    return errors.Degraded(
+        f"the witness {host} gives no vote: if one node stops now, the other one resets itself",
+        remedy="stop and reboot no node; check corosync-qnetd on the witness, and "
+               "'corosync-qdevice-tool -s' here")
+
+
+def wrong_reaction(cib: Cib) -> list[errors.Degraded]:
+    """Return a finding unless a node resets at once when it hears that it was fenced."""
+    values = renamed_property_values(cib, "fencing-reaction", "fence-reaction")
+    if {(value or "").lower() for value in values} == {"panic"}:
+        return []
+    return [errors.Degraded(
+        "fence-reaction is not panic: a node that was fenced by its watchdog can keep running",
+        remedy="set it with 'crm_attribute --name fence-reaction --update panic'")]
+
+
+def wrong_timeouts(cib: Cib, corosync: str, sbd: SbdSettings) -> list[errors.Degraded]:
+    """Return a finding for each timeout that is too short for another one, the worst first.
+
+    For a cluster with a watchdog timeout. corosync: the text of corosync.conf.
+    """
+    values = quorum.settings(corosync)[0]
+    if "quorum.device.model" not in values:
+        return []
+
+    def device(name: str, default: int) -> float:
+        value = values.get(f"quorum.device.{name}", "")
+        return (int(value) if value.isdecimal() else default) / 1000
+
+    heartbeat, sync = device("timeout", 10000), device("sync_timeout", 30000)
+    # With another policy Pacemaker does not reset the node, and sbd needs 4 s more.
+    resets = all((value or "").lower() in ("suicide", "fence")
+                 for value in property_values(cib, "no-quorum-policy"))
+    least, fencing = sync + sbd.timeout + MARGIN + (0 if resets else 4), fencing_time(cib, sbd)
+    findings = []
+    if fencing < least:
+        findings.append(errors.Degraded(
+            f"stonith-watchdog-timeout is {fencing:g} s, but a lost node can run for {least:g} s: "
+            "two nodes can mount the disk",
+            remedy=f"set it with 'crm_attribute --name stonith-watchdog-timeout --update "
+                   f"{math.ceil(least)}s'"))
+    if sync > sbd.timeout:
+        findings.append(errors.Degraded(
+            f"sync_timeout of the quorum device is {sync:g} s, more than SBD_WATCHDOG_TIMEOUT "
+            f"({sbd.timeout} s): sbd can reset both nodes",
+            remedy=f"set timeout: {HEARTBEAT * 1000} and sync_timeout: {SYNC * 1000} in "
+                   "corosync.conf on both nodes"))
+    if sync <= 1.2 * heartbeat:
+        findings.append(errors.Degraded(
+            f"sync_timeout of the quorum device is {sync:g} s, but the witness needs "
+            f"{1.2 * heartbeat:g} s to drop a dead node: the survivor resets itself",
+            remedy=f"set timeout: {HEARTBEAT * 1000} and sync_timeout: {SYNC * 1000} in "
+                   "corosync.conf on both nodes"))
+    return findings
