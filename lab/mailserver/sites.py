@@ -42,6 +42,9 @@ FOR_SCHOOL = Recipe("school", ("sudo", "cron", "exim4-daemon-light", "courier-im
 FOR_WATCHED_TOWN = Recipe("watched", (
     *FOR_TOWN.packages, "cockpit", "cockpit-packagekit", "appstream", "prometheus-node-exporter",
     "prometheus-node-exporter-collectors"), before=_ARCHIVE, after=_AS_INSTALLED)
+FOR_WITNESSED_TOWN = Recipe("witnessed", (
+    *FOR_TOWN.packages, "sbd", "corosync-qdevice", "corosync-qnetd"),
+    before=_ARCHIVE, after=_AS_INSTALLED)
 """The archive of each site."""
 
 INSTALL = "DEBIAN_FRONTEND=noninteractive apt-get --quiet=2 --yes install >/dev/null"

@@ -44,6 +44,7 @@ idrac             what it answers by SSH: the shell of an iDRAC
 idracaccess       the SSH that leads into that shell
 chassislog        who asked what of a node's power, and what became of it
 events            the supervisor's loop: waits, and calls whom it concerns
+watchdog          a /dev/watchdog whose timer runs in the supervisor
 power             the power of a node: on, off, reset, and what off promises
 controllers       the management controllers as the supervisor runs them
 launcher          making the supervisor and sweeping up after it

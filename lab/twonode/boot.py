@@ -13,7 +13,7 @@ import socket
 from pathlib import Path
 from typing import Callable, Mapping, NoReturn, Optional, Sequence
 
-from twonode import cgroup, linux, network, rootfs
+from twonode import cgroup, linux, network, rootfs, watchdog
 from twonode.plan import Plan
 
 ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
@@ -50,6 +50,7 @@ def node(plan: Plan, name: str, machine: Path, group: Path, sysrq: Optional[Path
     sysrq: a FIFO that takes the place of /proc/sysrq-trigger, where the kernel has one.
     disks: name in /dev -> device number.
     cables: over this socket the supervisor, who holds the other ends, is asked to plug them in.
+        It then gets the descriptors for a watchdog: the file, and the node's own restarts.
     """
     linux.unshare(linux.CLONE_NEWNS | linux.CLONE_NEWUTS | linux.CLONE_NEWIPC | linux.CLONE_NEWNET)
     cgroup.join(group)
@@ -57,7 +58,6 @@ def node(plan: Plan, name: str, machine: Path, group: Path, sysrq: Optional[Path
     cables.sendall(b"?")
     if cables.recv(1) != b"!":
         raise BootFailed("the supervisor did not plug in the cables")
-    cables.close()
     linux.make_mounts_private()
     socket.sethostname(name)
     network.configure_cards(plan, name)
@@ -69,6 +69,9 @@ def node(plan: Plan, name: str, machine: Path, group: Path, sysrq: Optional[Path
     if sysrq is not None and trigger.exists():
         # Pacemaker panics by writing here; unguarded, that would reset the host.
         linux.bind(sysrq, trigger)
+    if name in plan.watchdogs:
+        socket.send_fds(cables, [b"!"], [watchdog.mount(root), linux.hold_reboots()])
+    cables.close()
     linux.pivot_root(root)
     # systemd leaves this to whoever made its container. Without it a service with mounts of its own
     # (corosync and apache have a private /tmp) keeps a disk mounted that the node has unmounted;

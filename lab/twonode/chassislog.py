@@ -9,6 +9,7 @@ the node was really off.
 from __future__ import annotations
 
 import json
+import math
 import time
 from pathlib import Path
 from typing import Dict, List, NamedTuple, Sequence, Tuple
@@ -18,6 +19,8 @@ IDRAC = "idrac"         # the controller was asked by SSH
 BUTTON = "button"       # somebody stands before the machine: the lab's own verbs
 NODE = "node"           # the node did it by itself
 POWER = "power"         # nobody asks, it is so: "on" or "off"
+WATCHDOG = "watchdog"   # "armed", "disarmed" or "reset"
+DISK = "disk"           # in a lab with watchdogs: "mounted NAME" or "released NAME"
 
 ORDERS: Dict[Tuple[str, str], str] = {
     ("power", "0"): "power off", ("power", "1"): "power on", ("reset", "1"): "reset",
@@ -38,6 +41,14 @@ class Entry(NamedTuple):
         return f"{clock}.{int(self.when % 1 * 1000):03d}  {self.node}  {self.who:<6}  {self.what}"
 
 
+class Mount(NamedTuple):
+    """A time in which a node had the file system of a shared disk, in any mount namespace."""
+
+    node: str
+    begin: float            # seconds since the epoch
+    end: float = math.inf
+
+
 class ChassisLog:
     """The log as the supervisor writes it."""
 
@@ -56,6 +67,18 @@ def read(path: Path) -> List[Entry]:
     if not path.exists():
         return []
     return [Entry(**json.loads(line)) for line in path.read_text().splitlines()]
+
+
+def mounts(entries: Sequence[Entry], disk: str) -> List[Mount]:
+    """Return the mounts of a disk that the lines of a log record, by their beginning."""
+    found: List[Mount] = []
+    for entry in entries:
+        if (entry.who, entry.what) == (DISK, f"mounted {disk}"):
+            found.append(Mount(entry.node, entry.when))
+        elif (entry.who, entry.what) == (DISK, f"released {disk}"):
+            found = [mount._replace(end=min(mount.end, entry.when)) if mount.node == entry.node
+                     else mount for mount in found]
+    return found
 
 
 def orders(pairs: Sequence[str]) -> List[str]:

@@ -39,6 +39,9 @@ def parser() -> argparse.ArgumentParser:
     up.add_argument("--no-wait", action="store_true", help="return when the nodes boot")
     up.add_argument("--post-seconds", type=float, default=15.0, metavar="S",
                     help="what the firmware takes at every power-on but the first")
+    up.add_argument("--watchdog", action="store_true", help="give each node a /dev/watchdog")
+    up.add_argument("--witness", default="", metavar="NAME",
+                    help="add a machine with sshd and without a cluster")
     verb("down", "end the lab and remove everything of it")
     verb("status", "show nodes, power, cables and the cluster")
     verb("check", "say whether this machine can run a lab")
@@ -53,6 +56,9 @@ def parser() -> argparse.ArgumentParser:
                        ("shutdown", "let a node shut itself down"),
                        ("pull-plug", "take the power from a node and from its BMC"),
                        ("plug-in", "give the BMC of a node its power back"),
+                       ("freeze", "stop all processes of a node; its watchdog keeps running"),
+                       ("pause", "stop a node and its watchdog, as a paused virtual machine"),
+                       ("thaw", "let a frozen or paused node continue"),
                        ("mute-ipmi", "let a node's BMC answer no IPMI any more, but SSH"),
                        ("unmute-ipmi", "let a node's BMC answer IPMI again")):
         verb(name, text, node=True)
@@ -60,6 +66,9 @@ def parser() -> argparse.ArgumentParser:
                        ("heal", "mend a node's cables to the cluster, or one cable")):
         verb(name, text, node=True).add_argument("link", nargs="?", metavar="LINK",
                                                  help="lan, interconnect or management")
+    for name, text in (("separate", "drop all packets between two machines"),
+                       ("reconnect", "let two separated machines reach each other again")):
+        verb(name, text, node=True).add_argument("other", metavar="OTHER")
     controller = verb("bmc", "run ipmitool against a node's BMC", node=True)
     controller.add_argument("argv", nargs=argparse.REMAINDER, metavar="ARGUMENT ...")
     console = verb("idrac", "open a node's iDRAC by SSH, or run a command in it", node=True)
@@ -73,7 +82,8 @@ def _up(lab: Lab, options: argparse.Namespace) -> None:
     findings = preflight.check()
     if findings:
         raise LabError("this machine cannot run a lab:\n  " + "\n  ".join(findings))
-    lab = Lab(options.name, suite=options.suite, post_seconds=options.post_seconds)
+    lab = Lab(options.name, suite=options.suite, post_seconds=options.post_seconds,
+              watchdogs=lab.plan.nodes if options.watchdog else (), witness=options.witness)
     lab.up(wait=not options.no_wait, progress=lambda line: print(line, file=sys.stderr, flush=True))
     print(BMC_LOGIN)
 
@@ -150,6 +160,11 @@ VERBS: Dict[str, Verb] = {
     "plug-in": lambda lab, options: lab.plug_in(options.node),
     "mute-ipmi": lambda lab, options: lab.mute_ipmi(options.node),
     "unmute-ipmi": lambda lab, options: lab.unmute_ipmi(options.node),
+    "freeze": lambda lab, options: lab.freeze(options.node),
+    "pause": lambda lab, options: lab.pause(options.node),
+    "thaw": lambda lab, options: lab.thaw(options.node),
+    "separate": lambda lab, options: lab.separate(options.node, options.other),
+    "reconnect": lambda lab, options: lab.reconnect(options.node, options.other),
     "cut": lambda lab, options: lab.cut(options.node, options.link),
     "heal": lambda lab, options: lab.heal(options.node, options.link),
 }

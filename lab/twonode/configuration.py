@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import os
+import stat
 import uuid
 from pathlib import Path
 from typing import Tuple
@@ -39,6 +40,14 @@ JOURNALD = """\
 Storage=persistent
 SystemMaxUse=64M
 RateLimitIntervalSec=0
+"""
+
+
+# The image has no host keys.
+HOST_KEYS = """\
+[Service]
+ExecStartPre=
+ExecStartPre=/usr/bin/ssh-keygen -A
 """
 
 
@@ -79,6 +88,8 @@ def hosts(plan: Plan) -> str:
     lines = ["127.0.0.1 localhost"]
     for node in plan.nodes:
         lines += [f"{plan.address(node)} {node}", f"{plan.bmc_address(node)} {node}-bmc"]
+    if plan.witness:
+        lines.append(f"{plan.address(plan.witness)} {plan.witness}")
     return "\n".join(lines) + "\n"
 
 
@@ -117,6 +128,17 @@ def write_node(disk: Path, node: str, plan: Plan, authkey: bytes) -> None:
     _write(seed, CIB_SEED.encode(), 0o600)
     os.chown(seed, *owner(image, "hacluster", "haclient"))
     rootfs.adopt_directories(disk, image)
+
+
+def write_witness(disk: Path, plan: Plan) -> None:
+    """Make the disk the one of the witness, which starts sshd and no cluster."""
+    write_machine(disk, plan.witness, plan)
+    _write(disk / "etc/systemd/system/ssh.service.d/lab.conf", HOST_KEYS.encode())
+    enabled = disk / "etc/systemd/system/multi-user.target.wants"
+    enabled.mkdir()
+    (enabled / "ssh.service").symlink_to("/lib/systemd/system/ssh.service")
+    for unit in ("corosync.service", "pacemaker.service"):
+        os.mknod(enabled / unit, stat.S_IFCHR, 0)       # a whiteout: it hides the image's link
 
 
 def _write(path: Path, data: bytes, mode: int = 0o644) -> None:

@@ -26,7 +26,7 @@ def save(lab: Lab, directory: Path) -> None:
     if lab.places.log.exists():
         (directory / "supervisor.log").write_text(lab.places.log.read_text())
     (directory / "chassis.log").write_text("".join(f"{entry}\n" for entry in lab.chassis_log()))
-    for node in lab.plan.nodes:
+    for node in lab.plan.machines:
         for name, argv in WHAT_NODES_SAY.items():
             try:
                 said = lab.execute(node, argv, timeout=30, check=False)

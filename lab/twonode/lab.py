@@ -20,7 +20,7 @@ from xml.etree import ElementTree
 from twonode import (bmc, chassislog, configuration, idracaccess, image, launcher, layer, loop,
                      package, rootfs)
 from twonode.bare import BareSandbox
-from twonode.chassislog import Entry
+from twonode.chassislog import Entry, Mount
 from twonode.enter import KINDS, Door
 from twonode.layer import Recipe
 from twonode.plan import BMC_PASSWORD, BMC_USER, CLUSTER_LINKS, Places, Plan
@@ -55,7 +55,8 @@ class Lab:
                  nodes: Sequence[str] = ("alice", "bob"),
                  disks: Mapping[str, int] = {"kopano": 512, "mysql": 512},
                  layers: Sequence[Recipe] = (), post_seconds: float = 15.0,
-                 provision: Iterable[Provision] = (), init: str = Plan.init) -> None:
+                 provision: Iterable[Provision] = (), init: str = Plan.init,
+                 watchdogs: Sequence[str] = (), witness: str = "") -> None:
         """Describe a lab; `up` builds it.
 
         name: tells it from the labs beside it; 1 to 10 of a-z, 0-9 and -.
@@ -66,6 +67,9 @@ class Lab:
         provision: called in order with each node's name and the directory that is its own disk,
             before its first boot; what they write there the node finds on its root.
         init: what the first process of each node becomes.
+        watchdogs: the nodes that have a /dev/watchdog. The lab then records `mounts`.
+        witness: the name of a further machine with the same packages, sshd, and no cluster, shared
+            disk, BMC or provision. Commands, power and cables work as for a node.
         Raises plan.BadPlan for names that no machine could have.
         """
         self.name = name
@@ -73,7 +77,8 @@ class Lab:
         self._recipes = tuple(layers)
         below = [str(layer.place(suite, recipe)) for recipe in self._recipes]
         self._wanted = Plan(name, suite, str(image.place(suite)), tuple(nodes), dict(disks),
-                            post_seconds, (str(self.places.suite), *below), init)
+                            post_seconds, (str(self.places.suite), *below), init, tuple(watchdogs),
+                            witness)
         self._provision = list(provision)
 
     # -- life -------------------------------------------------------------------------------
@@ -156,7 +161,8 @@ class Lab:
 
     def status(self) -> Dict[str, Any]:
         """Return how things stand: {"name", "suite", "nodes": {name: {"power", "controller",
-        "cut", "address", "bmc"}}}. "power" is off, firmware, on or dying."""
+        "cut", "address", "bmc"}}}. "power" is off, firmware, on or dying. With a witness,
+        "witness" is its power."""
         return self._ask(do="status")
 
     # -- work -------------------------------------------------------------------------------
@@ -260,6 +266,26 @@ class Lab:
         """Mend what `cut` cut."""
         self._ask(do="carrier", node=node, links=[link] if link else CLUSTER_LINKS, up=True)
 
+    def separate(self, one: str, other: str) -> None:
+        """Drop all packets between two machines. Both still reach the others, and the BMCs."""
+        self._ask(do="reach", machines=[one, other], up=False)
+
+    def reconnect(self, one: str, other: str) -> None:
+        """Undo `separate`."""
+        self._ask(do="reach", machines=[one, other], up=True)
+
+    def freeze(self, node: str) -> None:
+        """Stop all processes of a node, as a lockup does. Its watchdog keeps running."""
+        self._ask(do="freeze", node=node, watchdog=False)
+
+    def pause(self, node: str) -> None:
+        """Stop a node and its watchdog, as a hypervisor pauses a virtual machine."""
+        self._ask(do="freeze", node=node, watchdog=True)
+
+    def thaw(self, node: str) -> None:
+        """Undo `freeze` and `pause`, unless the node has been reset since."""
+        self._ask(do="thaw", node=node)
+
     def bmc(self, node: str) -> Controller:
         """Return where the node's management controller is and how to log in."""
         return Controller(self.plan.bmc_address(node))
@@ -315,6 +341,10 @@ class Lab:
         return [entry for entry in chassislog.read(self.places.chassis_log)
                 if entry.when >= since and node in (None, entry.node)]
 
+    def mounts(self, disk: str) -> List[Mount]:
+        """Return who had a shared disk mounted and when, in order; only in a lab with watchdogs."""
+        return chassislog.mounts(self.chassis_log(), disk)
+
     # -- the inside -------------------------------------------------------------------------
 
     def _prepare(self, progress: Callable[[str], None]) -> None:
@@ -331,7 +361,7 @@ class Lab:
         with BareSandbox(Path(plan.image)) as sandbox:
             secrets = self._secrets = idracaccess.make_secrets(sandbox, plan)
         self._authkey = os.urandom(256)
-        for node in plan.nodes:
+        for node in plan.machines:
             self._write_disk(node)
         outside = places.machine_disk(OUTSIDE)
         configuration.write_machine(outside, OUTSIDE, plan)
@@ -339,12 +369,15 @@ class Lab:
         idracaccess.write_client(outside, plan, secrets)
 
     def _write_disk(self, node: str) -> None:
-        """Write the own disk of a node."""
+        """Write the own disk of a node or of the witness."""
         plan, disk_root = self._wanted, self.places.machine_disk(node)
-        configuration.write_node(disk_root, node, plan, self._authkey)
-        idracaccess.write_client(disk_root, plan, self._secrets)
-        for provision in self._provision:
-            provision(node, disk_root)
+        if node == plan.witness:
+            configuration.write_witness(disk_root, plan)
+        else:
+            configuration.write_node(disk_root, node, plan, self._authkey)
+            idracaccess.write_client(disk_root, plan, self._secrets)
+            for provision in self._provision:
+                provision(node, disk_root)
         rootfs.adopt_directories(disk_root, Path(plan.image), [Path(each) for each in plan.layers])
 
     def _start_supervisor(self) -> None:

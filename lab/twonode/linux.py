@@ -9,6 +9,7 @@ from __future__ import annotations
 import ctypes
 import fcntl
 import os
+import platform
 import struct
 from pathlib import Path
 from typing import Iterable, Union
@@ -54,6 +55,15 @@ DANGEROUS_CAPABILITIES = {
 # <linux/fs.h>, <linux/ext4.h>
 FS_IOC_SHUTDOWN = 0x8004587D
 FS_SHUTDOWN_FLAGS_NOLOGFLUSH = 2
+
+# <linux/seccomp.h>, <linux/filter.h>, <linux/reboot.h>
+SECCOMP_SET_MODE_FILTER = 1
+SECCOMP_FILTER_FLAG_SPEC_ALLOW, SECCOMP_FILTER_FLAG_NEW_LISTENER = 4, 8
+SECCOMP_RET_USER_NOTIF, SECCOMP_RET_ALLOW = 0x7FC00000, 0x7FFF0000
+BPF_LOAD, BPF_JUMP_IF_EQUAL, BPF_RETURN = 0x20, 0x15, 0x06
+LINUX_REBOOT_CMD_RESTART = 0x01234567
+SYSTEM_CALLS = {"x86_64": (317, 169), "aarch64": (277, 142)}
+"""Architecture -> the numbers of seccomp(2) and reboot(2)."""
 
 PathLike = Union[str, Path]
 
@@ -141,6 +151,25 @@ def shut_down_file_system(descriptor: int) -> None:
     Nothing that is still in memory, the journal included, reaches the disk after this call.
     """
     fcntl.ioctl(descriptor, FS_IOC_SHUTDOWN, struct.pack("I", FS_SHUTDOWN_FLAGS_NOLOGFLUSH))
+
+
+def hold_reboots() -> int:
+    """Block each restart by reboot(2), in this process and all its descendants.
+
+    Returns a descriptor that becomes readable when a process is blocked there.
+    """
+    seccomp, reboot = SYSTEM_CALLS[platform.machine()]
+    # In struct seccomp_data the number of the call is at 0, and its third argument at 32.
+    rules = [(BPF_LOAD, 0, 0, 0), (BPF_JUMP_IF_EQUAL, 0, 3, reboot),
+             (BPF_LOAD, 0, 0, 32), (BPF_JUMP_IF_EQUAL, 0, 1, LINUX_REBOOT_CMD_RESTART),
+             (BPF_RETURN, 0, 0, SECCOMP_RET_USER_NOTIF), (BPF_RETURN, 0, 0, SECCOMP_RET_ALLOW)]
+    code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *rule) for rule in rules))
+    listener: int = _libc.syscall(
+        seccomp, SECCOMP_SET_MODE_FILTER,
+        SECCOMP_FILTER_FLAG_NEW_LISTENER | SECCOMP_FILTER_FLAG_SPEC_ALLOW,
+        struct.pack("HP", len(rules), ctypes.addressof(code)))
+    _check(listener, "seccomp")
+    return listener
 
 
 def fork_as_init() -> int:

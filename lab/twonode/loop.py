@@ -82,6 +82,11 @@ class LoopDevice:
             return False
         return bound == str(self.file)
 
+    @property
+    def is_mounted(self) -> bool:
+        """Whether the kernel has an ext4 on the device, even after a lazy unmount."""
+        return os.path.exists(f"/sys/fs/ext4/loop{self.number}")
+
     def _open(self, directory: Path) -> int:
         """Open the device by its number; /dev need not show it yet, or at all."""
         node = directory / f".loop{self.number}-{os.getpid()}"

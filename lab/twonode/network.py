@@ -13,13 +13,15 @@ from typing import Collection, List
 from twonode.plan import FIRST_NODE_NUMBER, LAN, MANAGEMENT, NETWORKS, OUTSIDE_NUMBER, Network, Plan
 
 
-def run_ip(commands: List[str], *, go_on: bool = False) -> None:
+def run_ip(commands: List[str], *, go_on: bool = False, process: int = 0) -> None:
     """Run commands of ip(8) in the current network namespace, all in one process.
 
     go_on: do the rest when one of them fails, and say nothing.
+    process: run them in the network namespace of this process instead.
     Raises RuntimeError with what ip said.
     """
-    result = subprocess.run(["ip", *(["-force"] if go_on else []), "-batch", "-"], timeout=30,
+    enter = ["nsenter", f"--net=/proc/{process}/ns/net"] if process else []
+    result = subprocess.run([*enter, "ip", *["-force"] * go_on, "-batch", "-"], timeout=30,
                             input="\n".join(commands) + "\n", stdout=subprocess.PIPE,
                             stderr=subprocess.STDOUT, universal_newlines=True)
     if result.returncode != 0 and not go_on:
@@ -79,6 +81,21 @@ def unplug_cables(node: str) -> None:
 def set_carrier(node: str, network: Network, up: bool) -> None:
     """Mend or cut the node's cable in a network; a node that is off has none, which is fine."""
     run_ip([f"link set {cable(node, network)} {'up' if up else 'down'}"], go_on=True)
+
+
+def drop_carriers(node: str) -> None:
+    """Cut all cables of a node at once."""
+    run_ip([f"link set {cable(node, network)} down" for network in NETWORKS], go_on=True)
+
+
+def set_reach(plan: Plan, process: int, other: str, reaches: bool) -> None:
+    """Let what the machine of `process` sends to another one arrive, or vanish without an error.
+
+    It vanishes because it goes to a hardware address that no card has.
+    """
+    run_ip([f"neigh {'del' if reaches else 'replace'} {plan.address(other, network)} "
+            f"dev {network.interface} lladdr {_mac(number, 0xff)} nud permanent"
+            for number, network in enumerate(NETWORKS)], go_on=reaches, process=process)
 
 
 def configure_cards(plan: Plan, node: str) -> None:

@@ -66,16 +66,32 @@ class Plan:
     post_seconds: float         # what the firmware takes at every power-on but the first
     layers: Tuple[str, ...] = ()        # what the nodes have over the image, the uppermost first
     init: str = "/lib/systemd/systemd"  # what a node's first process becomes
+    watchdogs: Tuple[str, ...] = ()     # the nodes that have a /dev/watchdog
+    witness: str = ""                   # a further machine, which is in no cluster
 
     def __post_init__(self) -> None:
         """Refuse names that would not survive as host, interface and file names."""
-        for kind, names in (("lab", [self.name]), ("node", self.nodes), ("disk", self.disks)):
+        for kind, names in (("lab", [self.name]), ("node", self.machines), ("disk", self.disks)):
             for name in names:
                 # An interface is called NODE-eth0 and may have 15 characters (<linux/if.h>).
                 if not re.fullmatch(r"[a-z][a-z0-9-]{0,9}", name):
                     raise BadPlan(f"{kind} {name!r}: use 1 to 10 of a-z, 0-9 and -, a letter first")
         if not 2 <= len(set(self.nodes)) <= 16 or len(set(self.nodes)) != len(self.nodes):
             raise BadPlan(f"nodes {', '.join(self.nodes)}: name 2 to 16 different ones")
+        if self.witness in self.nodes:
+            raise BadPlan(f"witness {self.witness}: give it a name that no node has")
+        if not set(self.watchdogs) <= set(self.nodes):
+            raise BadPlan(f"watchdogs {', '.join(self.watchdogs)}: name only nodes")
+
+    @property
+    def machines(self) -> Tuple[str, ...]:
+        """The nodes and the witness."""
+        return (*self.nodes, self.witness) if self.witness else self.nodes
+
+    @property
+    def dies_silently(self) -> bool:
+        """Whether a machine loses its cables before its power, so that it sends no FIN."""
+        return bool(self.witness or self.watchdogs)
 
     def to_json(self) -> str:
         """Return the plan as text."""
@@ -85,15 +101,15 @@ class Plan:
     def from_json(cls, text: str) -> Plan:
         """Return the plan that `to_json` made the text of."""
         fields = json.loads(text)
-        fields["nodes"] = tuple(fields["nodes"])
-        fields["layers"] = tuple(fields["layers"])
+        for name in ("nodes", "layers", "watchdogs"):
+            fields[name] = tuple(fields.get(name, ()))
         return cls(**fields)
 
     def number(self, node: str) -> int:
         """Return the number of the node, from 0. Raises BadPlan for a node that is not there."""
-        if node not in self.nodes:
-            raise BadPlan(f"no node {node!r}; there are {', '.join(self.nodes)}")
-        return self.nodes.index(node)
+        if node not in self.machines:
+            raise BadPlan(f"no node {node!r}; there are {', '.join(self.machines)}")
+        return self.machines.index(node)
 
     def address(self, node: str, network: Network = LAN) -> str:
         """Return the address of a node in a network."""

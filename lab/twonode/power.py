@@ -9,6 +9,7 @@ have ended and its disks are let go, so that "off" is a promise: nothing of it w
 from __future__ import annotations
 
 import os
+import select
 import signal
 import socket
 import time
@@ -19,7 +20,8 @@ from twonode import boot, cgroup, chassislog, linux, network
 from twonode.chassislog import ChassisLog
 from twonode.events import Events
 from twonode.loop import LoopDevice
-from twonode.plan import NETWORKS, Places, Plan
+from twonode.plan import NETWORKS, BadPlan, Places, Plan
+from twonode.watchdog import Watchdog
 
 SIGRTMIN_POWEROFF = signal.SIGRTMIN + 4     # systemd(1): starts poweroff.target
 
@@ -27,6 +29,9 @@ HOW_INIT_ENDS: Dict[int, str] = {signal.SIGHUP: "reboots", signal.SIGINT: "has s
 """What process 1 of a pid namespace dies of when it calls reboot(2) -> what that means."""
 
 POLL = 0.01
+
+MOUNT_POLL = 0.02
+"""Seconds between two looks at the shared disks of a node, in a lab with watchdogs."""
 
 
 class Node:
@@ -43,6 +48,8 @@ class Node:
         self.state = "off"
         self.process: Optional[int] = None
         self.cut: Set[str] = set()
+        self.separated: Set[str] = set()        # the machines that it does not reach
+        self.frozen = False
         self.sysrq: Optional[Path] = None
         self.group = groups / name
         self._plan = plan
@@ -53,6 +60,10 @@ class Node:
         self._then: Optional[str] = None        # what follows when it is off: None or "power on"
         self._cancel_firmware: Callable[[], None] = lambda: None
         self._booted_before = False
+        self._watchdog: Optional[Watchdog] = None
+        self._mounted: Set[str] = set()
+        if plan.watchdogs and name in plan.nodes:
+            self._watch_mounts()
 
     @property
     def powered(self) -> bool:
@@ -86,6 +97,9 @@ class Node:
         elif self.state == "on":
             assert self.process is not None
             self._stop_disks()
+            if self._plan.dies_silently:
+                network.drop_carriers(self.name)
+            self._stop_watchdog()
             os.kill(self.process, signal.SIGKILL)
             self.state, self._then = "dying", None
             self._events.say(f"{self.name}: power lost")
@@ -112,13 +126,36 @@ class Node:
                 (self.cut.discard if up else self.cut.add)(link)
                 network.set_carrier(self.name, candidate, up)
 
+    def set_reach(self, other: str, reaches: bool) -> None:
+        """Let this machine reach another one, or not. That outlives a power cycle."""
+        (self.separated.discard if reaches else self.separated.add)(other)
+        if self.state == "on" and self.process:
+            network.set_reach(self._plan, self.process, other, reaches)
+
+    def freeze(self, *, watchdog_too: bool) -> None:
+        """Stop all processes of the node where they stand. Raises BadPlan unless it is on."""
+        if self.state != "on":
+            raise BadPlan(f"{self.name} is not running")
+        (self.group / "cgroup.freeze").write_text("1")
+        self.frozen = True
+        if watchdog_too and self._watchdog:
+            self._watchdog.pause()
+
+    def thaw(self) -> None:
+        """Undo `freeze`. A node that has been reset since is left alone."""
+        if self.frozen:
+            self.frozen = False
+            if self._watchdog:
+                self._watchdog.resume()
+            (self.group / "cgroup.freeze").write_text("0")
+
     def _boot(self) -> None:
         """Make the node's first process, and plug in its cables when it asks for them."""
         self._booted_before = True
         machine = self._places.machine(self.name)
         cgroup.make(self.group)
         self._loops = {f"san-{disk}": LoopDevice(self._places.disk_image(disk), machine)
-                       for disk in self._plan.disks}
+                       for disk in self._plan.disks if self.name in self._plan.nodes}
         disks = {name: loop.device for name, loop in self._loops.items()}
         ours, theirs = socket.socketpair()
         with ours, theirs:
@@ -133,6 +170,54 @@ class Node:
             if ours.recv(1) == b"?":
                 network.plug_cables(self._plan, self.name, self.process, self.cut)
                 ours.sendall(b"!")
+                if self.name in self._plan.watchdogs:
+                    self._start_watchdog(*socket.recv_fds(ours, 1, 2)[1])
+                elif self.separated:
+                    ours.recv(1)        # it closes its end when its cards are up
+                for other in self.separated:
+                    network.set_reach(self._plan, self.process, other, False)
+
+    def _start_watchdog(self, fuse: int, reboots: int) -> None:
+        """Serve the watchdog of this boot, and make a reset of each restart that the node calls.
+
+        Left to the kernel, the restart by sbd would close connections and write the caches back.
+        """
+        for descriptor in (fuse, reboots):
+            os.set_inheritable(descriptor, False)
+        self._watchdog = Watchdog(
+            fuse, self._events, lambda what: self._log.note(self.name, chassislog.WATCHDOG, what),
+            self.reset)
+
+        def restart() -> None:
+            # The descriptor also wakes us when the node has ended.
+            poll = select.poll()
+            poll.register(reboots, select.POLLIN)
+            if self.state == "on" and any(event & select.POLLIN for _, event in poll.poll(0)):
+                self._log.note(self.name, chassislog.NODE, "reboots")
+                self.reset()
+            self._events.forget(reboots)
+            os.close(reboots)
+
+        self._events.watch(reboots, restart)
+
+    def _stop_watchdog(self) -> None:
+        self.frozen = False
+        if self._watchdog:
+            self._watchdog.stop()
+            self._watchdog = None
+
+    def _watch_mounts(self) -> None:
+        """Record each mount and each release of a shared disk, from now on."""
+        self._events.after(MOUNT_POLL, self._watch_mounts)
+        self._note_mounts()
+
+    def _note_mounts(self) -> None:
+        mounted = {disk for disk in self._plan.disks for loop in [self._loops.get(f"san-{disk}")]
+                   if loop and loop.is_mounted and loop.in_use}
+        for disk in sorted(mounted ^ self._mounted):
+            self._log.note(self.name, chassislog.DISK,
+                           f"{'mounted' if disk in mounted else 'released'} {disk}")
+        self._mounted = mounted
 
     def _stop_disks(self) -> None:
         """Stop the file systems that the node has on the shared disks, as a power loss does.
@@ -177,6 +262,7 @@ class Node:
             self._events.say(f"{self.name}: {how}")
             self._log.note(self.name, chassislog.NODE, how)
         self.state, self.process = "dying", None
+        self._stop_watchdog()
         for loop in self._loops.values():
             loop.close()
         self._wait_until_gone(time.monotonic())
@@ -188,6 +274,7 @@ class Node:
             self._events.after(POLL, lambda: self._wait_until_gone(since))
             return
         self._loops = {}
+        self._note_mounts()
         network.unplug_cables(self.name)
         self._events.say(f"{self.name}: off, {time.monotonic() - since:.3f} s after its end")
         self._set_off()

@@ -50,7 +50,7 @@ class Supervisor:
         self.places = Places(plan.name)
         self.events = events
         self.log = ChassisLog(self.places.chassis_log)
-        self.nodes = {name: Node(name, plan, events, groups, self.log) for name in plan.nodes}
+        self.nodes = {name: Node(name, plan, events, groups, self.log) for name in plan.machines}
         self.controllers: Dict[str, Controller] = {}
         self.outside = 0
         self._waiting: List[Tuple[Callable[[], bool], socket.socket]] = []
@@ -66,6 +66,7 @@ class Supervisor:
         self._start_outside()
         for name, node in self.nodes.items():
             self._guard_sysrq(node)
+        for name in self.plan.nodes:
             self.controllers[name] = Controller(name, self.plan, self.events, self.outside)
             self.controllers[name].set_power(True)
         for node in self.nodes.values():
@@ -75,11 +76,12 @@ class Supervisor:
 
     def do_status(self, request: Request) -> Answer:
         """Say how things stand."""
-        return {"name": self.plan.name, "suite": self.plan.suite, "nodes": {
+        witness = {"witness": self.nodes[self.plan.witness].state} if self.plan.witness else {}
+        return {"name": self.plan.name, "suite": self.plan.suite, **witness, "nodes": {
             name: {"power": node.state, "controller": self.controllers[name].present,
                    "muted": self.controllers[name].muted, "cut": sorted(node.cut),
                    "address": self.plan.address(name), "bmc": self.plan.bmc_address(name)}
-            for name, node in self.nodes.items()}}
+            for name, node in self.nodes.items() if name in self.plan.nodes}}
 
     def do_power(self, request: Request) -> Answer:
         """Act on a node's power: "off", "on", "reset" or "shutdown"."""
@@ -119,6 +121,29 @@ class Supervisor:
             self.events.say(f"{request['node']}: {link} {'mended' if request['up'] else 'cut'}")
         return {}
 
+    def do_reach(self, request: Request) -> Answer:
+        """Separate two machines, or let them reach each other again."""
+        one, other = (self._node({"node": name}) for name in request["machines"])
+        one.set_reach(other.name, request["up"])
+        other.set_reach(one.name, request["up"])
+        self.events.say(f"{one.name} and {other.name}: "
+                        f"{'reconnected' if request['up'] else 'separated'}")
+        return {}
+
+    def do_freeze(self, request: Request) -> Answer:
+        """Stop the processes of a node, perhaps with its watchdog."""
+        self._node(request).freeze(watchdog_too=request["watchdog"])
+        self.log.note(request["node"], chassislog.BUTTON,
+                      "pause" if request["watchdog"] else "freeze")
+        return {}
+
+    def do_thaw(self, request: Request) -> Answer:
+        """Let a frozen node continue."""
+        if self._node(request).frozen:
+            self.log.note(request["node"], chassislog.BUTTON, "thaw")
+            self._node(request).thaw()
+        return {}
+
     def do_controller(self, request: Request) -> Answer:
         """Take the power of a node's controller away, or give it back."""
         self.controllers[self._node(request).name].set_power(request["present"])
@@ -135,6 +160,8 @@ class Supervisor:
         process = self.outside if machine == OUTSIDE else self._node({"node": machine}).process
         if not process or (machine != OUTSIDE and self.nodes[machine].state != "on"):
             raise BadPlan(f"{machine} is not running")
+        if machine != OUTSIDE and self.nodes[machine].frozen:
+            raise BadPlan(f"{machine} is frozen")
         paths = [f"/proc/{process}/ns/{kind}" for kind in enter.KINDS]
         descriptors = [os.open(path, os.O_RDONLY) for path in paths]
         if machine != OUTSIDE:
@@ -152,7 +179,7 @@ class Supervisor:
     def _start_outside(self) -> None:
         """Start the outside machine and wait until it is there."""
         disk = self.places.machine_disk(OUTSIDE)
-        for name in self.nodes:
+        for name in self.plan.nodes:
             bmc.write_files(disk, self.plan, name)
         ours, theirs = socket.socketpair()
         with ours, theirs:
