@@ -104,6 +104,7 @@ fi
 %{_sbindir}/mailha
 %{_sbindir}/mailha-alert
 %{_sbindir}/mailha-drbd
+%{_sbindir}/mailha-vote
 %dir %{_datadir}/bash-completion
 %dir %{_datadir}/bash-completion/completions
 %{_datadir}/bash-completion/completions/mailha

@@ -10,6 +10,7 @@ It works for DRBD 8.4 and 9, and for Pacemaker 2.0 to 3.0.
 
 from __future__ import annotations
 
+import functools
 import os
 import sys
 import syslog
@@ -17,6 +18,7 @@ from typing import Callable, Mapping
 
 from mailha import errors
 from mailha.cluster import cib, mirrors, pacemaker
+from mailha.cluster.absence import FencedPeers
 from mailha.node import drbd
 from mailha.node.machine import Machine
 
@@ -50,9 +52,9 @@ def fence(machine: Machine, resource: str, peers: set[str]) -> int:
     resource: of DRBD. peers: the nodes with the other copies, as DRBD calls them.
     """
     patience = PROMOTION if _is_secondary(machine, resource) else FENCING
-    return _try(machine, resource, patience, lambda: _fence(machine, resource, peers)) \
-        or _try(machine, resource, LONGEST, lambda: _fence(machine, resource, peers, sure=False)) \
-        or FAILED
+    step = functools.partial(_fence, machine, resource, peers, FencedPeers(machine))
+    return _try(machine, resource, patience, step) \
+        or _try(machine, resource, LONGEST, lambda: step(sure=False)) or FAILED
 
 
 def unfence(machine: Machine, resource: str) -> int:
@@ -76,7 +78,8 @@ def _try(machine: Machine, resource: str, seconds: float, step: Callable[[], int
     return None
 
 
-def _fence(machine: Machine, resource: str, peers: set[str], *, sure: bool = True) -> int:
+def _fence(machine: Machine, resource: str, peers: set[str], fenced: FencedPeers, *,
+           sure: bool = True) -> int:
     """Try it once. Raises errors.Failed where it has to be tried again.
 
     sure: whether a node that does not answer has to be off.
@@ -86,6 +89,8 @@ def _fence(machine: Machine, resource: str, peers: set[str], *, sure: bool = Tru
         _log(resource, "is no resource of the cluster, which promotes no other copy of it")
         return GONE
     own, states = pacemaker.own_name(machine, QUESTION), pacemaker.node_states(machine, QUESTION)
+    if sure:
+        fenced.require_off(configuration, own, QUESTION)
     others = [each.name for each in configuration.members() if each.name != own]
     # The cluster may call its nodes otherwise than DRBD does: then all of them count.
     others = [node for node in others if _short(node) in map(_short, peers)] or others

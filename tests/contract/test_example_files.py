@@ -92,7 +92,7 @@ def test_no_password_stands_in_a_cluster_configuration(cluster: Path) -> None:
 
 @pytest.mark.parametrize("cluster", CLUSTERS, ids=lambda path: f"{path.parent.name}/{path.name}")
 def test_no_configuration_ignores_the_loss_of_quorum(cluster: Path) -> None:
-    assert "no-quorum-policy" not in code(cluster)
+    assert set(re.findall(r"no-quorum-policy=(\w+)", code(cluster))) <= {"suicide"}
 
 
 DEVICES = re.compile(r"^(?:primitive \S+ stonith:|cluster stonith create \S+ )(\w+) .*(?:\n .*)*",

@@ -60,7 +60,7 @@ REPLICATED = {"replicated-cyrus": ("drbd/cyrus", "cyrus-shared-storage"),
 
 OVER = {"config-sync": ("bluemind-shared-storage/config-sync", "bluemind-shared-storage"),
         "split-leaves": ("kopano-shared-storage/split-leaves", "kopano-shared-storage"),
-        **FOLLOWING, **REPLICATED,
+        "witness": ("fencing/witness", "dovecot-shared-storage"), **FOLLOWING, **REPLICATED,
         **{name: (f"fencing/{name}", "kopano-shared-storage") for name in (*LEVELS, *WITHOUT_BMC)}}
 """What does not stand alone: the file, and what it is loaded over."""
 
@@ -72,12 +72,12 @@ FOLLOWERS = (("follows-2.0", "kopano_services", "kopano_config"),
 
 EVERY = (*FENCED, "manual-changeover", "split-leaves", "cyrus-shared-storage", *BUDDIES,
          "dovecot-shared-storage", "bluemind-shared-storage", "config-sync", *LEVELS,
-         *WITHOUT_BMC, *FOLLOWING, *REPLICATED)
+         *WITHOUT_BMC, *FOLLOWING, *REPLICATED, "witness")
 
 LIKE_ANOTHER = ("dovecot-shared-storage", "kopano-drbd", "split-leaves", "ring",
                 "bluemind-shared-storage", "power-feeds", "second-path", "redfish", "virsh",
                 "proxmox", "vmware", "config-sync", "follows-2.0", "follows-kopano",
-                "replicated-bluemind")
+                "replicated-bluemind", "witness")
 """What consists of the same kinds of commands, and goes through the same faults, as another one."""
 
 ONE_OF_EACH_KIND = [pytest.param(name, marks=[pytest.mark.matrix] if name in LIKE_ANOTHER else [])
@@ -257,6 +257,8 @@ def complaints(loaded: Loaded, example: str) -> List[str]:
     accounted = []
     if example == "manual-changeover":
         accounted.append("Blind faith: not fencing unseen nodes")     # which is its very point
+    if example == "witness":        # the level is no resource
+        accounted += ["resource watchdog does not exist", "'watchdog' do not exist"]
     # With the whole group it would take no letters where the mail server does not run.
     accounted += [f"postfix_with_address: resource {server}_ip is grouped"
                   for server in ("cyrus", "dovecot") if server in example]
@@ -314,9 +316,10 @@ def test_no_fault_and_no_second_one_leaves_anybody_without_mail_or_runs_it_twice
     where Postfix cannot start, Cyrus goes with it to the other node, though users reach one alone:
     without the second fault that is where letters arrive.
     """
-    votes = ("--corosync", "/examples/cyrus-buddies/nodes/corosync-ring.conf")
-    found = [finding for finding in proved(machine, loaded[example], *faults,
-                                           *(votes if example == "ring" else ()))
+    votes = {"ring": "cyrus-buddies/nodes/corosync-ring.conf",
+             "witness": "fencing/nodes/quorum.conf"}.get(example)
+    options = ("--corosync", f"/examples/{votes}") if votes else ()
+    found = [finding for finding in proved(machine, loaded[example], *faults, *options)
              if finding["cause"] not in ("cold-start", "minor", "lingers")
              and {fault.partition("@")[0] for fault in finding["fault"]}
              != {"users:alice", "broken:postfix"}]

@@ -15,8 +15,9 @@ import pytest
 pytestmark = pytest.mark.anywhere
 
 CHECKOUT = Path(__file__).resolve().parents[2]
+VOTE = CHECKOUT / "bin/mailha-vote"
 PROGRAMS = sorted(path for folder in ("agents", "fence", "bin")
-                  for path in (CHECKOUT / folder).iterdir() if path.is_file())
+                  for path in (CHECKOUT / folder).iterdir() if path.is_file() and path != VOTE)
 PLACES = {"agents": "lib/ocf/resource.d/mailha", "fence": "sbin"}
 """Where an agent lies on a node."""
 

@@ -27,7 +27,7 @@ OCF_AGENTS = sorted(path.name for path in (CHECKOUT / "agents").iterdir() if pat
 FENCE_AGENTS = sorted(path.name for path in (CHECKOUT / "fence").iterdir() if path.is_file())
 PAGES = [*(f"ocf_mailha_{name}.7" for name in OCF_AGENTS),
          *(f"{name}.8" for name in FENCE_AGENTS), "mailha.8", "mailha-alert.8",
-         "mailha-drbd.8", "mailha-prove.8", "mailha-status.8", "mailha-why.8",
+         "mailha-drbd.8", "mailha-prove.8", "mailha-status.8", "mailha-vote.8", "mailha-why.8",
          *sorted({f"mailha-{each.agent.name}.7" for each in MAIL_SERVERS}.union(
              f"{name}.7" for name in runbooks.PAGES))]
 

@@ -178,7 +178,8 @@ def test_the_first_lines_of_the_agents_stay_as_they_are(machine: BareSandbox, de
     lines = shell(machine, script % (deb, rpm)).stdout.split("\n")[:-1]
     programs = len([path for path, mode in wanted().items() if mode == 0o755])
     assert len(lines) == 2 * programs
-    assert set(lines) <= {"#!/usr/bin/python3 -IS", "#!/usr/bin/python3 -I"}
+    assert set(lines) <= {"#!/usr/bin/python3 -IS", "#!/usr/bin/python3 -I", "#!/bin/sh",
+                          "#!/usr/bin/sh"}
 
 
 def test_the_rpm_lays_the_same_files_and_compiled_modules(machine: BareSandbox, rpm: str) -> None:

@@ -92,6 +92,8 @@ class Pacemaker:
         if tool in self.silent:
             self.machine.clock.sleep(ran.timeout)
             raise ChildTimedOut(f"{tool} did not end within {ran.timeout:g} s", command=ran.argv)
+        if "--history" in ran.argv:
+            return Finished(0, b"<pacemaker-result/>")
         if tool == "stonith_admin":
             return Finished(0, self._devices(ran.argv[ran.argv.index("--list") + 1]))
         if tool == "crm_mon":

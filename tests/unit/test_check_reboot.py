@@ -5,10 +5,11 @@ from __future__ import annotations
 
 import pytest
 from cli_machine import call, node
+from configurations import configuration, properties
 from test_check import facts, primitive, situation
 
 from mailha.check import reboot
-from mailha.cluster import boot
+from mailha.cluster import boot, watchdog
 
 SLOW = "totem {\n    token: 10000\n    token_retransmit: 200\n}\n"
 
@@ -23,6 +24,22 @@ def test_corosync_waits_after_a_boot_and_not_after_a_restart(monkeypatch, corosy
     monkeypatch.setattr(machine.processes, "age", lambda process: age)
     assert call(machine, "boot-delay").code == 0
     assert machine.clock.slept == pytest.approx(waits)
+
+
+@pytest.mark.parametrize("is_enabled, disks, timeout, more", [
+    (True, (), "35s", 35), (True, (), "0", 0), (False, (), "35s", 0), (True, (), None, 20),
+    (True, ("/dev/sbd",), "0", 40), (True, ("/dev/missing",), "0", 20)])
+def test_boot_delay_includes_the_wait_for_the_watchdog(is_enabled, disks, timeout, more):
+    machine = node()
+    machine.files.put("/etc/default/sbd", watchdog.SbdSettings(disks=disks).to_text().encode())
+    machine.children.answer([watchdog.PROGRAM, "-d", "/dev/sbd"], stdout=b"Timeout (msgwait)  : 40")
+    if is_enabled:
+        machine.files.put(watchdog.LINK, b"")
+    if timeout:
+        machine.files.put(boot.STORED_CIB,
+                          configuration(options=properties(stonith_watchdog_timeout=timeout)))
+    assert call(machine, "boot-delay").code == 0
+    assert machine.clock.slept == pytest.approx(16.6 + more)
 
 
 @pytest.mark.parametrize("delay, is_named", [(False, True), (True, False), (None, False)])

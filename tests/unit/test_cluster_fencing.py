@@ -333,7 +333,7 @@ def test_two_nodes_with_watchdogs_alone_never_change_over(guard: GuardNode) -> N
     assert answer.code == 190 and answer.reason.startswith("no node ever takes over: two nodes")
     guard.machine.files.put("/etc/corosync/corosync.conf",
                             b"quorum {\n  device {\n    model: net\n  }\n}\n")
-    assert guard.monitor().code == 0
+    assert guard.monitor().reason.startswith("fence-reaction is not panic")
 
 
 def test_a_fence_watchdog_device_limits_sbd_to_its_nodes(guard: GuardNode) -> None:

@@ -14,8 +14,9 @@ from mailha.node.machine import Machine
 DESCRIPTION = f"""\
 Wait after a boot until the other node has had the time to report the fencing of this one. A node
 that joins sooner stops its Pacemaker. The time is Corosync's token and consensus and
-{boot.REPORT:.0f} s more, 17 s with the defaults, and counts from the start of systemd. Later it
-returns at once. {boot.UNIT} calls this."""
+{boot.REPORT:.0f} s more, 17 s with the defaults, and counts from the start of systemd. With sbd,
+stonith-watchdog-timeout or the msgwait of its disk is added. Later it returns at once.
+{boot.UNIT} calls this."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:

@@ -8,7 +8,8 @@ until an administrator starts it.
 
 from __future__ import annotations
 
-from mailha.cluster import quorum
+from mailha import errors
+from mailha.cluster import cib, quorum, watchdog
 from mailha.node.machine import Machine
 
 UNIT = "mailha-boot-delay.service"
@@ -19,6 +20,8 @@ TOKEN, TOKEN_COEFFICIENT, CONSENSUS_FACTOR = 3000, 650, 1.2
 
 REPORT = 10.0
 """Seconds for the fence agent to end and for Pacemaker to report that."""
+
+STORED_CIB = "/var/lib/pacemaker/cib/cib.xml"
 
 
 def detection(corosync: str) -> float:
@@ -35,7 +38,24 @@ def detection(corosync: str) -> float:
     return (token + setting("consensus", CONSENSUS_FACTOR * token)) / 1000
 
 
+def watchdog_time(machine: Machine) -> float:
+    """Return the seconds for which the other node waits for our watchdog; 0 without sbd.
+
+    Pacemaker does not run yet, and sbd's disk may be missing. Then the times of setup count.
+    """
+    sbd = watchdog.read(machine) if machine.files.exists(watchdog.LINK) else None
+    if sbd is None:
+        return 0.0
+    try:
+        if sbd.disks:
+            return watchdog.message_wait(machine, sbd.disks[0], REPORT)
+        return watchdog.fencing_time(cib.parse(machine.files.read(STORED_CIB, cib.LARGEST)), sbd)
+    except (OSError, errors.MailhaError):
+        return watchdog.MESSAGE_WAIT if sbd.disks else watchdog.FENCING
+
+
 def remaining(machine: Machine, corosync: str) -> float:
     """Return the seconds that Corosync still has to wait. They count from the start of systemd."""
+    delay = detection(corosync) + REPORT + watchdog_time(machine)
     init = machine.processes.read(1)
-    return max(0.0, detection(corosync) + REPORT - (machine.processes.age(init) if init else 0.0))
+    return max(0.0, delay - (machine.processes.age(init) if init else 0.0))

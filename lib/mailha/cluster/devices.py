@@ -12,7 +12,7 @@ import re
 from typing import Collection, Iterator, Mapping, NamedTuple
 
 from mailha import errors
-from mailha.cluster import pacemaker
+from mailha.cluster import pacemaker, watchdog
 from mailha.cluster.cib import (Cib, Node, Resource, boolean, every, is_zero, property_values,
                                 renamed_property_values)
 from mailha.cluster.fence_agents import CONTROLLER, PLUG, FencingMethod, method_of
@@ -171,7 +171,8 @@ def ways_to_fence(cib: Cib, node: Node, usable: Collection[str]) -> list[list[De
     """Return what counts as fencing the node: lists of devices that all have to succeed.
 
     usable: the devices that would be used for the node if there were no topology. Of a level, all
-    devices have to be among them.
+    devices have to be among them. The level "watchdog" has no device to call: see
+    :func:`has_watchdog`.
     """
     known = devices(cib)
     topology = levels(cib, node)
@@ -204,6 +205,8 @@ def obstacle(cib: Cib, node: Node, usable: Collection[str], failed: Mapping[str,
             return f"its device '{name}' ({device.agent}) {device.flaw}"
         if name not in usable:
             return f"no other node may use its device '{name}' (location constraints)"
+    if [watchdog.LEVEL] in levels(cib, node):
+        return f"its level '{watchdog.LEVEL}' needs a running sbd and stonith-watchdog-timeout"
     if levels(cib, node) and known:
         return "no level of its fencing topology has all its devices"
     if known:

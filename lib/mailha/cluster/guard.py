@@ -3,9 +3,9 @@
 
 The guard is the first resource of every group, before the file system, the address and the service.
 So it starts before the disks are mounted, and stops after they have been unmounted. Its start asks
-Pacemaker whether every other node can be fenced. Then it unmounts the disks where they are still
-mounted, and writes a mark for this boot. The monitor reports what has become wrong since. It never
-fails for that.
+Pacemaker whether every other node can be fenced, and waits for a node that may have outlived its
+watchdog. Then it unmounts the disks where they are still mounted, and writes a mark for this boot.
+The monitor reports what has become wrong since. It never fails for that.
 
 A guard holds no process, no address and no mount. Its mark is a file in /run, which is gone after a
 power loss, as is everything else that was started.
@@ -13,13 +13,16 @@ power loss, as is everything else that was started.
 
 from __future__ import annotations
 
+import contextlib
 from typing import Iterator
 
 from mailha import errors
 from mailha.agent.declaration import Action, Agent, Call, Parameter
 from mailha.agent.mark import Mark
 from mailha.agent.values import Name
-from mailha.cluster import cib, devices, disks, mirrors, pacemaker, power, stonith
+from mailha.cluster import cib, devices, disks, mirrors, pacemaker, power, quorum, stonith, watchdog
+from mailha.cluster.absence import FencedPeers
+from mailha.node import typed
 from mailha.node.files import pack
 from mailha.node.machine import Machine
 
@@ -36,6 +39,11 @@ LONGEST_RELEASE = 8.0
 """Promise: disks that others have mounted are unmounted within these seconds. Existing
 configurations give a stop 20."""
 
+PAUSE = 0.5
+"""Seconds between two looks at a node that was fenced by its watchdog."""
+
+_DISKS_UNKNOWN = "whether a disk of the group is mounted elsewhere is unknown"
+
 
 def start(call: Call, machine: Machine) -> None:
     """Leave the mark if this node may run what only one node may run.
@@ -51,7 +59,9 @@ def start(call: Call, machine: Machine) -> None:
                                   timeout=min(LONGEST_QUESTION, call.left() * 0.4))
         if warning is not None:
             call.log.warning(str(warning))
-        held = _release(call, machine)
+        configuration = _configuration(call, machine)
+        _wait_for_watchdogs(call, machine, configuration)
+        held = _release(call, machine, configuration)
         if held:
             raise errors.NotAllowedHere(
                 f"{held}, and would be damaged if the group mounted it, too",
@@ -61,6 +71,30 @@ def start(call: Call, machine: Machine) -> None:
                       "there is nothing to guard against")
     if not mark.is_set():
         mark.write(pack([], end=False))
+
+
+def _wait_for_watchdogs(call: Call, machine: Machine, configuration: cib.Cib | None) -> None:
+    """Return when no node can have outlived its watchdog. Raises errors.Failed at the timeout."""
+    if configuration is None:
+        if machine.processes.find(watchdog.PROGRAM):
+            raise errors.Failed("sbd runs and the CIB cannot be read, so a node that was fenced by "
+                                "its watchdog may still run",
+                                remedy="see whether pacemaker-based runs on this node")
+        return
+    peers, reported = FencedPeers(machine), ""
+    deadline = machine.clock.monotonic() + call.left() - LONGEST_RELEASE
+    while True:
+        try:
+            # Four questions, and time for the disks.
+            peers.require_off(configuration, call.node, min(devices.LONGEST, call.left() / 5))
+            return
+        except errors.Failed as error:
+            if machine.clock.monotonic() + PAUSE > deadline:
+                raise
+            if error.reason != reported:
+                reported = error.reason
+                call.log.warning(f"waiting: {reported}")
+        machine.clock.sleep(PAUSE)
 
 
 def monitor(call: Call, machine: Machine) -> None:
@@ -92,10 +126,32 @@ def _check_fencing(call: Call, machine: Machine) -> None:
         stonith.judge(found, node=call.node, manual_node=manual_node)
     except errors.NotAllowedHere as error:
         raise errors.Degraded(error.reason, remedy=error.remedy) from None
-    warning = (found.warning or disks.conflict(machine, configuration, call.resource)
+    warning = (found.warning or _watchdog_warning(call, machine, configuration)
+               or disks.conflict(machine, configuration, call.resource)
                or disks.damage(machine, configuration, call.resource))
     if warning is not None:
         raise warning
+
+
+def _watchdog_warning(call: Call, machine: Machine, configuration: cib.Cib
+                      ) -> errors.Degraded | None:
+    """Return the worst finding about fencing by a watchdog and its witness, if they are in use."""
+    if not devices.has_watchdog(configuration, call.node):
+        return None
+    try:
+        corosync = typed.decode(machine.files.read(stonith.COROSYNC))
+    except (OSError, errors.MailhaError):
+        corosync = ""
+    sbd = watchdog.read(machine)
+    findings = [*(watchdog.wrong_timeouts(configuration, corosync, sbd) if sbd else ()),
+                *watchdog.wrong_reaction(configuration)]
+    if findings:
+        return findings[0]
+    with contextlib.suppress(errors.MailhaError):
+        if quorum.parse_partial(corosync).device_votes \
+                and not watchdog.ask_witness(machine, call.left() / 4):
+            return watchdog.witness_away(corosync)
+    return None
 
 
 def _still_failed(call: Call, machine: Machine, configuration: cib.Cib, failed: dict[str, str]
@@ -122,7 +178,7 @@ def stop(call: Call, machine: Machine) -> None:
     """
     mark = Mark(machine, DIRECTORY, call.resource)
     if call.in_cluster and _was_started(mark):
-        held = _release(call, machine)
+        held = _release(call, machine, _configuration(call, machine))
         if held:
             raise errors.Failed(f"{held}, and the next node would damage it",
                                 remedy="end what holds it; Pacemaker switches this node off")
@@ -140,17 +196,27 @@ def _was_started(mark: Mark) -> bool:
         return False
 
 
-def _release(call: Call, machine: Machine) -> str:
+def _configuration(call: Call, machine: Machine) -> cib.Cib | None:
+    """Return the cluster's configuration; None, with a warning, if it cannot be read."""
+    try:
+        return cib.read(machine, min(5.0, call.left() / 4))
+    except errors.Failed as error:
+        call.log.warning(f"{_DISKS_UNKNOWN}: {error}")
+        return None
+
+
+def _release(call: Call, machine: Machine, configuration: cib.Cib | None) -> str:
     """Unmount the group's disks where others have them mounted; return what is still held.
 
     The answer is empty if nothing is held, or if that cannot be found out.
     """
+    if configuration is None:
+        return ""
     try:
-        configuration = cib.read(machine, min(5.0, call.left() / 4))
         return disks.release(machine, configuration, call.resource, call.node,
                              min(LONGEST_RELEASE, call.left() / 2))
     except errors.Failed as error:
-        call.log.warning(f"whether a disk of the group is mounted elsewhere is unknown: {error}")
+        call.log.warning(f"{_DISKS_UNKNOWN}: {error}")
         return ""
 
 
@@ -201,6 +267,13 @@ level of the fencing topology, or by a watchdog (diskless SBD). Agents that repo
 switching anything off do not count. Else start refuses with "not installed" (5) and says what is
 missing. The node is then banned until a cleanup, or until failure-timeout is over. If Pacemaker
 does not answer, the result of the last start in this boot counts.
+
+A fencing by the watchdog is only a timer, and a node that stalls and rejoins outlives it. So after
+one, start waits until that node has been absent from Corosync for stonith-watchdog-timeout without
+a break, and fails (1) if its own timeout comes first. Give start 120 s in such a cluster. With
+mailha-vote(8) a dead node costs no further wait. Nor does a node that a device has fenced, that has
+shut down cleanly, or that Pacemaker has taken in again. monitor then also reports a witness without
+a vote, a fence-reaction other than panic, and timeouts that are too short for each other.
 
 monitor reports later problems as "degraded" (190), which stops and moves nothing: STONITH was
 disabled, a fencing device has failed or is for no node, a setting lets Pacemaker start without

@@ -49,6 +49,8 @@ FILES = ("/etc/default/sbd", "/etc/sysconfig/sbd")
 HEURISTIC = "/usr/sbin/mailha-vote"
 """Succeeds where the directory in its argument is mounted, so the mail's node wins a split."""
 
+PROGRAM = "/usr/sbin/sbd"
+
 LINK = "/etc/systemd/system/corosync.service.requires/sbd.service"
 """Exists where sbd is enabled."""
 
@@ -137,6 +139,15 @@ def fencing_time(cib: Cib, sbd: SbdSettings) -> float:
 
     return max(seconds(value or "0") for value in renamed_property_values(
         cib, "fencing-watchdog-timeout", "stonith-watchdog-timeout"))
+
+
+def message_wait(machine: Machine, disk: str, timeout: float) -> int:
+    """Return the msgwait on a disk of sbd. Raises errors.MailhaError if it cannot be read."""
+    header = machine.children.run([PROGRAM, "-d", disk, "dump"], timeout=timeout).stdout
+    match = re.search(rb"\(msgwait\)\s*:\s*(\d+)", header)
+    if not match:
+        raise errors.Failed(f"'sbd -d {disk} dump' shows no msgwait")
+    return int(match[1])
 
 
 def witness_votes(quorumtool: str) -> bool:

@@ -37,6 +37,13 @@ switching anything off do not count. Else start refuses with "not installed" (5)
 missing. The node is then banned until a cleanup, or until failure-timeout is over. If Pacemaker
 does not answer, the result of the last start in this boot counts.
 
+A fencing by the watchdog is only a timer, and a node that stalls and rejoins outlives it. So after
+one, start waits until that node has been absent from Corosync for stonith-watchdog-timeout without
+a break, and fails (1) if its own timeout comes first. Give start 120 s in such a cluster. With
+mailha-vote(8) a dead node costs no further wait. Nor does a node that a device has fenced, that has
+shut down cleanly, or that Pacemaker has taken in again. monitor then also reports a witness without
+a vote, a fence-reaction other than panic, and timeouts that are too short for each other.
+
 monitor reports later problems as "degraded" (190), which stops and moves nothing: STONITH was
 disabled, a fencing device has failed or is for no node, a setting lets Pacemaker start without
 fencing (requires=nothing, startup-fencing=false), a second resource mounts a disk of the group,

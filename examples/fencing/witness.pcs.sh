@@ -1,0 +1,34 @@
+#!/bin/sh
+# A node that has lost its power together with its BMC is fenced by its watchdog. For pcs.
+# SPDX-License-Identifier: GPL-2.0-or-later
+#
+# Run it after dovecot-shared-storage/cluster.pcs.sh, when sbd runs on both nodes and the witness votes:
+#     pcs cluster cib new.xml
+#     sh witness.pcs.sh -f new.xml
+#     pcs cluster cib-push new.xml
+# Without -f every command goes straight into the running cluster. The same configuration for crmsh is
+# witness.crm; the reason of every value stands there.
+set -eu
+
+# One place decides between the file of -f and the running cluster.
+case $#:${1-} in
+    0:) cluster() { pcs "$@"; } ;;
+    2:-f) file=$2; cluster() { pcs -f "$file" "$@"; } ;;
+    *) echo "usage: sh $0 [-f FILE]" >&2; exit 2 ;;
+esac
+
+# Level 1
+cluster stonith update fence_bob race_delay= pcmk_reboot_retries=1 pcmk_off_retries=1
+cluster stonith update fence_alice race_delay= pcmk_reboot_retries=1 pcmk_off_retries=1
+cluster stonith level add 1 bob fence_bob
+cluster stonith level add 1 alice fence_alice
+
+# Level 2. Forced, because "watchdog" is no resource.
+cluster stonith level add 2 bob watchdog --force
+cluster stonith level add 2 alice watchdog --force
+
+cluster resource update dovecot_guard op start interval=0s timeout=120s
+
+cluster property set no-quorum-policy=suicide fence-reaction=panic
+# pcs refuses this property on a machine where sbd is not enabled, even with --force.
+env ${file:+"CIB_file=$file"} crm_attribute --name stonith-watchdog-timeout --update 20s

@@ -1,0 +1,179 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Whether a node that was fenced by its watchdog is really off.
+
+Pacemaker only lets the watchdog timeout pass. A node that stalls and rejoins meanwhile keeps its
+quorum, and serves until it hears that it was fenced. If it drops out again, it never hears that.
+A node is certain to have reset only after it has been absent from Corosync for that whole timeout.
+"""
+
+from __future__ import annotations
+
+import re
+from datetime import datetime
+from typing import NamedTuple
+
+from mailha import errors
+from mailha.cluster import devices, pacemaker, watchdog
+from mailha.cluster.cib import Cib, Node
+from mailha.node import typed
+from mailha.node.commands import ChildFailed
+from mailha.node.machine import Machine
+
+RECORD = "/run/mailha/membership"
+"""mailha-vote adds a line at each new membership: the uptime, and the output of MEMBERS."""
+
+MEMBERS = ("/usr/sbin/corosync-cmapctl", "runtime.members.")
+
+_NO_SUCH_OBJECT = 105
+
+_DEVICE_SUCCEEDED = re.compile(
+    r"Operation '(?:reboot|off)' .*(?:targeting|for host) '?([^\s']+)'? "
+    r"(?:using|with device) '?([^\s']+)'? returned:? 0\b")
+"""The node and the device in the fencer's log, for Pacemaker 2.0 to 3.0."""
+
+
+class Sighting(NamedTuple):
+    """A node in Corosync's membership at one moment.
+
+    uptime: of this machine. joins: how often the node has joined; -1 if Corosync did not answer.
+    """
+
+    uptime: float
+    joins: int
+    is_member: bool
+
+
+def sighting(uptime: float, members: str, identifier: str) -> Sighting:
+    """Return what the output of MEMBERS says of a node id."""
+    values = {(node, key): value for node, key, value in
+              re.findall(r"runtime\.members\.(\d+)\.(join_count|status) \(\w+\) = (\w+)", members)}
+    joins = values.get((identifier, "join_count"), "0")
+    if not values or not joins.isdecimal() or not identifier.isdecimal():
+        return Sighting(uptime, -1, True)
+    return Sighting(uptime, int(joins), values.get((identifier, "status"), "left") != "left")
+
+
+def longest_absence(sightings: list[Sighting], after: float) -> float:
+    """Return the seconds of the longest unbroken absence that lasted until `after` or longer.
+
+    The count of joins reveals a rejoin that no sighting shows.
+    """
+    longest, first = 0.0, None
+    for seen in sightings:
+        # The sighting of a join ends the absence before it.
+        if first is not None and seen.joins == first.joins + seen.is_member:
+            if seen.uptime >= after:
+                longest = max(longest, seen.uptime - first.uptime)
+        else:
+            first = None
+        first = None if seen.is_member else first or seen
+    return longest
+
+
+class FencedPeers:
+    """The other nodes, watched over repeated calls of require_off()."""
+
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+        self._looks: list[tuple[float, str]] = []       # uptime and the output of MEMBERS
+        self._fenced: dict[tuple[str, str], float] = {}
+
+    def require_off(self, cib: Cib, own: str, timeout: float) -> None:
+        """Raise errors.Failed while another node may have outlived its fencing by a watchdog.
+
+        own: the name of this node. timeout: seconds for each question; a cluster without a
+        watchdog is asked none.
+        """
+        for node in cib.members():
+            if node.name.lower() != own.lower() and devices.has_watchdog(cib, node.name):
+                self._require_off(cib, node, timeout)
+
+    def _require_off(self, cib: Cib, node: Node, timeout: float) -> None:
+        fenced = self._last_fencing(node.name, timeout)
+        if fenced is None:
+            return
+        needed = watchdog.fencing_time(cib, watchdog.read(self._machine) or watchdog.SbdSettings())
+        sightings = self._sightings(node, timeout)
+        age = sightings[-1].uptime - fenced
+        # Right after a fencing, the CIB can still have the state from before it.
+        if longest_absence(sightings, fenced) >= needed \
+                or age >= needed and self._has_rejoined(node, timeout) \
+                or self._device_succeeded(cib, node.name, age, needed, timeout):
+            return
+        raise errors.Failed(
+            f"node '{node.name}' was fenced by its watchdog but may still run: it has not been "
+            f"absent from Corosync for {needed:g} s",
+            remedy=f"switch '{node.name}' off, then clean up the failure")
+
+    def _uptime(self) -> float:
+        try:
+            return float(self._machine.files.read("/proc/uptime").split()[0])
+        except (OSError, ValueError, IndexError) as error:
+            raise errors.Failed(f"cannot read /proc/uptime: {error}") from None
+
+    def _last_fencing(self, node: str, timeout: float) -> float | None:
+        """Return our uptime at the last successful fencing of a node; None if there was none."""
+        history = pacemaker.ask_xml(
+            self._machine, (devices.FENCER, "--output-as=xml", "--history", node), timeout)
+        # Each one is converted once, so that a step of the wall clock does not move it.
+        return max((self._fenced.setdefault((node, completed),
+                                            self._uptime() - self._age(completed))
+                    for event in history.iter("fence_event")
+                    if event.get("status") == "success" and event.get("action") != "on"
+                    for completed in [event.get("completed", "")]), default=None)
+
+    def _age(self, completed: str) -> float:
+        """Return the seconds since a time of the fencing history; 0 if it cannot be read."""
+        try:
+            moment = datetime.strptime(re.sub(r"\.\d+| ", "", completed), "%Y-%m-%d%H:%M:%S%z")
+        except ValueError:
+            return 0.0
+        return max(0.0, self._machine.clock.wall() - moment.timestamp())
+
+    def _sightings(self, node: Node, timeout: float) -> list[Sighting]:
+        """Return the sightings of the heuristic and our own ones, in order; the last one is new."""
+        try:
+            record = typed.decode(self._machine.files.read(RECORD))
+        except (OSError, errors.MailhaError):
+            record = ""     # the absence then counts from our first look
+        members = typed.decode(pacemaker.ask(self._machine, MEMBERS, timeout))
+        self._looks.append((self._uptime(), members))
+        recorded = [(float(uptime), line)
+                    for uptime, line in re.findall(r"(?m)^(\d+\.\d+) (.*)$", record)]
+        return [sighting(uptime, text, node.identifier)
+                for uptime, text in sorted(recorded + self._looks, key=lambda look: look[0])]
+
+    def _has_rejoined(self, node: Node, timeout: float) -> bool:
+        """Return True if Pacemaker knows what runs on the node.
+
+        A fencing erases the node's resource history, and only a new join writes it again. A clean
+        shutdown keeps it.
+        """
+        try:
+            pacemaker.ask(self._machine, (*pacemaker.NODE_STATES[:-1],
+                                          f"//node_state[@id='{node.identifier}']/lrm"), timeout)
+        except ChildFailed as error:
+            if error.exit_code == _NO_SUCH_OBJECT:
+                return False
+            raise
+        return True
+
+    def _device_succeeded(self, cib: Cib, node: str, age: float, needed: float, timeout: float
+                          ) -> bool:
+        """Return True if a device did the fencing that ended `age` seconds ago.
+
+        Only the fencer's log names the device. The watchdog's time begins after the last device has
+        answered, so a success within that time rules the watchdog out.
+        """
+        ended = self._machine.clock.wall() - age
+        try:
+            log = self._machine.children.run(
+                ["journalctl", "--quiet", "--no-pager", "--output=cat",
+                 f"--since=@{ended - needed + 2:.0f}", f"--until=@{ended + 2:.0f}",
+                 "_SYSTEMD_UNIT=pacemaker.service", "SYSLOG_IDENTIFIER=pacemaker-fenced"],
+                timeout=timeout).stdout
+        except errors.MailhaError:
+            return False
+        real = {name for name, device in devices.devices(cib).items() if not device.flaw}
+        return any(target.lower() == node.lower() and device in real
+                   for target, device in _DEVICE_SUCCEEDED.findall(typed.decode(log)))
