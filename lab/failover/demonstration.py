@@ -14,10 +14,12 @@ from typing import List, Optional, Sequence, Set
 
 from failover import configuration, drawing, products, timeline
 from failover.cluster import Cluster, NotInTime
-from failover.faults import Fault, NotPassed, changeover, node_failure, resource_failure
+from failover.faults import (Fault, NotPassed, changeover, node_failure, pulled_plug,
+                             resource_failure)
 from failover.guardian import Guardian
 from failover.mail import Postman, Receipt
 from failover.product import CannotLook, Product, places
+from failover.watchdogs import WatchdogCluster
 from twonode import evidence, image, launcher, layer, plan
 from twonode.boot import BootFailed
 from twonode.lab import Lab, LabError
@@ -42,16 +44,18 @@ class Demonstration:
     """One run of it."""
 
     def __init__(self, product: Product, name: str, *, keep: bool, as_shipped: bool = False,
-                 draws: bool = False) -> None:
+                 draws: bool = False, pulls_plug: bool = False) -> None:
         """Prepare a run with a laboratory of this name.
 
         keep: say at the end how to go on with the laboratory. as_shipped: as of Cluster. draws:
-        write the drawing of the README.
+        write the drawing of the README. pulls_plug: show that fault alone, with Dovecot.
         """
         self._started = time.monotonic()
         self._keep = keep
         self._draws = draws
-        self._cluster = Cluster(product, name, as_shipped=as_shipped)
+        self._pulls_plug = pulls_plug
+        self._cluster = WatchdogCluster(name) if pulls_plug \
+            else Cluster(product, name, as_shipped=as_shipped)
         self._faults: List[Fault] = []
 
     def say(self, text: str) -> None:
@@ -111,6 +115,9 @@ class Demonstration:
         try:
             self._cluster.wait_until("the first letter is accepted", lambda: all(
                 postman.acknowledged_since(0) for postman in postmen))
+            if self._pulls_plug:
+                self._add(pulled_plug(self._cluster, postmen, self.say))
+                return []
             for move in self._cluster.product.moves_before:
                 self._add(changeover(self._cluster, postmen, move, self.say))
             self._add(node_failure(self._cluster, postmen, self.say))
@@ -150,6 +157,9 @@ def parser() -> argparse.ArgumentParser:
                       help="let Corosync and the monitors take the times of the examples")
     made.add_argument("--draw", action="store_true",
                       help="write the drawing of the README, docs/failover.svg")
+    made.add_argument("--pull-plug", action="store_true",
+                      help="with dovecot: take the power from a node and from its BMC, in a "
+                           "cluster with watchdogs and a witness")
     made.add_argument("--name", default="demo",
                       help="the name of the laboratory, where several run side by side")
     return made
@@ -158,6 +168,8 @@ def parser() -> argparse.ArgumentParser:
 def main(arguments: Optional[List[str]] = None) -> int:
     """Run the demonstration as the command line says and return the exit code."""
     options = parser().parse_args(arguments)
+    if options.pull_plug and (options.product != "dovecot" or options.draw):
+        parser().error("--pull-plug works only with dovecot, and without --draw")
     lock = open(f"/run/lock/mailha-demo-{options.name}", "w", encoding="ascii")
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -174,7 +186,8 @@ def main(arguments: Optional[List[str]] = None) -> int:
     product = products.load(options.product)
     print(product.introduction, flush=True)
     return _run(Demonstration(product, options.name, keep=options.keep,
-                              as_shipped=options.as_shipped, draws=options.draw),
+                              as_shipped=options.as_shipped, draws=options.draw,
+                              pulls_plug=options.pull_plug),
                 options.name, options.keep)
 
 

@@ -11,9 +11,12 @@ from typing import Callable, List, Optional, Sequence, Set
 
 from failover import record
 from failover.cluster import PATIENCE, Cluster, NotInTime, Say
-from failover.mail import Postman
+from failover.mail import ANSWER_LIMIT, Postman
 from failover.product import Move, Product, Reader
 from failover.record import Happening
+
+PLUG_LIMIT = 45.0
+"""Seconds from a pulled plug to the first message, with Corosync's token of 3 s."""
 
 
 class NotPassed(Exception):
@@ -64,6 +67,29 @@ def node_failure(cluster: Cluster, postmen: Sequence[Postman], say: Say) -> Faul
     if load:
         say(f"  {load}")
     watch.until(f"{victim} is back", lambda: cluster.all_run(survivor))
+    return fault
+
+
+def pulled_plug(cluster: Cluster, postmen: Sequence[Postman], say: Say) -> Fault:
+    """Take the power from the active node and from its BMC; return when mail is accepted again.
+
+    Passed if that takes at most PLUG_LIMIT. Raises NotInTime and NotPassed.
+    """
+    victim = _where_it_runs(cluster)
+    survivor = next(node for node in cluster.nodes if node != victim)
+    fault = Fault(f"Pulled plug: {victim} and its BMC lose their power",
+                  f"{victim}'s plug was pulled", time.time())
+    say(fault.title)
+    cluster.lab.pull_plug(victim)
+    dead = time.time() + ANSWER_LIMIT
+    # No look at the cluster meanwhile: each one would take time from the failover.
+    cluster.wait_until("mail is accepted again", lambda: _is_accepted(postmen, dead))
+    fault.ended = max(postman.acknowledged_since(dead)[0].when for postman in postmen)
+    _Watch(cluster, fault, survivor, say).until(f"{survivor} runs everything",
+                                                lambda: cluster.survivor_runs(survivor))
+    if fault.ended - fault.when > PLUG_LIMIT:
+        raise NotPassed(f"mail was accepted again after {fault.ended - fault.when:.1f} s, not "
+                        f"within {PLUG_LIMIT:.0f} s")
     return fault
 
 
