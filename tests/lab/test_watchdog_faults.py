@@ -1,0 +1,234 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Faults of a pair with watchdogs and a witness. With -s each test prints what it has measured.
+
+Pair.fault() proves for each one that the mounts never overlap, and that no message is lost.
+"""
+
+from __future__ import annotations
+
+import pytest
+import watchdog_pair
+from waiting import wait_for
+
+from failover.watchdogs import NODES, WITNESS
+
+pytestmark = pytest.mark.matrix
+
+DETECTION, FENCING = 6.6, 20
+"""Seconds: token + consensus, and stonith-watchdog-timeout."""
+
+HARDLY = 10.0
+"""Seconds for which a busy machine may accept no message."""
+
+
+@pytest.fixture(scope="module")
+def pair(image):
+    with watchdog_pair.running() as made:
+        yield made
+
+
+# The steps of a fault. "active" and "standby" stand for the nodes.
+
+def lab(verb, *machines):
+    return lambda pair: getattr(pair.lab, verb)(*(getattr(pair, name, name) for name in machines))
+
+
+def on(machine, script):
+    return lambda pair: pair.sh(getattr(pair, machine, machine), script)
+
+
+def at(seconds):
+    return lambda pair: pair.at(seconds)
+
+
+def signal(name, program):
+    process = "cat /run/sbd.pid" if program == "sbd" else f"pidof {program}"
+    return on("active", f"kill -s {name} $({process})")
+
+
+def stall(seconds):
+    return on("active", f"set -- $(pidof corosync); kill -STOP $1; sleep {seconds}; kill -CONT $1")
+
+
+def rows(table):
+    """Parametrise by a table: name -> steps, and what is expected. "BMC" in a name enables them."""
+    return pytest.mark.parametrize("bmcs, steps, expected", [
+        pytest.param("BMC" in name, steps, expected, id=name.replace(" ", "-"))
+        for name, (steps, expected) in table.items()])
+
+
+def play(pair, steps):
+    for step in steps:
+        step(pair)
+
+
+SPLIT = lab("separate", "active", "standby")
+ISOLATED = [SPLIT, lab("separate", "active", WITNESS)]
+WITNESS_AWAY = [lab("poweroff", WITNESS), at(8)]
+STANDBY_OFF = [lab("shutdown", "standby"), at(10)]
+MAINTENANCE = on("active", "crm_attribute --name maintenance-mode --update true")
+DARK = [lab("pull_plug", "standby"), lab("pull_plug", "active"), lab("poweroff", WITNESS)]
+SECOND_LOSS = [at(DETECTION + FENCING - 2), signal("STOP", "corosync")]
+"""Shortly before the node would hear that it was fenced."""
+
+
+@pytest.mark.parametrize("seconds, then", [
+    *(pytest.param(seconds, [], id=f"{seconds}s") for seconds in range(3, 13)),
+    *(pytest.param(seconds, SECOND_LOSS, id=f"{seconds}s-twice") for seconds in range(6, 13)),
+    pytest.param(8, [SECOND_LOSS[0], *ISOLATED], id="8s-isolated")])
+def test_stall_of_corosync_never_gives_two_mounts(pair, seconds, then):
+    with pair.fault():
+        play(pair, [stall(seconds), *then])
+        pair.wait_for_mail(seconds + 4)
+        pair.wait_for_new_mount() if then else pair.wait_for_calm()
+        assert pair.away() < 120
+
+
+def test_second_stall_at_the_end_of_the_fencing_never_gives_two_mounts(pair):
+    with pair.fault():
+        play(pair, [stall(8), SECOND_LOSS[0], stall(8)])
+        pair.wait_for_mail(DETECTION + FENCING + 15)
+        pair.wait_for_calm()
+        assert pair.away() < 120
+
+
+@pytest.mark.parametrize("seconds", [7, 8, 9])
+def test_stall_of_the_whole_node_never_gives_two_mounts(pair, seconds):
+    with pair.fault():
+        play(pair, [lab("freeze", "active"), at(seconds), lab("thaw", "active")])
+        pair.wait_for_mail(seconds + 4)
+        pair.wait_for_calm()
+        assert pair.away() < 120
+
+
+@rows({
+    "plug": ([lab("pull_plug", "active")], 60),
+    "plug with BMC": ([lab("pull_plug", "active")], 60),
+    "power while the BMC lives": ([lab("poweroff", "active")], 25),
+    "reset": ([lab("reset", "active")], 60),
+    "frozen": ([lab("freeze", "active")], 60),
+    "corosync hangs": ([signal("STOP", "corosync")], 60),
+    "corosync hangs with BMC": ([signal("STOP", "corosync")], 25),
+    "sbd hangs": ([signal("STOP", "sbd")], 60),
+    "sbd hangs with BMC": ([signal("STOP", "sbd")], 35),
+    "sbd killed": ([signal("KILL", "sbd")], 60),
+    "pacemakerd hangs": ([signal("STOP", "pacemakerd")], 60),
+    "failed stop": ([on("active", "mount --bind /bin/false /usr/lib/ocf/resource.d/heartbeat/"
+                                  "Filesystem; crm_resource --move --resource dovecot")], 70),
+    "split and only the standby sees the witness": (ISOLATED, 60),
+    "the same and qdevice hangs": ([*ISOLATED, at(5), signal("STOP", "corosync-qdevice")], 60),
+    "update restarts corosync": ([on("active", "systemctl restart corosync")], 25)})
+def test_standby_takes_over(pair, bmcs, steps, expected):
+    with pair.fault(bmcs=bmcs):
+        play(pair, steps)
+        pair.wait_for_new_mount()
+        assert [mount.node for mount in pair.mounts()] == [pair.active, pair.standby]
+        assert pair.standby not in pair.deaths() and pair.away() < expected
+
+
+@rows({
+    "plug of the standby with BMC": ([lab("pull_plug", "standby")], False),
+    "corosync killed": ([signal("KILL", "corosync")], False),
+    "pacemakerd killed": ([signal("KILL", "pacemakerd")], False),
+    "split": ([SPLIT], True),
+    "split with BMC": ([SPLIT], True),
+    "split and only the active sees the witness": (
+        [SPLIT, lab("separate", "standby", WITNESS)], True),
+    "witness away": (WITNESS_AWAY, False),
+    "witness restarts": ([lab("reset", WITNESS)], False),
+    "witness away and pacemaker stopped": (
+        [*WITNESS_AWAY, on("standby", "systemctl stop pacemaker")], False),
+    "update restarts corosync of the standby": ([on("standby", "systemctl restart corosync")],
+                                                False),
+    "update restarts qdevice": ([on("active", "systemctl restart corosync-qdevice")], False),
+    "standby lost in maintenance": ([MAINTENANCE, lab("pull_plug", "standby")], False),
+    "load": ([on("active", """
+        for loop in $(seq 24); do timeout 30 sh -c 'while :; do :; done' & done
+        timeout 30 sh -c 'while dd if=/dev/zero of=/srv/dovecot/fill bs=1M count=50 conv=fsync
+                          do :; done'; rm /srv/dovecot/fill""")], False)})
+def test_mail_keeps_running(pair, bmcs, steps, expected):
+    """expected: whether the standby is reset."""
+    with pair.fault(bmcs=bmcs):
+        play(pair, steps)
+        pair.wait_for_mail(DETECTION + FENCING + 4)
+        assert set(pair.deaths()) == ({pair.standby} if expected else set())
+        assert len(pair.mounts()) == 1 and pair.away() < HARDLY
+
+
+def test_mail_disk_that_hangs_resets_no_node(pair):
+    with pair.fault():
+        pair.sh(pair.active, "fsfreeze -f /srv/dovecot; sleep 18; fsfreeze -u /srv/dovecot")
+        pair.wait_for_mail(18)
+        assert not pair.deaths() and len(pair.mounts()) == 1 and pair.away() > 17
+
+
+@rows({
+    "witness away and standby stopped": (
+        [*WITNESS_AWAY, on("standby", "systemctl stop corosync")], 30),
+    "witness away and standby lost": ([*WITNESS_AWAY, lab("pull_plug", "standby")], 30),
+    "standby off and qnetd restarts": (
+        [*STANDBY_OFF, on(WITNESS, "systemctl restart corosync-qnetd")], 30),
+    "standby off and qdevice restarts": (
+        [*STANDBY_OFF, on("active", "systemctl restart corosync-qdevice")], 30),
+    "standby off and witness lost": ([*STANDBY_OFF, lab("poweroff", WITNESS)], 40),
+    "isolated in maintenance": ([MAINTENANCE, *ISOLATED], DETECTION + FENCING)})
+def test_active_node_without_quorum_resets_itself(pair, bmcs, steps, expected):
+    """The price of a witness. Pair.fault() also proves that the mail returns with the votes."""
+    with pair.fault(bmcs=bmcs):
+        play(pair, steps)
+        assert wait_for("the reset", lambda: pair.deaths().get(pair.active)) < expected
+
+
+@pytest.mark.parametrize("bmcs, machines", [
+    pytest.param(False, ("standby", WITNESS), id="one-node-and-witness"),
+    pytest.param(True, ("standby", WITNESS), id="one-node-and-witness-with-BMC"),
+    pytest.param(False, ("active", "standby"), id="both-without-witness")])
+def test_mail_starts_by_itself_after_a_blackout(pair, bmcs, machines):
+    with pair.fault(bmcs=bmcs):
+        play(pair, [*DARK, *(lab("poweron", machine) for machine in machines)])
+        pair.wait_for_new_mount()
+        assert not pair.deaths() and pair.away() < 120
+
+
+def test_earlier_fencing_delays_no_switchover_and_no_shutdown(pair):
+    with pair.fault():
+        pair.lab.reset(pair.standby)
+        wait_for("the fencing", lambda: pair.seen(pair.active, "fenced"))
+        wait_for("the return after the boot delay", pair.cluster.all_run)
+    for step in (on("active", "crm_resource --move --resource dovecot"), lab("shutdown", "active")):
+        with pair.fault():
+            step(pair)
+            pair.wait_for_new_mount()
+            assert pair.margins()[0] < HARDLY and not pair.deaths()
+
+
+def test_guard_reports_a_witness_that_is_away(pair):
+    with pair.fault():
+        pair.lab.poweroff(WITNESS)
+        wait_for("the report", lambda: "the witness 198.51.100.13 gives no vote"
+                 in pair.sh(pair.active, "crm_mon -1"))
+        assert len(pair.mounts()) == 1 and pair.away() < HARDLY
+
+
+@pytest.fixture
+def long_token(pair):
+    """Give Corosync the token of virtual machines, 10 s."""
+    def edit(command):
+        pair.repair()
+        for node in NODES:
+            pair.sh(node, f"sed -i '{command}' /etc/corosync/corosync.conf")
+        return pair.sh(NODES[0], "corosync-cfgtool -R; corosync-cmapctl runtime.config.totem.")
+
+    assert "totem.consensus (u32) = 12000" in edit("/^totem/a token: 10000")
+    yield
+    edit("/^token:/d")
+
+
+@pytest.mark.parametrize("verb, seconds", [("pause", 21), ("pause", 23), ("pause", 25),
+                                           ("freeze", 23)])
+def test_stall_with_a_long_token_never_gives_two_mounts(pair, long_token, verb, seconds):
+    with pair.fault():
+        play(pair, [lab(verb, "active"), at(seconds), lab("thaw", "active")])
+        pair.wait_for_mail(seconds + 4)
+        pair.wait_for_calm()
+        assert pair.away() < 150

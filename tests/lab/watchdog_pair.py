@@ -1,0 +1,180 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A pair with watchdogs and with mail running, on which one fault after the other is played."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import subprocess
+import time
+from xml.etree import ElementTree
+
+from conftest import SUITE, keep
+from waiting import wait_for
+
+from failover import record
+from failover.product import places
+from failover.watchdogs import MAIL_DISK, NODES, WITNESS, WatchdogCluster
+from twonode.lab import LabError
+
+DEATHS = {("watchdog", "reset"), ("node", "reboots"), ("node", "sysrq"), ("ipmi", "power off")}
+"""Lines of the chassis log in which the cluster ends a node."""
+
+WITHOUT_BMCS = """
+cibadmin --delete-all --force --xpath //fencing-level
+for node in alice bob; do crm_resource -r fence_$node --meta -p target-role -v Stopped; done
+crm_resource --wait
+"""
+
+# The fault is over, so a node need not wait at its boot.
+REPAIR = """
+[ "$(systemctl is-active mailha-boot-delay)" != activating ] || systemctl kill mailha-boot-delay
+systemctl start --no-block pacemaker
+! grep -q model: /etc/corosync/corosync.conf || systemctl start --no-block corosync-qdevice
+"""
+
+
+@contextlib.contextmanager
+def running(**options):
+    """Have a healthy pair. options: as of WatchdogCluster."""
+    cluster = WatchdogCluster(f"t{os.getpid()}-w", SUITE, post_seconds=5.0, **options)
+    with keep(cluster.lab):
+        cluster.up()
+        yield Pair(cluster)
+
+
+class Pair:
+    """active, standby: the nodes, as they were at the fault. start: the time of the fault."""
+
+    def __init__(self, cluster):
+        self.cluster, self.lab = cluster, cluster.lab
+        self._has_bmcs = True
+
+    @contextlib.contextmanager
+    def fault(self, *, bmcs=False):
+        """Play one fault. It must never give two mounts, nor lose an acknowledged message."""
+        self.repair()
+        if not self.cluster.with_disk and bmcs != self._has_bmcs:
+            self.cluster.load_fencing() if bmcs else self.sh(NODES[0], WITHOUT_BMCS)
+            self._has_bmcs = bmcs
+        self.active = self.lab.mounts(MAIL_DISK)[-1].node
+        [self.standby] = set(NODES) - {self.active}
+        self.postman = self.cluster.product.postmen(self.cluster.connect)[0]
+        self.postman.per_second = 2.0
+        self.postman.start()
+        try:
+            wait_for("the first message", lambda: self.postman.receipts)
+            self.start = time.time()
+            yield
+        finally:
+            print(f"\nFIGURES {self.figures()}", flush=True)
+            self.postman.finish(0)
+        self.repair()
+        assert all(margin > 0 for margin in self.margins()), "two nodes had the disk at once"
+        wanted = {receipt.message_id for receipt in self.postman.receipts}
+        where = places(self.cluster.state().active)
+        assert not wanted - self.cluster.product.look_for(wanted, self.lab, where,
+                                                          self.cluster.connect, print)
+        self.sh(where["postfix"], "doveadm expunge -A mailbox INBOX all")
+
+    def sh(self, machine, script):
+        """Return the output of a script; "" if the machine is not there or dies meanwhile."""
+        try:
+            return self.lab.execute(machine, ["sh", "-c", script], timeout=180, check=False).stdout
+        except (LabError, subprocess.CalledProcessError):
+            return ""
+
+    def at(self, seconds):
+        """Return at this time after the fault, for its next step."""
+        time.sleep(max(0.0, self.start + seconds - time.time()))
+
+    def repair(self):
+        """Undo every fault, and wait until the pair is healthy."""
+        machines = self.lab.plan.machines
+        for number, machine in enumerate(machines):
+            for other in machines[:number]:
+                self.lab.reconnect(machine, other)
+            self.lab.thaw(machine)
+            if machine != WITNESS:
+                self.lab.plug_in(machine)
+            self.lab.poweron(machine)
+        self.cluster.wait_until("the pair is healthy", self._is_repaired)
+
+    def _is_repaired(self):
+        for node in NODES:
+            self.sh(node, REPAIR)
+        if any(self.lab.online(node) != set(NODES) for node in NODES):
+            return False
+        self.sh(NODES[0], "crm_attribute --name maintenance-mode --delete; "
+                          "crm_resource --clear --resource dovecot; crm_resource --wait -T 20s")
+        state = self.cluster.state()
+        if state and state.failures:
+            self.sh(NODES[0], "crm_resource --cleanup")
+            return False
+        return self.cluster.all_run() and (self.cluster.with_disk or self.cluster.witness_votes())
+
+    # -- what has happened since the fault
+
+    def deaths(self):
+        """Return the seconds after which the cluster has first ended each node."""
+        return {entry.node: entry.when - self.start
+                for entry in reversed(self.lab.chassis_log(since=self.start))
+                if (entry.who, entry.what) in DEATHS}
+
+    def mounts(self):
+        """Return the mount at the time of the fault, and the later ones."""
+        return [mount for mount in self.lab.mounts(MAIL_DISK) if mount.end > self.start]
+
+    def margins(self):
+        """Return the seconds between each release of the disk and the next mount."""
+        mounts = self.mounts()
+        return [later.begin - min(earlier.end, time.time())
+                for earlier, later in zip(mounts, mounts[1:])]
+
+    def away(self):
+        """Return the longest time in seconds in which no message was accepted."""
+        times = [self.start, *(receipt.when for receipt in
+                               self.postman.acknowledged_since(self.start)), time.time()]
+        return max(later - earlier for earlier, later in zip(times, times[1:]))
+
+    def seen(self, node, kind):
+        """Return the seconds after which a node has logged a kind of record.Happening."""
+        return [happening.when - self.start for happening in
+                record.since(self.lab, [node], self.start, node) if happening.kind == kind]
+
+    def figures(self):
+        """Return what was measured, in one line."""
+        def seconds(values):
+            return " ".join(f"{value:.1f}" for value in values) or "-"
+
+        deaths = ", ".join(f"{'active' if node == self.active else 'standby'} {when:.1f}"
+                           for node, when in self.deaths().items())
+        return (f"mail away {self.away():.1f}; reset {deaths or '-'}; "
+                f"rejoined {seconds(self.seen(self.standby, 'back'))}; "
+                f"fenced {seconds(self.seen(self.standby, 'fenced'))}; "
+                f"mount {seconds(mount.begin - self.start for mount in self.mounts()[1:])}; "
+                f"margin {seconds(self.margins())}; load {os.getloadavg()[0]:.0f}")
+
+    # -- waiting for the outcome
+
+    def wait_for_mail(self, after=0.0):
+        """Wait for a message that is accepted so many seconds after the fault, or later."""
+        wait_for("an accepted message",
+                 lambda: self.postman.acknowledged_since(self.start + after))
+
+    def wait_for_new_mount(self):
+        """Wait until a node has mounted the disk again, and serves."""
+        mount = wait_for("a new mount", lambda: self.mounts()[1:])[0]
+        self.wait_for_mail(mount.begin - self.start)
+
+    def wait_for_calm(self):
+        """Wait until no fencing is due, and mail is accepted."""
+        wait_for("the end of all fencing", self._is_calm)
+        self.wait_for_mail(time.time() - self.start)
+
+    def _is_calm(self):
+        said = [self.sh(node, "crm_mon -1 --output-as=xml --include=fencing") for node in NODES]
+        views = [ElementTree.fromstring(text) for text in said if "<nodes>" in text]
+        return views and not any(view.find(path) is not None for view in views for path in (
+            "nodes/node[@unclean='true']", ".//fence_event[@status='pending']",
+            ".//resource[@id='postfix'][@active='false']"))
