@@ -190,16 +190,32 @@ def test_mail_starts_by_itself_after_a_blackout(pair, bmcs, machines):
         assert not pair.deaths() and pair.away() < 120
 
 
-def test_earlier_fencing_delays_no_switchover_and_no_shutdown(pair):
+def fence_standby_and_switch_over(pair):
+    """Make a node active that its watchdog has fenced. The switchover must not wait."""
     with pair.fault():
         pair.lab.reset(pair.standby)
         wait_for("the fencing", lambda: pair.seen(pair.active, "fenced"))
         wait_for("the return after the boot delay", pair.cluster.all_run)
-    for step in (on("active", "crm_resource --move --resource dovecot"), lab("shutdown", "active")):
-        with pair.fault():
-            step(pair)
-            pair.wait_for_new_mount()
-            assert pair.margins()[0] < HARDLY and not pair.deaths()
+    with pair.fault():
+        pair.sh(pair.active, "crm_resource --move --resource dovecot")
+        pair.wait_for_new_mount()
+        assert pair.margins()[0] < HARDLY and not pair.deaths()
+
+
+def test_earlier_fencing_delays_no_switchover_and_no_shutdown(pair):
+    fence_standby_and_switch_over(pair)
+    with pair.fault():
+        pair.lab.shutdown(pair.active)
+        pair.wait_for_new_mount()
+        assert pair.margins()[0] < HARDLY and not pair.deaths()
+
+
+def test_earlier_fencing_does_not_hide_a_new_one(pair):
+    fence_standby_and_switch_over(pair)
+    with pair.fault():
+        play(pair, [stall(8), *SECOND_LOSS])
+        pair.wait_for_new_mount()
+        assert pair.margins()[0] > HARDLY
 
 
 def test_guard_reports_a_witness_that_is_away(pair):

@@ -32,7 +32,7 @@ class Bob:
             if path == "/proc/uptime" else read(path, *more)
         machine.files.put(absence.RECORD, b"")
         answer(absence.MEMBERS, function=lambda ran: Finished(0, self._members("\n")))
-        answer([devices.FENCER, "--output-as=xml", "--history"],
+        answer([devices.FENCER, "--output-as=xml", "--history", "bob", "--verbose"],
                function=lambda ran: Finished(0, f"<x>{self.fencings}</x>".encode()))
         answer([*pacemaker.NODE_STATES[:-1], "//node_state[@id='2']/lrm"],
                function=lambda ran: Finished(0 if self.has_history else 105))
@@ -109,6 +109,7 @@ STALL = "-20 leaves, -18 joins_again, 0 fenced"
     (f"{STALL}, 0 probed, 0 leaves", 19),
     ("-20 leaves, -18 joins_again, -3 leaves, 0 fenced", 17),
     (f"{STALL}, 7 leaves, 15 joins_again, 30 leaves", 50),
+    (f"-99 leaves, -79 fenced, -50 joins_again, {STALL}, 7 leaves", 27),
     ("-99 leaves, -60 joins_again, -3 leaves, 0 fenced", 17),
     ("-20 leaves, -19 heuristic_fails, -18 joins_again, -3 leaves, 0 fenced", 20),
     ("-99 heuristic_fails, -20 leaves, 0 fenced", 20)])

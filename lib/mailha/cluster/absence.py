@@ -113,8 +113,9 @@ class FencedPeers:
 
     def _last_fencing(self, node: str, timeout: float) -> float | None:
         """Return our uptime at the last successful fencing of a node; None if there was none."""
-        history = pacemaker.ask_xml(
-            self._machine, (devices.FENCER, "--output-as=xml", "--history", node), timeout)
+        # Without --verbose, Pacemaker 2.1.5 shows only the oldest success.
+        history = pacemaker.ask_xml(self._machine, (
+            devices.FENCER, "--output-as=xml", "--history", node, "--verbose"), timeout)
         # Each one is converted once, so that a step of the wall clock does not move it.
         return max((self._fenced.setdefault((node, completed),
                                             self._uptime() - self._age(completed))
