@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import functools
 import re
 from dataclasses import dataclass
 from typing import Iterator
@@ -15,6 +16,7 @@ from mailha.cluster.cib import (INFINITY, Cib, Resource, boolean, certain, every
                                 knows_new_names, property_values, score)
 from mailha.cluster.devices import (Device, devices, has_watchdog, hosts_of_map, levels,
                                     uses_watchdog)
+from mailha.cluster.fence_agents import WATCHDOG
 from mailha.cluster.quorum import Quorum
 from mailha.cluster.stonith import fencing_disabled, fencing_option
 from mailha.prove import bundles, knowledge, remote
@@ -143,6 +145,7 @@ class ProvedConfiguration:
         self.levels = {name: levels(self.model, remote.described(self.model, name))
                        for name in self.places}
         self.resources = self._resources()
+        self._add_missing_witness()
         self.ignores_quorum = property_values(self.model, "no-quorum-policy") == {"ignore"}
         self.start_failure_is_fatal = self._is_on("start-failure-is-fatal")
         self.forgets = any(each.tag == "date_expression" or each.get("name") == "failure-timeout"
@@ -168,10 +171,16 @@ class ProvedConfiguration:
     def needs_both(self) -> bool:
         """Whether one of two nodes switches itself off when it loses the other one.
 
-        So does SBD with neither a disk, a third vote nor a tie breaker.
+        So does SBD with neither a disk, a third vote nor a tie breaker, also next to BMCs.
         """
-        return bool(self.watched) and not self.devices and len(self.nodes) == 2 \
+        return bool(self.watched) and not self.sbd_disks and len(self.nodes) == 2 \
             and not self.quorum.device_votes and not self.tie_breakers
+
+    @functools.cached_property
+    def sbd_disks(self) -> set[str]:
+        """The fence devices that write their order to a disk of SBD."""
+        return {each.name for each in self.devices
+                if each.device and each.device.method.kind == WATCHDOG}
 
     @property
     def can_start(self) -> bool:
@@ -241,6 +250,13 @@ class ProvedConfiguration:
             ElementTree.SubElement(options, "nvpair", id="prove-have-watchdog",
                                    name="have-watchdog", value="true")
             self.assumed.append("each node has a watchdog, and SBD runs")
+
+    def _add_missing_witness(self) -> None:
+        """Assume a quorum device where corosync.conf is unknown, and the CIB is made for one."""
+        policy = property_values(self.model, "no-quorum-policy")
+        if not self.quorum.known and self.needs_both \
+                and (self.devices or policy <= {"suicide", "fence"}):
+            self.quorum = Quorum(two_node=False, wait_for_all=False, device_votes=1)
 
     def _thaw(self) -> None:
         """Take off what somebody has stopped for a while, and say so: it is not what is proved."""

@@ -214,6 +214,7 @@ def _black_out(configuration: ProvedConfiguration, world: World, fault: Fault) -
         world.power_off(node)
         world.forget(node, UNSEEN)
     world.boot(fault.what)
+    world.had_quorum = False
     # Corosync takes the lowest or highest id from the last majority, and has not seen one yet.
     is_listed = configuration.quorum.tie_breaker not in (LOWEST, HIGHEST) \
         and fault.what in configuration.tie_breakers

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from mailha.cluster import fence_agents
 from mailha.cluster.devices import switches_off
+from mailha.cluster.watchdog import LEVEL
 from mailha.prove.configuration import ProvedConfiguration, SimulatedResource
 from mailha.prove.world import World
 
@@ -16,12 +17,14 @@ class Attempt(NamedTuple):
     """How a fencing ends.
 
     obstacle: why it fails, "" if it reports success. off: whether the node is then truly off.
-    diskless: whether the node has only lost its disks, and runs on.
+    diskless: whether the node has only lost its disks, and runs on. by_watchdog: whether the node
+    has reset itself, and the others have only waited.
     """
 
     obstacle: str
     off: bool = False
     diskless: bool = False
+    by_watchdog: bool = False
 
 
 def attempt(configuration: ProvedConfiguration, world: World, target: str) -> Attempt:
@@ -34,6 +37,8 @@ def attempt(configuration: ProvedConfiguration, world: World, target: str) -> At
     for level in configuration.levels[target] or [[each.name] for each in configuration.devices
                                                   if claims(each, target)]:
         wrong = [_flaw(configuration, world, name, target, others) for name in level]
+        if not any(wrong) and LEVEL in level and target in configuration.watched:
+            return Attempt("", True, by_watchdog=True)
         if not any(wrong):
             used = [device for name in level for device in [configuration.resources[name].device]
                     if device]
@@ -43,7 +48,7 @@ def attempt(configuration: ProvedConfiguration, world: World, target: str) -> At
         reasons += [each for each in wrong if each]
     # Without a disk SBD lets the lost node switch itself off, and the others wait for it.
     if target in configuration.watched and not configuration.levels[target]:
-        return Attempt("", True)
+        return Attempt("", True, by_watchdog=True)
     return Attempt(", ".join(dict.fromkeys(reasons)) or f"no fence device is for {target}")
 
 
@@ -69,6 +74,9 @@ def _flaw(configuration: ProvedConfiguration, world: World, name: str, target: s
           ) -> str:
     """Return why a device does not switch a node off, "" if it does. by: who can use it."""
     resource = configuration.resources.get(name)
+    if name == LEVEL and (resource is None or resource.device is None):
+        return "" if target in configuration.watched else \
+            "the level 'watchdog' needs SBD and stonith-watchdog-timeout"
     if resource is None or resource.device is None:
         return f"there is no {name}"
     if resource.stopped:

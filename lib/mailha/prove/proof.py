@@ -254,7 +254,11 @@ def _assumed(configuration: ProvedConfiguration, start: World) -> list[str]:
     found = [f"before each fault {node} has {listed(sorted(names))}"
              for node, names in sorted(has.items())]
     if not configuration.quorum.known and len(configuration.nodes) == 2:
-        found.append("corosync.conf says two_node: 1 (--corosync FILE reads it)")
+        votes = "has a quorum device" if configuration.quorum.device_votes else "says two_node: 1"
+        found.append(f"corosync.conf {votes} (--corosync FILE reads it)")
+    if configuration.watched or configuration.sbd_disks:
+        found.append("each watchdog resets its node in time, which that of a paused virtual "
+                     "machine does not")
     if configuration.devices:
         found.append("each fence device kills the node that it names: only firing it shows that")
     cycling = [each.name for each in configuration.devices

@@ -41,6 +41,8 @@ def otherwise(configuration: ProvedConfiguration, cause: str) -> str:
     if cause == verdict.QUORUM and configuration.tie_breakers:
         return "a quorum device in place of auto_tie_breaker, which lets only the half with " \
             f"{configuration.tie_breakers[0]} go on"
+    if cause == verdict.WATCHDOG and configuration.sbd_disks:
+        return "three disks for SBD, on separate storage"
     if cause == verdict.COLD and is_mail_pair(configuration.model):
         return 'if the other one is dead, "mailha takeover"'
     return _OTHERWISE.get(cause, "")
@@ -264,7 +266,8 @@ _PRIMARY = Remedy("a colocation with the promoted instance, and an order that fi
                   "and 'CLONE:promote RESOURCE:start' in crmsh", _follow_promoted)
 _REQUIRED = Remedy("take out requires=nothing or requires=quorum: then it waits until the other "
                    "node is off", _require)
-_SECOND = Remedy("a second way to switch each node off, such as its power strip", _fence)
+_SECOND = Remedy("a second way to switch each node off, such as its power strip or a watchdog "
+                 "(SBD with a shared disk or a quorum device)", _fence)
 _MONITOR = Remedy("a monitor operation, as in 'op monitor interval=30s'; what can be promoted "
                   "needs a second one with role=Promoted and another interval", _watch)
 _FORGIVEN = Remedy("failure-timeout=10min in rsc_defaults", _default("failure-timeout", "10min"))

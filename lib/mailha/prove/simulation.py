@@ -11,7 +11,8 @@ from mailha.prove import fencing, knowledge
 from mailha.prove.configuration import ProvedConfiguration, SimulatedResource
 from mailha.prove.scheduler import FENCING, LEAVING, Graph, PlannedAction, Scheduler
 from mailha.prove.world import (COUNT, DONE, DOWN, MEMBER, PROMOTED, REMOTE, STARTED, TIMED_OUT,
-                                Double, History, Operation, Place, World, cib, without_failures)
+                                Double, History, Operation, Place, World, cib, has_quorum,
+                                reset_without_quorum, without_failures)
 
 REPEATED = 3
 """So often a cluster may come back to the same state before it counts as one that never rests."""
@@ -53,6 +54,7 @@ class Simulation:
         marks: Counter[object] = Counter()
         while True:
             world.change_sides()
+            reset_without_quorum(self.configuration, world)
             text, mark = cib(self.configuration, world), world.mark(every_count=False)
             state = COUNT.sub(r"\1", text), self._banning(world)
             if marks[mark] > REPEATED or state in known and not self._hurry(world, known[state]):
@@ -70,9 +72,16 @@ class Simulation:
             if done is None:
                 return True
             # When the last member has left, what follows is the sight of those that it had lost.
-            if done and self._rests(graph, world, before) \
+            if done and self._rests(graph, world, before) and not self._has_lost_quorum(world) \
                     and (world.members() or not any(world.powered.values())):
                 return False
+
+    def _has_lost_quorum(self, world: World) -> bool:
+        """Return whether a node has taken the quorum along, where a witness or SBD makes it so."""
+        configuration = self.configuration
+        return bool(configuration.quorum.device_votes or configuration.watched
+                    or configuration.sbd_disks) \
+            and world.had_quorum and not has_quorum(configuration, world)
 
     def _threshold(self, failure: str) -> int:
         """Return after how many of these failures the resource leaves the node, 0 for never."""
@@ -193,7 +202,9 @@ class Simulation:
             world.log.append(world.reason)
             return False
         if tried.off:
-            world.log.append(f"{node} is switched off by its fence device")
+            world.log.append(f"{node} counts as off when the time of its watchdog is over"
+                             if tried.by_watchdog
+                             else f"{node} is switched off by its fence device")
             world.power_off(node)
         elif tried.diskless and world.powered[node]:
             world.log.append(f"{node} loses its disks, and runs on")

@@ -12,7 +12,7 @@ from mailha.prove import faults, knowledge, reasons
 from mailha.prove.configuration import ProvedConfiguration
 from mailha.prove.faults import Fault
 from mailha.prove.simulation import GOES_ROUND, Simulation
-from mailha.prove.world import DOWN, LOST, MEMBER, PROMOTED, World, has_quorum
+from mailha.prove.world import DOWN, LOST, MEMBER, PROMOTED, World, has_quorum, lacks_disk_and_peer
 
 DATA, SERVICE, HINT = "data", "service", "hint"
 """Severities: data can be lost; the service does not come back by itself; good to know."""
@@ -300,12 +300,15 @@ def _away(configuration: ProvedConfiguration, world: World, lost: frozenset[str]
     elif configuration.needs_both and LOST in world.seen.values():
         return Flaw(SERVICE, WATCHDOG, "SBD has neither a disk nor a third vote, and switches "
                     f"{' and '.join(world.members())} off as well, so {down}", lost)
+    elif lacks_disk_and_peer(configuration, world):
+        return Flaw(SERVICE, WATCHDOG, "SBD has lost its disk and the other node, and resets "
+                    f"{listed(world.members())}, so {down}", lost)
     elif not has_quorum(configuration, world):
+        ending = f"SBD resets {listed([*world.resets])} for lack of a quorum" if world.resets \
+            else f"{' and '.join(world.members())} cannot go on without a quorum"
         # Of three or more nodes the loss of one after the other ends every cluster.
         return Flaw(HINT if len(struck) > 1 and len(configuration.nodes) > 2 else SERVICE,
-                    QUORUM if world.device_votes else WITNESS,
-                    f"{' and '.join(world.members())} cannot go on without a quorum, so {down}",
-                    lost)
+                    QUORUM if world.device_votes else WITNESS, f"{ending}, so {down}", lost)
     if cause.startswith(AWAY):
         other = reasons.gives_way(configuration, world, names)
         if other:

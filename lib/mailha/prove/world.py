@@ -117,7 +117,8 @@ class World:
     has happened, for people. stopped: what was interrupted since. doubled: what has become active
     twice. known: the same before any fault, which is told once. reason: why it goes no further.
     remotes: the nodes without a vote, see ProvedConfiguration. tie_breaker: the node whose half
-    keeps the quorum, "" for none.
+    keeps the quorum, "" for none. had_quorum: whether the members had it when Pacemaker was last
+    asked. resets: the nodes that have reset themselves.
     """
 
     now: int
@@ -141,6 +142,8 @@ class World:
     reason: str = ""
     remotes: Mapping[str, str] = field(default_factory=dict)
     tie_breaker: str = ""
+    had_quorum: bool = False
+    resets: tuple[str, ...] = ()
 
     def copy(self) -> World:
         """Return another world that is the same, in which nothing has happened yet."""
@@ -150,7 +153,8 @@ class World:
             dict(self.history), dict(self.active), dict(self.monitors), set(self.no_start),
             set(self.no_stop), set(self.dead), set(self.dark), set(self.apart),
             self.device_votes, self.expected, doubled=list(self.doubled), known=self.known,
-            reason=self.reason, remotes=self.remotes, tie_breaker=self.tie_breaker)
+            reason=self.reason, remotes=self.remotes, tie_breaker=self.tie_breaker,
+            had_quorum=self.had_quorum, resets=self.resets)
 
     def members(self) -> list[str]:
         """Return the nodes that run and see each other, without the remote ones."""
@@ -297,12 +301,38 @@ def has_quorum(configuration: ProvedConfiguration, world: World) -> bool:
     """Tell whether Corosync lets the nodes that see each other go on."""
     if UNSEEN in world.seen.values() and configuration.quorum.wait_for_all:
         return False
-    if LOST in world.seen.values() and configuration.needs_both:
+    if LOST in world.seen.values() and configuration.needs_both \
+            or lacks_disk_and_peer(configuration, world):
         return False
     members = world.members()
     return configuration.quorum.reached(len(members), max(len(members), world.expected),
                                         device=world.device_votes,
                                         wins_tie=world.tie_breaker in members)
+
+
+def lacks_disk_and_peer(configuration: ProvedConfiguration, world: World) -> bool:
+    """Return whether SBD on one of two nodes has lost both its disk and the other node."""
+    return bool(configuration.sbd_disks & world.dead) and len(configuration.nodes) == 2 \
+        and not configuration.quorum.device_votes and len(world.members()) < 2
+
+
+def reset_without_quorum(configuration: ProvedConfiguration, world: World) -> None:
+    """Reset the nodes that have just lost the quorum, as SBD does with any no-quorum-policy.
+
+    They boot again, and SBD leaves a node alone that has had no quorum yet.
+    """
+    had_quorum, world.had_quorum = world.had_quorum, has_quorum(configuration, world)
+    if world.had_quorum or not had_quorum or configuration.needs_both:
+        return
+    watched = set(configuration.nodes) if configuration.sbd_disks & world.dead \
+        else set() if configuration.sbd_disks else configuration.watched
+    world.resets = tuple(node for node in configuration.nodes
+                         if node in watched and world.powered[node])
+    for node in world.resets:
+        world.log.append(f"{node} resets itself")
+        world.power_off(node)
+        if world.seen[node] == MEMBER:
+            world.boot(node)
 
 
 def count_anew(configuration: ProvedConfiguration, world: World) -> None:
