@@ -9,13 +9,14 @@ import pytest
 from cli_machine import call
 from configurations import configuration
 from test_check import DEVICES, GUARD, IP, disk, group, primitive
+from test_check_watchdog import WITNESSED, vote
 from test_cli_check import CRM_MON, answer_for_bob, node, played  # noqa: F401
 from test_cli_tasks import MIRROR, newest
 
 from mailha import errors
 from mailha.check import services
 from mailha.check.finding import WARNING, Finding
-from mailha.cluster import pacemaker
+from mailha.cluster import pacemaker, stonith
 from mailha.cluster.cib import QUERY
 from mailha.node.commands import Finished
 from mailha.operations import unit, update
@@ -172,6 +173,13 @@ def test_a_node_that_is_not_fit_is_refused(pair, script, answer, words):
     del pair.answers[script]
     pair.answers.update({script: answer} if answer else {})
     assert words in pair.refusal()
+
+
+def test_no_node_is_rebooted_while_the_witness_is_away_for_the_standby(pair):
+    pair.offer({"libc6": "2.36-10"})
+    pair.machine.files.put(stonith.COROSYNC, WITNESSED.encode())
+    vote(pair.machine, "away-for-bob")
+    assert "the witness is away for bob, so the update could cost the quorum" in pair.refusal()
 
 
 @pytest.mark.parametrize("agent, words", [

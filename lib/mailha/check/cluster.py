@@ -13,6 +13,7 @@ from mailha.check.power import PowerReading
 from mailha.cluster import quorum, stonith
 from mailha.cluster.cib import Cib, boolean, property_values
 from mailha.cluster.pacemaker import Status
+from mailha.cluster.witness import Ballot
 from mailha.node.machine import Machine
 from mailha.site import service
 from mailha.site.service import MailService
@@ -28,7 +29,8 @@ class Situation:
     not be asked are missing. silent: those that should have answered, and did not. links: what
     Corosync says of its connections. fencing: what the guard would say of fencing, if it were asked
     now. strangers: who else has a floating address of this node, by address. tried: see
-    mailha.check.fencing.TRIED. power: what the fencing devices say of the nodes.
+    mailha.check.fencing.TRIED. power: what the fencing devices say of the nodes. ballot: the
+    present votes; None without a witness or a disk for sbd.
     """
 
     here: str
@@ -42,6 +44,7 @@ class Situation:
     strangers: dict[str, str] = field(default_factory=dict)
     tried: str = ""
     power: Sequence[PowerReading] = ()
+    ballot: Ballot | None = None
 
     @functools.cached_property
     def service(self) -> MailService | None:

@@ -10,12 +10,12 @@ from dataclasses import dataclass, field, replace
 import mailha
 from mailha import errors
 from mailha.check import (addresses, cluster, disks, fencing, flow, mailboxes, nodes, power,
-                          reboot, services, space)
+                          reboot, services, space, watchdog)
 from mailha.check.cluster import Situation
 from mailha.check.finding import CRITICAL, LEVELS, Finding
 from mailha.check.node import Facts, collect, collect_quickly, content_of, parse
 from mailha.cluster import cib as cibs
-from mailha.cluster import pacemaker, stonith
+from mailha.cluster import pacemaker, quorum, stonith, witness
 from mailha.cluster.cib import Cib, CibUnreadable, read
 from mailha.flow.result import UNKNOWN, duration
 from mailha.node.commands import ChildFailed, ChildTimedOut
@@ -104,8 +104,8 @@ def quickly(machine: Machine) -> Situation:
 
 def of_cluster(found: Situation) -> list[Finding]:
     """Return the findings that Pacemaker, Corosync, the disks and the last probe show."""
-    return [*flow.examine(found), *fencing.examine(found), *disks.examine(found),
-            *services.examine(found),
+    return [*flow.examine(found), *watchdog.of_cluster(found), *fencing.examine(found),
+            *disks.examine(found), *services.examine(found),
             *space.of_mail({node: facts.space for node, facts in found.facts.items()})]
 
 
@@ -149,6 +149,8 @@ def _situation(machine: Machine, cib: Cib, question: float, *, quick: bool) -> S
                       tried=content_of(machine, fencing.TRIED))
     try:
         found.links = cluster.links(machine, question)
+        if found.votes.device_votes or watchdog.sbd_devices(cib):
+            found.ballot = witness.ask(machine, question)
         found.fencing = stonith.examine(machine, cib, here, "", question)
     except errors.MailhaError as error:
         facts.unknown.append(str(error))
@@ -179,7 +181,7 @@ def _judge(found: Situation, moments: dict[str, float], report: SafetyReport) ->
     report.findings = [*of_cluster(found), *nodes.examine(found, moments),
                        *addresses.examine(found),
                        *power.examine(found.power, found.here, found.status),
-                       *reboot.examine(found),
+                       *reboot.examine(found), *watchdog.of_nodes(found),
                        *mailboxes.examine({node: facts.mailboxes
                                            for node, facts in found.facts.items()})]
     report.has_mail, probed = found.service is not None, flow.last_probe(found)
@@ -220,6 +222,10 @@ def _without_cluster(machine: Machine, given: list[Facts]) -> SafetyReport:
     """Return what can be said before there is a cluster, or while this node is out of it."""
     facts = own_facts(machine)
     everybody = {facts.node: facts, **{each.node: each for each in given}}
-    return SafetyReport(facts.node, [no_cluster(machine, facts.node),
-                                     *nodes.differences(everybody)], list(everybody)[1:],
-                        facts.unknown)
+    findings = [*watchdog.without_pacemaker(machine, facts.node), no_cluster(machine, facts.node),
+                *nodes.differences(everybody)]
+    if facts.sbd:
+        findings += watchdog.unused(
+            watchdog.stored_cib(machine), facts.node, facts.sbd,
+            quorum.parse_partial(content_of(machine, stonith.COROSYNC)).two_node)
+    return SafetyReport(facts.node, findings, list(everybody)[1:], facts.unknown)

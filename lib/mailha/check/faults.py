@@ -15,6 +15,7 @@ from mailha.prove import proof, reading, verdict
 _SAID_BY = {
     verdict.DOUBLED: ("fencing", "starts-without-fencing"),
     verdict.UNFENCED: ("fencing", "fence-device-name"),
+    verdict.WATCHDOG: ("fencing", "watchdog-two-node"),
     verdict.MANUAL: ("manual-changeover",),
     verdict.QUORUM: ("two-node",), verdict.ONE_NODE: ("move-left-behind",)}
 """By what a fault shows, the rules that need no fault for it. One of them is enough."""

@@ -15,10 +15,11 @@ from fnmatch import fnmatch
 from typing import Any, Callable, Iterable
 
 from mailha import errors
-from mailha.check import (block_lists, certificates, logins, mailboxes, neighbours, settings, site,
-                          watching)
+from mailha.check import (block_lists, certificates, logins, mailboxes, neighbours, sbd, settings,
+                          site, watching)
 from mailha.check.logins import Logins
 from mailha.check.neighbours import Neighbour
+from mailha.check.sbd import SbdFacts
 from mailha.check.site import SiteFacts
 from mailha.check.space import OWN_DIRECTORIES
 from mailha.check.watching import WatchFacts
@@ -106,6 +107,7 @@ class Facts:
     boot_delay: whether Corosync waits after a boot; None from a release without that delay.
     has_timer: whether mailha-watch.timer is enabled; None from a release without it. probe: the
     last one. space: the mail's file systems that are mounted here. own_space: the node's own.
+    sbd: None from a release that does not report it.
     """
 
     node: str
@@ -135,6 +137,7 @@ class Facts:
     space: list[Space] = field(default_factory=list)
     own_space: list[Space] = field(default_factory=list)
     watch: WatchFacts = field(default_factory=WatchFacts)
+    sbd: SbdFacts | None = None
     unknown: list[str] = field(default_factory=list)
 
     def to_json(self) -> str:
@@ -178,6 +181,7 @@ def parse(document: str) -> Facts:
             space=[documents.load(Space, members) for members in given.get("space", [])],
             own_space=[documents.load(Space, members) for members in given.get("own_space", [])],
             watch=documents.load(WatchFacts, given.get("watch", {})),
+            sbd=documents.load(SbdFacts, given["sbd"]) if given.get("sbd") else None,
             unknown=list(given["unknown"]))
     except (ValueError, TypeError, KeyError, AttributeError):
         raise errors.Failed("this is not what 'mailha check --facts' prints",
@@ -206,7 +210,8 @@ def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts
         lambda: facts.certificates.update(certificates.collect(machine, facts.files)),
         lambda: facts.block_lists.extend(block_lists.collect(machine)),
         lambda: facts.dangers.extend(settings.collect(machine, cib, used)),
-        lambda: _logins(machine, cib, used, facts), lambda: _watch(machine, facts)]
+        lambda: _logins(machine, cib, used, facts), lambda: _watch(machine, facts),
+        lambda: _sbd(machine, facts)]
     if cib is not None:
         known = cib
         parts += [lambda: _disks(machine, known, facts), lambda: _units(machine, known, facts),
@@ -240,6 +245,10 @@ def _fill(facts: Facts, parts: Iterable[Callable[[], None]]) -> Facts:
 def _watch(machine: Machine, facts: Facts) -> None:
     """Find out whether the settings of the timer can work."""
     facts.watch = watching.collect(machine)
+
+
+def _sbd(machine: Machine, facts: Facts) -> None:
+    facts.sbd = sbd.collect(machine)
 
 
 # Disks

@@ -13,8 +13,9 @@ import time
 from mailha.check import maintenance
 from mailha.check.cluster import Situation, is_on
 from mailha.check.finding import CRITICAL, NOTE, Finding
-from mailha.cluster import constraints, mirrors
+from mailha.cluster import constraints, mirrors, witness
 from mailha.cluster.cib import Resource, every
+from mailha.cluster.devices import has_watchdog
 from mailha.cluster.pacemaker import DEGRADED
 from mailha.errors import listed
 from mailha.products import in_cluster, mail_servers
@@ -60,6 +61,10 @@ def leave_standby(found: Situation, node: str) -> str:
 
 def go_on_without(found: Situation, node: str) -> str:
     """Return how the cluster goes on without a node that is dead."""
+    if found.is_pair and found.votes.device_votes and not found.status.quorate:
+        return witness.go_on_alone(found.corosync, node)
+    if found.status.quorate and node in found.status.lost and has_watchdog(found.cib, node):
+        return f"wait a minute: {node} counts as off when the time of its watchdog is over"
     if found.is_pair:
         return "mailha takeover"
     return f"make sure that {node} has no power, then: " + (

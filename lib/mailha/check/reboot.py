@@ -6,6 +6,7 @@ from __future__ import annotations
 import shlex
 from typing import Iterator
 
+from mailha.check import watchdog
 from mailha.check.cluster import Situation
 from mailha.check.finding import NOTE, WARNING, Finding
 from mailha.cluster import boot
@@ -23,11 +24,18 @@ def _too_early(found: Situation) -> Iterator[Finding]:
     """Yield the nodes without a delay at boot. Silent without fencing, and about older releases.
 
     It is a note: most servers boot slowly enough, and a node that stays out is a warning itself.
+    But few servers need as long as the wait for a watchdog.
     """
-    if not devices(found.cib):
+    is_diskless = watchdog.is_diskless(found.cib)
+    if not devices(found.cib) and not is_diskless:
         return
     for node, facts in found.facts.items():
-        if facts.boot_delay is False:
+        if facts.boot_delay is False and is_diskless and found.service:
+            yield Finding("boot-delay", WARNING, f"Corosync starts on {node} at once after a boot",
+                          "If the node is back before the wait for its watchdog is over, it is "
+                          "reset again and delays the failover.", f"systemctl enable {boot.UNIT}",
+                          node)
+        elif facts.boot_delay is False:
             yield Finding("boot-delay", NOTE, f"Corosync starts on {node} at once after a boot",
                           "If the node is back before its fencing is reported, its Pacemaker "
                           "stops, and nothing can take over.", f"systemctl enable {boot.UNIT}",

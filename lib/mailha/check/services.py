@@ -8,7 +8,7 @@ import shlex
 from typing import Iterator
 from xml.etree.ElementTree import Element
 
-from mailha.check import maintenance, outages
+from mailha.check import maintenance, outages, watchdog
 from mailha.check.cluster import Situation, broken_links, is_on
 from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.cluster.cib import Resource, every, property_values
@@ -48,6 +48,10 @@ def _nodes(found: Situation) -> Iterator[Finding]:
                       f"{away[0]}", "It starts nothing before it has seen the other node once.",
                       f"switch {away[0]} on; if it is dead: "
                       + outages.go_on_without(found, away[0]), found.here)
+    elif not found.status.quorate and found.votes.device_votes and found.is_pair and away:
+        yield Finding("quorum", CRITICAL, f"{found.here} reaches neither {away[0]} nor the witness",
+                      "It has no quorum, and starts nothing.",
+                      outages.go_on_without(found, away[0]), found.here)
     elif not found.status.quorate:
         yield Finding("quorum", CRITICAL, "this part of the cluster has no quorum",
                       "It starts nothing, and stops what runs.",
@@ -100,7 +104,8 @@ def _resources(found: Situation) -> Iterator[Finding]:
         places = sorted(found.status.places.get(name, ()))
         hidden = maintenance.unseen(found, name)
         degraded = [each for each in found.status.failures
-                    if each.resource == name and each.code in DEGRADED and each.node in places]
+                    if each.resource == name and each.code in DEGRADED and each.node in places
+                    and not watchdog.is_about_witness(found, each)]
         if name in managed and len(places) > 1:
             yield Finding("active-twice", CRITICAL,
                           f"'{name}' is active on {' and '.join(places)}",

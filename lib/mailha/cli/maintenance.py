@@ -8,6 +8,7 @@ import argparse
 from mailha import errors
 from mailha.cli import switchover, task
 from mailha.cli.terminal import Terminal
+from mailha.cluster import witness
 from mailha.node.machine import Machine
 from mailha.operations import replace, roles
 from mailha.status.gather import View
@@ -47,11 +48,16 @@ def _on(machine: Machine, terminal: Terminal, options: argparse.Namespace, view:
         if node in view.situation.status.standby:
             return f"{node} is out of service already."
         roles.require_active(view)
+        if node in view.situation.status.online:
+            witness.require_spare_vote(machine, f"work on {node}")
         roles.require_ready(machine, view, other, options.ignore)
         move = f"{view.service.title} moves to {other}, and users are disconnected until it has " \
             "started there. " if view.active == node else ""
+        caution = f"Do not restart the witness or corosync-qdevice while {node} is off: {other} " \
+            "would lose the quorum." if view.situation.votes.device_votes \
+            else f"Do not reboot {other} while {node} is off: it would wait for {node}."
         return f"{move}{node} is then out of service until 'mailha maintenance off', also after " \
-            f"a reboot. Do not reboot {other} while {node} is off: it would wait for {node}."
+            f"a reboot. {caution}"
 
     task.perform(machine, terminal, options,
                  ["maintenance", "on", node, *(f"--ignore={name}" for name in options.ignore)],

@@ -371,11 +371,11 @@ def renamed_property_values(cib: Cib, new: str, old: str) -> frozenset[str | Non
 
 def knows_new_names(cib: Cib) -> bool | None:
     """Return whether the controller knows the names of Pacemaker 3.0.2; None if that is unknown."""
-    version = _controller_version(cib)
+    version = controller_version(cib)
     return None if version is None else version >= (3, 0, 2)
 
 
-def _controller_version(cib: Cib) -> tuple[int, ...] | None:
+def controller_version(cib: Cib) -> tuple[int, ...] | None:
     """Return the version of the designated controller, which decides about fencing, if known."""
     values = property_values(cib, "dc-version")
     if len(values) != 1:

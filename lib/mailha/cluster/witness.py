@@ -11,20 +11,15 @@ import re
 from typing import NamedTuple
 
 from mailha import errors
-from mailha.cluster import quorum
+from mailha.cluster import quorum, watchdog
 from mailha.cluster.stonith import COROSYNC
 from mailha.node import typed
 from mailha.node.machine import Machine
 
-VOTES = ("/usr/sbin/corosync-quorumtool", "-s")
-
 NOT_QUORATE = 2
-"""An exit code of that command."""
+"""An exit code of corosync-quorumtool."""
 
 TIMEOUT = 10.0
-
-REPAIR = "start corosync-qnetd on the witness, and corosync-qdevice on the nodes; " \
-    "'corosync-qdevice-tool -s' shows the connection"
 
 _MEMBER = re.compile(r"(?m)^ *[1-9]\d* +\d+ +(?:(NR|N?A,N?V,N?MW) +)?(\S+)")
 
@@ -57,19 +52,34 @@ class Ballot(NamedTuple):
 
 
 def parse(output: str) -> Ballot:
-    """Return the votes in the output of VOTES. Raises errors.Failed for any other text."""
+    """Return the votes in the output of corosync-quorumtool. Raises errors.Failed."""
     members = {name: flags.startswith("A,V,") for flags, name in _MEMBER.findall(output)}
     needed = re.search(r"(?m)^Quorum: +(\d+)", output)
     if not members or not needed:
         raise errors.Failed("Corosync does not report its votes",
-                            remedy=f"see why with '{' '.join(VOTES)}'")
+                            remedy=f"see why with '{' '.join(watchdog.VOTES)}'")
     return Ballot(members, int(needed[1]))
 
 
 def ask(machine: Machine, timeout: float) -> Ballot:
     """Return the present votes. Raises errors.Failed."""
-    return parse(machine.children.run(VOTES, timeout=timeout, accept=(0, 1, NOT_QUORATE))
-                 .stdout.decode("utf-8", "replace"))
+    answer = machine.children.run(watchdog.VOTES, timeout=timeout, accept=(0, 1, NOT_QUORATE))
+    return parse(typed.decode(answer.stdout))
+
+
+def repair(corosync: str) -> str:
+    """Return what to do about a witness that is away. corosync: the text of corosync.conf."""
+    host = quorum.settings(corosync)[0].get("quorum.device.net.host", "the witness")
+    return f"start corosync-qnetd on {host}, and corosync-qdevice on each node; " \
+        "'corosync-qdevice-tool -s' shows the connection"
+
+
+def go_on_alone(corosync: str, other: str) -> str:
+    """Return what to do on one node of a pair that has neither the other node nor the witness."""
+    host = quorum.settings(corosync)[0].get("quorum.device.net.host", "")
+    return (f"start {other} or the witness {host}, and the mail starts by itself. If both are "
+            f"dead, unplug {other} so that it cannot boot, call 'corosync-quorumtool -v 2', and "
+            "then 'mailha takeover'")
 
 
 def require_spare_vote(machine: Machine, action: str) -> None:
@@ -79,17 +89,17 @@ def require_spare_vote(machine: Machine, action: str) -> None:
     witness. action: its name, such as "a drill". A cluster without a witness always passes.
     """
     try:
-        votes = quorum.parse_partial(typed.decode(machine.files.read(COROSYNC)))
+        corosync = typed.decode(machine.files.read(COROSYNC))
     except OSError:
         return
-    if not votes.device_votes:
+    if not quorum.parse_partial(corosync).device_votes:
         return
     ballot = ask(machine, TIMEOUT)
     if ballot.can_spare_a_node:
         return
-    refusal = f"so {action} could cost the quorum and stop the mail; nothing was changed"
+    refusal = f"so {action} could cost the quorum and stop the mail"
     if ballot.trouble:
-        raise errors.Failed(f"{ballot.trouble}, {refusal}", remedy=REPAIR)
+        raise errors.Failed(f"{ballot.trouble}, {refusal}", remedy=repair(corosync))
     if ballot.needs_witness:
         raise errors.Failed(f"a node is off, {refusal}", remedy="start that node first; until "
                             "then, do not restart the witness or corosync-qdevice")

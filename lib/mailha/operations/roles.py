@@ -14,7 +14,7 @@ from mailha.site import watching
 from mailha.site.model import SYNC
 from mailha.status import gather
 from mailha.status.gather import View
-from mailha.status.topics import FENCING, Topics
+from mailha.status.topics import FENCING, WITNESS, Topics
 from mailha.steps.roles import CONFIG_SYNC, FinishSync, MoveMail, SetService, under_way
 from mailha.steps.step import Step
 
@@ -104,9 +104,9 @@ def require_ready(machine: Machine, view: View, target: str, ignored: Collection
 
 
 def _endangers(topics: Topics, finding: Finding) -> bool:
-    """Return whether a finding speaks against a switchover, which needs no fencing."""
-    if topics.topic(finding) == FENCING or finding.check in ("two-node", "node-offline",
-                                                             "node-standby"):
+    """Return whether a finding speaks against a switchover, which needs no fencing and no vote."""
+    if topics.topic(finding) in (FENCING, WITNESS) or finding.check in ("two-node", "node-offline",
+                                                                        "node-standby"):
         return finding.check == "fencing" and finding.level == CRITICAL
     return topics.blocks_takeover(finding) or topics.endangers_takeover(finding) \
         or finding.check in ("disk-mounted", "disk-errors", "active-twice", "address-twice")

@@ -7,7 +7,7 @@ import socket
 from concurrent.futures import ThreadPoolExecutor
 
 from mailha import errors
-from mailha.cluster import mirrors, pacemaker, quorum
+from mailha.cluster import mirrors, pacemaker, quorum, witness
 from mailha.cluster.cib import every
 from mailha.node import drbd
 from mailha.node.machine import Machine
@@ -50,6 +50,11 @@ def require_alone(machine: Machine, view: View, other: str) -> None:
     if sign:
         raise errors.Failed(f"{other} may still run: {sign}", remedy=f"start the cluster there "
                             f"(systemctl start corosync pacemaker), or switch {other} off")
+    # A fencing by watchdog is only a wait. It proves nothing on a node without a quorum.
+    if situation.votes.device_votes and not situation.status.quorate:
+        raise errors.Failed(f"{situation.here} reaches neither {other} nor the witness, so it has "
+                            "no quorum; nothing was changed",
+                            remedy=witness.go_on_alone(situation.corosync, other))
 
 
 def _sign_of_life(machine: Machine, view: View, other: str) -> str:

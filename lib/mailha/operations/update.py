@@ -14,7 +14,7 @@ from typing import Callable, Collection, Iterator, Mapping, NamedTuple, Sequence
 
 from mailha import errors
 from mailha.bluemind.product import PRODUCT as BLUEMIND
-from mailha.cluster import mirrors
+from mailha.cluster import mirrors, witness
 from mailha.cluster.cib import every
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
@@ -271,6 +271,7 @@ def _refuse_other_agents(view: View) -> None:
 def require_healthy(machine: Machine, planned: UpdatePlan, ignored: Collection[str]) -> None:
     """Raise errors.Failed unless the standby could take over, as far as the update leaves it so."""
     if needs_reboot(planned.standby.offer) or planned.needs_move:
+        witness.require_spare_vote(machine, "the update")
         updating.require_spare_vote(planned.active.node)
     if not updating.is_taken_out(planned.view.situation.cib, planned.standby.name):
         is_begun = planned.is_resumed or planned.differing
@@ -300,6 +301,8 @@ def steps(machine: Machine, planned: UpdatePlan, ignored: Collection[str],
             yield RequireMail(machine)
 
     def out_of_service(member: Member, versions: Mapping[str, str]) -> Iterator[Step]:
+        if needs_reboot(member.offer):      # these packages may restart Corosync
+            witness.require_spare_vote(machine, f"the update of {member.name}")
         yield TakeOut(machine, service, member.name)
         yield from install(member, versions, in_place=False)
         if needs_reboot(member.offer) or asks_for_reboot(member):

@@ -11,7 +11,7 @@ from typing import Iterator, NamedTuple
 
 from mailha import errors
 from mailha.alerts import records
-from mailha.check import examine, flow, watching
+from mailha.check import examine, flow, watchdog, watching
 from mailha.check.cluster import Situation
 from mailha.check.finding import CRITICAL, WARNING, Finding
 from mailha.flow import probe
@@ -60,7 +60,8 @@ def look(machine: Machine) -> View | Finding:
     except errors.MailhaError as error:
         node = os.uname().nodename.partition(".")[0]
         if not examine.is_pacemaker_active(machine):
-            return examine.no_cluster(machine, node)
+            return next(iter(watchdog.without_pacemaker(machine, node)),
+                        examine.no_cluster(machine, node))
         return Finding("no-cluster", CRITICAL, f"Pacemaker does not answer on {node}: "
                        f"{error.reason}", "Nothing watches the mail here, and nothing takes over.",
                        "'journalctl -u pacemaker -u corosync' shows why", node)

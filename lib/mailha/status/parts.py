@@ -8,12 +8,12 @@ from typing import Iterable, Sequence
 
 from mailha.alerts import delivery
 from mailha.check import finding as levels
-from mailha.check import space
+from mailha.check import space, watchdog
 from mailha.check.cluster import Situation
 from mailha.check.finding import Finding
 from mailha.check.flow import ENABLE
 from mailha.check.watching import SETTINGS
-from mailha.cluster import mirrors
+from mailha.cluster import mirrors, quorum
 from mailha.cluster.cib import every
 from mailha.cluster.devices import devices
 from mailha.errors import listed
@@ -27,7 +27,7 @@ from mailha.site.watching import WatchSettings
 from mailha.status.comparison import Comparison
 from mailha.status.report import (ACTIVE, LOST, OFFLINE, STANDBY, CopyPart, DiskPart, FlowPart,
                                   MailPart, NodePart, Part, StatusReport, TimedPart)
-from mailha.status.topics import FENCING, Topics
+from mailha.status.topics import FENCING, WITNESS, Topics
 
 ALERT_FAILED = "alert-failed"
 
@@ -152,8 +152,8 @@ def copy(situation: Situation) -> CopyPart:
 
 def fencing(situation: Situation, findings: Sequence[Finding], topics: Topics) -> Part:
     """Return whether each node can be fenced, as far as Pacemaker's monitors show it."""
-    worst = next((finding for finding in findings
-                  if topics.topic(finding) == FENCING and finding.level != levels.NOTE), None)
+    worst = next((finding for finding in findings if finding.level != levels.NOTE
+                  and topics.topic(finding) in (FENCING, WITNESS)), None)
     if worst:
         return Part(_STATE[worst.level], worst.found)
     if situation.fencing.reason:
@@ -161,7 +161,21 @@ def fencing(situation: Situation, findings: Sequence[Finding], topics: Topics) -
     if not situation.fencing.nodes and situation.facts[situation.here].unknown:
         return Part()
     agents = sorted({device.agent for device in devices(situation.cib).values()})
-    return Part(OK, f"ready: {', '.join(agents) or 'watchdog'}")
+    if watchdog.is_diskless(situation.cib):
+        agents.append("watchdog")
+    return Part(OK, f"ready: {', '.join(agents) or 'watchdog'}{_witness(situation)}")
+
+
+def _witness(situation: Situation) -> str:
+    """Return the end of the line for fencing in a cluster with a witness."""
+    ballot = situation.ballot
+    if ballot is None or not situation.votes.device_votes:
+        return ""
+    if ballot.trouble:
+        return f"; {ballot.trouble}"
+    host = quorum.settings(situation.corosync)[0].get("quorum.device.net.host", "")
+    return f"; the witness {host} votes" \
+        + ": do not restart it or corosync-qdevice while a node is off" * ballot.needs_witness
 
 
 def certificate(compared: Comparison | None, findings: Sequence[Finding]) -> TimedPart:

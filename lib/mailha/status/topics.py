@@ -10,6 +10,7 @@ from __future__ import annotations
 from typing import Collection, NamedTuple
 
 from mailha.alerts.states import AWAY, DANGER, WARN, Problem
+from mailha.check import watchdog
 from mailha.check.disks import GUARD
 from mailha.check.finding import CRITICAL, NOTE, Finding
 from mailha.check.flow import MAIL_FLOW
@@ -17,10 +18,10 @@ from mailha.check.space import MAIL_DISK, OWN_DISK
 from mailha.cluster.cib import Cib, every
 from mailha.site.model import SYNC
 
-MAIL, STANDBY, FENCING = "mail", "standby", "fencing"
+MAIL, STANDBY, FENCING, WITNESS = "mail", "standby", "fencing", watchdog.AWAY
 """Any other finding is a topic of its own."""
 
-OF_THE_ACTIVE_NODE = (MAIL, STANDBY, FENCING, MAIL_DISK)
+OF_THE_ACTIVE_NODE = (MAIL, STANDBY, FENCING, MAIL_DISK, WITNESS)
 """The topics that the active node can judge without an answer of the standby."""
 
 GRACE = 15 * 60.0
@@ -35,7 +36,7 @@ _DOWN = ("not-running", "stopped", "quorum")
 _BLOCKING = (*_AWAY, *_MAINTENANCE, "quorum", "not-installed", "masked", "failed-too-often",
              "disk-missing", "mirror-behind", "fence-device-name")
 _DOUBTFUL = ("fence", "fencing", "site-", "move-left-behind", "manual-changeover", "two-node",
-             "passwords", "postfix", "neighbour")
+             "passwords", "postfix", "neighbour", WITNESS, "watchdog-two-node", "watchdog-timeouts")
 
 
 class Topics(NamedTuple):
@@ -60,7 +61,7 @@ class Topics(NamedTuple):
         if name in (*_AWAY, *_MAINTENANCE, "link-down", "mirror-behind", "move-left-behind") \
                 or agent == SYNC:
             return STANDBY
-        if name.startswith(("fence", "fencing")) or agent == GUARD:
+        if name.startswith(("fence", "fencing", "watchdog-", "sbd-")) or agent == GUARD:
             return FENCING
         return MAIL if name in (*_DOWN, MAIL_FLOW, "degraded", "starting") else name
 
@@ -78,7 +79,7 @@ class Topics(NamedTuple):
     def blocks_takeover(self, finding: Finding) -> bool:
         """Return whether the standby could certainly not take over."""
         return finding.check in _BLOCKING or finding.check == "fencing" \
-            and finding.level == CRITICAL
+            and finding.level == CRITICAL or finding.check == WITNESS and not finding.node
 
     def endangers_takeover(self, finding: Finding) -> bool:
         """Return whether a failover may fail, or serve only a part of the site."""
@@ -91,6 +92,8 @@ class Topics(NamedTuple):
         """Return a finding as the subject of an alert."""
         if finding.check == "node-offline":
             return f"{finding.node} is off: {NO_FAILOVER}"
+        if finding.check == WITNESS:
+            return f"{finding.found}: do not stop or restart a node"
         if finding.check in _DOWN:
             return f"mail is down: {finding.found}"
         if finding.check in ("node-standby", "mirror-behind"):

@@ -15,7 +15,7 @@ from mailha import errors
 from mailha.cluster import pacemaker
 from mailha.cluster.cib import Cib
 from mailha.node.machine import Machine
-from mailha.site.node import SiteNode, Unreachable, in_time
+from mailha.site.node import SiteNode, Unreachable, in_time, local
 from mailha.site.service import MailService
 from mailha.status import remote
 from mailha.steps import cluster
@@ -165,7 +165,7 @@ class Reboot(Step):
         """Reboot it. Raises errors.Failed if this node could not serve alone, or after BOOT."""
         node = self.node
         _require_mail_elsewhere(self._machine, self._service, self._name)
-        require_spare_vote(node)
+        require_spare_vote(local(self._machine))        # only this node's votes count afterwards
         before = self._boot()
         with contextlib.suppress(Unreachable):
             node.run("systemctl reboot")

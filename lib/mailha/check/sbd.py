@@ -1,0 +1,77 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What a node says of its sbd and its watchdog. mailha.check.watchdog has the rules."""
+
+from __future__ import annotations
+
+import os
+import re
+from dataclasses import dataclass, field
+
+from mailha.cluster import watchdog
+from mailha.cluster.watchdog import SbdSettings
+from mailha.node import typed
+from mailha.node.disks import text
+from mailha.node.machine import Machine
+
+UNIT = "sbd.service"
+
+SOFTDOG = "Software Watchdog"
+"""The identity of the module softdog."""
+
+TIMEOUT = 5.0
+
+
+@dataclass
+class SbdFacts:
+    """sbd on one node.
+
+    timeout: of the watchdog, in seconds; with a disk, the one in its header. message_wait: msgwait
+    in that header, 0 without a disk that answers. is_virtual: True in a virtual machine.
+    """
+
+    is_enabled: bool = False
+    is_running: bool = False
+    timeout: int = 0
+    disks: list[str] = field(default_factory=list)
+    delays_start: bool = False
+    message_wait: int = 0
+    is_softdog: bool = False
+    is_virtual: bool = False
+
+    @property
+    def settings(self) -> SbdSettings:
+        """The settings, as the rules for the timeouts need them."""
+        return SbdSettings(timeout=self.timeout, disks=tuple(self.disks))
+
+
+def collect(machine: Machine) -> SbdFacts:
+    """Return the facts of this node. Without sbd it starts no program. Raises errors.Failed."""
+    settings, is_enabled = watchdog.read(machine), machine.files.exists(watchdog.LINK)
+    if settings is None and not is_enabled:
+        return SbdFacts()
+    settings = settings or SbdSettings()
+    facts = SbdFacts(is_enabled, is_running(machine), settings.timeout, list(settings.disks),
+                     settings.delays_start)
+    if facts.is_running:
+        name = os.path.basename(settings.device)
+        # /dev/watchdog is a second name of the first watchdog.
+        identity = f"/sys/class/watchdog/{name}{'0' * (name == 'watchdog')}/identity"
+        facts.is_softdog = text(machine, identity) == SOFTDOG
+        facts.is_virtual = machine.children.run(["systemd-detect-virt", "--vm", "--quiet"],
+                                                timeout=TIMEOUT, accept=(0, 1)).code == 0
+        if facts.disks:
+            _read_header(machine, facts)
+    return facts
+
+
+def is_running(machine: Machine) -> bool:
+    """Return whether sbd runs. Raises errors.Failed."""
+    return machine.systemd.units([UNIT], timeout=TIMEOUT)[UNIT].active == "active"
+
+
+def _read_header(machine: Machine, facts: SbdFacts) -> None:
+    """Add the timeouts of the first disk. sbd refuses disks whose headers differ."""
+    dump = machine.children.run(["sbd", "-d", facts.disks[0], "dump"], timeout=TIMEOUT).stdout
+    timeouts = dict(re.findall(r"Timeout \((\w+)\) *: (\d+)", typed.decode(dump)))
+    facts.timeout = int(timeouts.get("watchdog", facts.timeout))
+    facts.message_wait = int(timeouts.get("msgwait", 0))

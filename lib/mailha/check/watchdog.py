@@ -1,0 +1,289 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Rules about the witness and the watchdog (sbd).
+
+With a watchdog, Pacemaker counts a lost node as off when a time is over. These rules find what lets
+that node run longer, and what resets a healthy one. They are silent without sbd and a witness.
+The vendors' defaults are common, so outside of a mail cluster they are only notes.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Iterator
+
+from mailha import errors
+from mailha.agent.values import Invalid, Seconds
+from mailha.check import maintenance, sbd
+from mailha.check.cluster import Situation
+from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
+from mailha.check.node import local_disks
+from mailha.check.sbd import SbdFacts
+from mailha.cluster import cib as cibs
+from mailha.cluster import boot, disks, mirrors, quorum, watchdog, witness
+from mailha.cluster.cib import Cib, certain, every, property_values, renamed_property_values
+from mailha.cluster.devices import devices, has_watchdog, uses_watchdog
+from mailha.cluster.fence_agents import WATCHDOG
+from mailha.cluster.pacemaker import Failure
+from mailha.node.machine import Machine
+from mailha.products import in_cluster, mail_servers
+
+AWAY, DISARMED = "witness-away", "watchdog-disarmed"
+
+STONITH_TIMEOUT = 60.0
+"""Pacemaker's default, in seconds."""
+
+_START = "systemctl start corosync pacemaker; do not end the maintenance before"
+_TWO_WRITERS = "The other node counts it as off after a wait, and mounts the same disk."
+
+
+def sbd_devices(cib: Cib) -> list[str]:
+    """Return the enabled fencing devices that write their order to a disk of sbd."""
+    return [name for name, device in devices(cib).items()
+            if device.method.kind == WATCHDOG and not device.is_stopped]
+
+
+def is_diskless(cib: Cib) -> bool:
+    """Return whether Pacemaker only waits for the watchdog of a lost node."""
+    return uses_watchdog(cib) and not sbd_devices(cib)
+
+
+def counts_on_sbd(cib: Cib, node: str) -> bool:
+    """Return whether Pacemaker would count a node as off because of its watchdog."""
+    known = devices(cib)
+    return has_watchdog(cib, node) or any(known[name].may_fence(node) for name in sbd_devices(cib))
+
+
+def of_cluster(situation: Situation) -> Iterator[Finding]:
+    """Yield the findings that need no facts of the nodes."""
+    yield from _witness_away(situation)
+    yield from _disarmed(situation)
+    yield from _heuristic(situation)
+    if is_diskless(situation.cib):
+        yield from _properties(situation)
+        yield from _two_node(situation)
+
+
+def of_nodes(situation: Situation) -> Iterator[Finding]:
+    """Yield the findings about sbd on each node. Earlier releases say nothing of it."""
+    timeouts: dict[Finding, None] = {}
+    for node, facts in situation.facts.items():
+        if facts.sbd is None:
+            continue
+        if not counts_on_sbd(situation.cib, node):
+            yield from unused(situation.cib, node, facts.sbd, situation.votes.two_node)
+        elif not facts.sbd.is_running:
+            yield from [_not_running(node)] * (node in situation.status.online)
+        else:
+            yield from _running(situation, node, facts.sbd)
+            timeouts.update(dict.fromkeys(_timeouts(situation, facts.sbd)))
+    yield from timeouts
+
+
+def _level(situation: Situation) -> str:
+    return WARNING if situation.service else NOTE
+
+
+# The witness
+
+def _witness_away(situation: Situation) -> Iterator[Finding]:
+    ballot = situation.ballot
+    if ballot is None or not situation.votes.device_votes or not ballot.trouble:
+        return
+    remedy = witness.repair(situation.corosync)
+    if ballot.can_spare_a_node:
+        yield Finding("quorum-device", WARNING, ballot.trouble,
+                      "The cluster loses its quorum one node earlier.", remedy)
+        return
+    without = [node for node, has_vote in ballot.members.items() if not has_vote]
+    ending = "resets itself" if is_diskless(situation.cib) else "stops its services"
+    yield Finding(AWAY, WARNING, ballot.trouble, "Do not stop or restart a node: without a quorum, "
+                  f"the node that is left {ending}.", remedy,
+                  without[0] if len(without) == 1 < len(ballot.members) else "")
+
+
+def is_about_witness(situation: Situation, failure: Failure) -> bool:
+    """Return whether a guard's monitor only reports the witness, whose present vote is known."""
+    return situation.ballot is not None and failure.is_monitored and failure.reason.startswith(
+        watchdog.witness_away(situation.corosync).reason.rpartition(": ")[0])
+
+
+def _heuristic(situation: Situation) -> Iterator[Finding]:
+    """Yield a witness that prefers no node. Silent if both nodes have mail."""
+    values = quorum.settings(situation.corosync)[0]
+    prefix = "quorum.device.heuristics."
+    if not situation.votes.device_votes or len(situation.cib.members()) != 2 \
+            or len(mail_servers(situation.cib)) > 1 \
+            or values.get(f"{prefix}mode", "off") != "off" \
+            and any(name.startswith(f"{prefix}exec_") for name in values):
+        return
+    directory = next(iter(situation.service.directories if situation.service else ()), "DIRECTORY")
+    yield Finding("witness-heuristic", _level(situation), "the witness has no heuristic",
+                  "When the nodes lose each other, the healthy active node may lose the vote.",
+                  "add a section 'heuristics' to 'device' in corosync.conf on both nodes, with "
+                  f"'mode: sync' and 'exec_mail: {watchdog.HEURISTIC} {directory}'")
+
+
+# The cluster's configuration
+
+def _properties(situation: Situation) -> Iterator[Finding]:
+    for error in watchdog.wrong_reaction(situation.cib):
+        yield Finding("watchdog-reaction", _level(situation), error.reason,
+                      "A node that stalls and rejoins counts as off, and writes to its disk until "
+                      "its services have stopped.", error.remedy)
+    policy = certain(property_values(situation.cib, "no-quorum-policy")).lower() or "stop"
+    if situation.votes.device_votes and policy not in ("suicide", "fence"):
+        yield Finding("watchdog-policy", _level(situation), f"no-quorum-policy is {policy}",
+                      "A node that gets the witness's vote back runs on, although the other node "
+                      "counts it as off.",
+                      "crm_attribute --name no-quorum-policy --update suicide")
+
+
+def _two_node(situation: Situation) -> Iterator[Finding]:
+    """Yield sbd next to devices under two_node. Without a device the guard's verdict says it."""
+    votes = situation.votes
+    if votes.two_node and not votes.device_votes and len(situation.cib.members()) == 2 \
+            and devices(situation.cib):
+        yield Finding("watchdog-two-node", WARNING, "sbd has neither a disk nor a witness",
+                      "When one node stops, the other one resets itself, also after a fencing "
+                      "that has succeeded.",
+                      "add a witness or a disk for sbd, or switch the watchdog off")
+
+
+def _timeouts(situation: Situation, facts: SbdFacts) -> Iterator[Finding]:
+    cib = situation.cib
+
+    def finding(text: str, why: str, remedy: str) -> Finding:
+        return Finding("watchdog-timeouts", WARNING, text, why, remedy)
+
+    if is_diskless(cib):
+        for error in watchdog.wrong_timeouts(cib, situation.corosync, facts.settings):
+            yield finding(error.reason, "Each timeout must be longer than the one that it waits "
+                          "for.", error.remedy)
+    if 0 < facts.message_wait < 2 * facts.timeout:
+        yield finding(f"msgwait on {facts.disks[0]} is {facts.message_wait} s, less than twice the "
+                      f"watchdog's {facts.timeout} s",
+                      "A node may still run when its fencing is reported.",
+                      f"with the cluster stopped on all nodes: sbd -d {facts.disks[0]} -1 "
+                      f"{facts.timeout} -4 {2 * facts.timeout} create")
+    general = _seconds(certain(renamed_property_values(cib, "fencing-timeout", "stonith-timeout")),
+                       STONITH_TIMEOUT)
+    raise_general = "crm_attribute --name stonith-timeout --update"
+
+    def too_short(name: str, wait: float, limit: float, command: str) -> list[Finding]:
+        return [finding(f"{name} is {wait:g} s, but Pacemaker gives a fencing only {limit:g} s",
+                        "The fencing times out, and nothing takes over.",
+                        f"{command} {math.ceil(1.2 * wait)}s")] * (limit <= wait)
+
+    for resource in every(cib):
+        own = resource.value("pcmk_reboot_timeout")
+        if resource.identifier in sbd_devices(cib) and facts.message_wait:
+            yield from too_short("msgwait", facts.message_wait, _seconds(own, general),
+                                 f"crm_resource -r {resource.identifier} -p pcmk_reboot_timeout -v"
+                                 if own else raise_general)
+    # Later releases extend the timeout by themselves.
+    if is_diskless(cib) and (cibs.controller_version(cib) or (3,)) < (2, 1, 8):
+        yield from too_short("stonith-watchdog-timeout", watchdog.fencing_time(cib, facts.settings),
+                             general, raise_general)
+
+
+def _seconds(duration: str, default: float) -> float:
+    try:
+        return Seconds(maximum=math.inf).parse(duration)
+    except Invalid:
+        return default
+
+
+# sbd on a node
+
+def unused(cib: Cib | None, node: str, facts: SbdFacts, two_node: bool) -> Iterator[Finding]:
+    """Yield an sbd that the cluster is not configured for. Debian's package enables it.
+
+    Silent if it has a disk, or runs with enough votes: an administrator has prepared that.
+    """
+    if facts.disks or cib is not None and (uses_watchdog(cib) or sbd_devices(cib)) \
+            or not (two_node if facts.is_running else facts.is_enabled):
+        return
+    yield Finding(
+        "sbd-unused", WARNING, f"sbd {'runs' if facts.is_running else 'is enabled'} on {node}, "
+        "but the cluster is not configured for it",
+        "With a watchdog it resets this node when the other one stops. Without a watchdog, "
+        "Pacemaker does not start after the next boot.", "systemctl disable sbd"
+        + "; then move all resources away, and reboot" * facts.is_running, node)
+
+
+def _not_running(node: str) -> Finding:
+    return Finding("sbd-not-running", CRITICAL, f"sbd does not run on {node}, but the cluster "
+                   "counts on its watchdog", f"When {node} is lost, nothing resets it. "
+                   + _TWO_WRITERS, "systemctl enable sbd; then move all resources away, and reboot",
+                   node)
+
+
+def _running(situation: Situation, node: str, facts: SbdFacts) -> Iterator[Finding]:
+    cib = situation.cib
+    if not facts.is_enabled:
+        yield Finding("sbd-disabled", WARNING, f"sbd is not enabled on {node}",
+                      "After the next boot the node has no watchdog, but the cluster counts on it.",
+                      "systemctl enable sbd", node)
+    if facts.delays_start and situation.service:
+        yield Finding("sbd-delay-start", WARNING if situation.votes.device_votes else NOTE,
+                      f"SBD_DELAY_START is set on {node}", "It delays only Pacemaker. A node that "
+                      "boots then blocks the failover, and may take the witness's vote.",
+                      "set SBD_DELAY_START=no, and enable mailha-boot-delay.service", node)
+    if facts.is_softdog:
+        yield Finding("softdog", NOTE, f"the watchdog of {node} is softdog",
+                      "It is a timer of the kernel, so it does not reset a kernel that hangs.",
+                      "if the machine has a hardware watchdog, name it in SBD_WATCHDOG_DEV", node)
+    is_alone = not any(device.may_fence(node) and not device.is_stopped and not device.flaw
+                       and device.method.kind != WATCHDOG for device in devices(cib).values())
+    is_mirrored = any(resource.agent == mirrors.AGENT for resource in every(cib))
+    if facts.is_virtual and is_alone and local_disks(cib) and not is_mirrored:
+        yield Finding("watchdog-virtual", _level(situation), f"{node} is a virtual machine on a "
+                      "shared disk, and only its watchdog fences it",
+                      "The watchdog of a paused machine stands still. When the machine resumes, it "
+                      "writes to the disk that the other node has mounted.",
+                      "add the hypervisor as a fencing device, in the level before the watchdog")
+
+
+# A cluster that was stopped under running mail
+
+def _disarmed(situation: Situation) -> Iterator[Finding]:
+    """Yield another node that has left in order, and has kept mail that was in maintenance.
+
+    A lost node has reset itself. With a disk, sbd reads its orders as long as Corosync runs.
+    """
+    cib, ballot = situation.cib, situation.ballot
+    nodes = {node for resource in every(cib) if resource.identifier in in_cluster(cib)
+             and not resource.is_stopped
+             for node in maintenance.unseen(situation, resource.identifier)} \
+        if uses_watchdog(cib) or sbd_devices(cib) else set()
+    for node in sorted(nodes.difference(situation.status.lost)):
+        has_corosync = ballot is None or len(ballot.members) == len(cib.members())
+        if counts_on_sbd(cib, node) and (is_diskless(cib) or not has_corosync):
+            yield Finding(DISARMED, CRITICAL, f"the cluster is stopped on {node}, so mail may run "
+                          "there without a watchdog", "When the maintenance ends, this node counts "
+                          f"{node} as off after a wait, and mounts the same disk.", _START, node)
+
+
+def without_pacemaker(machine: Machine, node: str) -> list[Finding]:
+    """Return the same of this node, on which Pacemaker does not run. It reads the stored CIB."""
+    cib = stored_cib(machine)
+    if cib is None or not counts_on_sbd(cib, node) or not mail_servers(cib):
+        return []
+    try:
+        if not is_diskless(cib) and sbd.is_running(machine):
+            return []
+        numbers = {disks.device_number(machine, disk.value("device")) for disk in local_disks(cib)}
+        held = disks.mounts_of(machine, numbers - {""})
+    except errors.MailhaError:
+        return []
+    return [Finding(DISARMED, CRITICAL, f"the cluster is stopped on {node}, so mail runs there "
+                    f"without a watchdog: {mount.mount_point} is mounted", _TWO_WRITERS, _START,
+                    node) for _, mount in held[:1]]
+
+
+def stored_cib(machine: Machine) -> Cib | None:
+    """Return the configuration that Pacemaker has left on this node's disk; None without one."""
+    try:
+        return cibs.parse(machine.files.read(boot.STORED_CIB, 8 * cibs.LARGEST))
+    except (OSError, errors.MailhaError):
+        return None
