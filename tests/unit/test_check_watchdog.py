@@ -206,6 +206,8 @@ def test_without_the_witness_only_what_costs_no_vote_is_allowed(witnessed, ballo
     said = call(witnessed, "maintenance", "on", "bob", "--yes")
     assert said.code == 1 and "the witness is away" in said.err and "203.0.113.9" in said.err
     assert call(witnessed, "switchover", "--dry-run").code == 0
+    witnessed.children.answer(pacemaker.OWN_NAME, stdout=b"bob\n")
+    assert "so a drill could cost the quorum" in call(witnessed, "drill").err
 
 
 def test_with_a_node_off_the_last_two_votes_are_left_alone(witnessed):

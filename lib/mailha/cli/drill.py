@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import argparse
+import contextlib
 import imaplib
 import os
 import sys
@@ -15,8 +16,8 @@ from mailha.check import examine
 from mailha.check.finding import CRITICAL, WARNING
 from mailha.cli import questions
 from mailha.cli.terminal import Negative, Terminal
-from mailha.cluster import cib, pacemaker
-from mailha.drill import failover, letters, report, visit
+from mailha.cluster import cib, pacemaker, witness
+from mailha.drill import failover, letters, report, visit, watchdog
 from mailha.drill.failover import Event
 from mailha.drill.mail import DrillAccount, DrillMailbox, DrillSender, Imap, takes_letters
 from mailha.drill.reasons import Reasons
@@ -27,9 +28,9 @@ from mailha.node.machine import Machine
 from mailha.site import history
 
 DESCRIPTION = """\
-Cut the power of the node with the mail, or move the mail away from it, while messages and letters
-are delivered to an account of yours; say how long everything took, and whether one of them was
-lost. Nobody gets mail meanwhile: choose a quiet hour. It says what it is going to do, and asks."""
+Cut the power of the active node, let its watchdog reset it, or move the mail away from it, while
+messages are delivered to an account of yours; say how long everything took, and whether one of them
+was lost. Users get no mail meanwhile: choose a quiet hour. It shows its plan, and asks."""
 
 TROUBLE = 3
 
@@ -51,8 +52,11 @@ AFTERWARDS = 5.0
 
 def declare(parser: argparse.ArgumentParser) -> None:
     """Give the parser its arguments."""
-    parser.add_argument("--move", action="store_true",
-                        help="move the mail by an order of the cluster; no power is cut")
+    fault = parser.add_mutually_exclusive_group()
+    fault.add_argument("--move", action="store_true",
+                       help="move the mail by an order of the cluster; no power is cut")
+    fault.add_argument("--watchdog", action="store_true", help="let the watchdog reset the active "
+                       "node, and use no BMC; the default without another fencing device")
     parser.add_argument("--account", metavar="NAME",
                         help="whose mailbox gets the messages, which are removed afterwards")
     parser.add_argument("--letter-to", metavar="ADDRESS", help="the address of that account, to "
@@ -83,15 +87,24 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     group = failover.find(machine, configuration)
     here = pacemaker.own_name(machine, failover.QUESTION)
     others = [each.name for each in configuration.members() if each.name != group.node]
+    by_watchdog = options.watchdog \
+        or not options.move and watchdog.is_only_way(configuration, group.node)
     if group.node == here and not options.move:
-        raise errors.Failed(f"{here} has the mail, and its power would be cut with this command",
+        fate = "it would be reset by" if by_watchdog else "its power would be cut with"
+        raise errors.Failed(f"{here} has the mail, and {fate} this command",
                             remedy=f"call it on {others[0]}, or with --move")
+    if by_watchdog:
+        watchdog.earlier_levels(configuration, group.node)
+    if not options.move:
+        witness.require_spare_vote(machine, "a drill")
     target = here if here != group.node else others[0]
     can_be_asked = _require_ready(machine, terminal, target)
     what = f"'{group.name}' moves from {group.node} to {target}" if options.move \
+        else f"the watchdog resets {group.node}, which has '{group.name}'" if by_watchdog \
         else f"the power of {group.node} is cut, which has '{group.name}'"
     terminal.say(f"This is going to happen: {what}. Nobody gets mail until {target} serves, which "
-                 "takes half a minute, and longer with large databases.")
+                 f"takes {'a' if by_watchdog else 'half a'} minute, and longer with large "
+                 "databases.")
     name = options.account or questions.read(
         "account whose mailbox gets the messages, as it logs in: ", OTHERWISE)
     password = typed.decode(os.fsencode(sys.stdin.readline()), "surrogateescape").rstrip("\n") \
@@ -114,12 +127,17 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
             if options.letter_to:
                 raise errors.Failed(error.reason, remedy=remedy) from None
             terminal.warn(f"this drill is without letters: {error.reason}; {remedy}")
+    if not options.move:        # again: the questions and greylisting may have taken minutes
+        witness.require_spare_vote(machine, "a drill")
     for sender in senders:
         sender.start()
     begin, deadline = machine.clock.wall(), machine.clock.monotonic() + LONGEST
+    fault = contextlib.ExitStack()
     try:
         if options.move:
             failover.move(machine, group, target)
+        elif by_watchdog:
+            fault.enter_context(watchdog.resetting(machine, configuration, group.node))
         else:
             failover.cut_power(machine, configuration, group.node)
         terminal.say("It has begun. Waiting until messages are accepted again.")
@@ -138,6 +156,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
             failover.release(machine, group)
         machine.clock.sleep(AFTERWARDS)
     finally:
+        fault.close()
         for sender in senders:
             sender.stop()
     taken = [word for sender in senders for word, _ in sender.taken]

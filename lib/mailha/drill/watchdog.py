@@ -1,0 +1,111 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The drill of the watchdog: sbd is suspended on the active node, so its watchdog resets it.
+
+Corosync runs on until then. So a watchdog that fails does no harm: the node is never lost, and the
+other one does not take over.
+
+The levels before the watchdog are taken out of the memory of this node's fencer; the CIB is not
+changed. Both changes belong to a transient unit, which takes them back when it ends.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import shlex
+from typing import Iterator
+
+from mailha import errors
+from mailha.check import sbd
+from mailha.check.watchdog import counts_on_sbd, is_diskless, sbd_devices
+from mailha.cluster import pacemaker, watchdog
+from mailha.cluster.cib import Cib
+from mailha.cluster.devices import FENCER, configured_devices, levels
+from mailha.node.machine import Machine
+from mailha.site import access
+from mailha.site.node import local
+
+UNIT = "mailha-drill.service"
+
+RESET = 120
+"""Seconds until the node must be lost. Vendors use watchdog timeouts of up to 60 s."""
+
+QUESTION = 5.0
+
+
+def is_only_way(cib: Cib, node: str) -> bool:
+    """Return whether a node has a watchdog, and no other fencing device."""
+    return counts_on_sbd(cib, node) and not _other_devices(cib, node)
+
+
+def earlier_levels(cib: Cib, node: str) -> dict[int, list[str]]:
+    """Return the devices of the levels before the watchdog, by index. Raises errors.Failed."""
+    if not counts_on_sbd(cib, node):
+        raise errors.Failed(f"no watchdog fences {node}", remedy="call it without --watchdog")
+    own = {watchdog.LEVEL} if is_diskless(cib) else set(sbd_devices(cib))
+    member = next(member for member in cib.members() if member.name == node)
+    if not _other_devices(cib, node) and not levels(cib, member):
+        return {}
+    named: dict[int, list[str]] = {}
+    for level in cib.section("fencing-topology"):
+        if level.get("target") == node:
+            named.setdefault(int(level.get("index", "0")), []).extend(
+                level.get("devices", "").split(","))
+    last = min((index for index, names in named.items() if own.issuperset(names)), default=None)
+    if last is None:
+        raise errors.Failed(f"the fencing topology has no level for {node} with only the watchdog",
+                            remedy="add that level after the other devices")
+    return {index: names for index, names in named.items() if index < last}
+
+
+def _other_devices(cib: Cib, node: str) -> frozenset[str]:
+    member = next(member for member in cib.members() if member.name == node)
+    return configured_devices(cib, member).difference(sbd_devices(cib))
+
+
+@contextlib.contextmanager
+def resetting(machine: Machine, cib: Cib, node: str) -> Iterator[None]:
+    """Let the watchdog reset a node; only the watchdog fences it inside the block.
+
+    Raises errors.Failed, also if the node is not reset.
+    """
+    here, skipped = local(machine), earlier_levels(cib, node)
+    target = shlex.quote(node)
+    remove = [f"{FENCER} --deregister-level {target} --index {index}" for index in skipped]
+    # A second registration would add the same devices to a level again.
+    restore = [*remove, *(shlex.join([FENCER, "--register-level", node, "--index", str(index),
+                                      *(f"--device={name}" for name in names)])
+                          for index, names in skipped.items())]
+    try:
+        with access.other_node(machine, node) as other:
+            if skipped:
+                here.run("\n".join([_until_end(RESET + 60, restore), *remove]))
+            other.run(f"systemctl is-active --quiet {sbd.UNIT} || "
+                      "{ echo sbd does not run >&2; exit 1; }\n"
+                      + _until_end(RESET, [f"systemctl kill --signal=SIGCONT {sbd.UNIT}"])
+                      + f"\nsystemctl kill --signal=SIGSTOP {sbd.UNIT}")
+        _wait_for_loss(machine, node)
+        yield
+    finally:
+        if skipped:
+            here.ask(f"systemctl stop {UNIT}")
+
+
+def _until_end(seconds: int, commands: list[str]) -> str:
+    """Return the command for a unit that runs some commands when it ends or is stopped."""
+    return shlex.join(["systemd-run", "--quiet", "--collect", f"--unit={UNIT}",
+                       *(f"--property=ExecStopPost=-{command}" for command in commands),
+                       "sleep", str(seconds)])
+
+
+def _wait_for_loss(machine: Machine, node: str) -> None:
+    # After RESET, sbd itself may reset the node. That would prove nothing about the watchdog.
+    deadline = machine.clock.monotonic() + RESET - 2 * QUESTION
+    while machine.clock.monotonic() < deadline:
+        with contextlib.suppress(errors.Failed):
+            if node not in pacemaker.status(machine, QUESTION).online:
+                return
+        machine.clock.sleep(1.0)
+    raise errors.Failed(
+        f"the watchdog has not reset {node}, so it does not protect the mail. sbd resumes there "
+        "now, and may reboot the node", remedy=f"test SBD_WATCHDOG_DEV on {node} while the mail is "
+        "elsewhere; until it works, switch the watchdog off")

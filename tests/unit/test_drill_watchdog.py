@@ -1,0 +1,61 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""`mailha drill --watchdog`: which levels it leaves out, and that it always puts them back."""
+
+from __future__ import annotations
+
+import contextlib
+
+import pytest
+from configurations import BOTH, configuration, device, properties
+from fake_machine import FakeMachine
+
+from mailha import errors
+from mailha.cluster import cib, pacemaker
+from mailha.drill import watchdog
+from mailha.site import access
+from mailha.site.node import SiteNode
+
+DISKLESS = properties(have_watchdog="true", stonith_watchdog_timeout="20s")
+SBD = device("sbd", agent="fence_sbd")
+
+
+def pair(options, resources, *levels):
+    topology = "".join(f'<fencing-level id="l{index}" target="bob" index="{index}" '
+                       f'devices="{names}"/>' for index, names in enumerate(levels, 1))
+    return cib.parse(configuration(options=options, resources=resources,
+                                   more=f"<fencing-topology>{topology}</fencing-topology>"))
+
+
+BEHIND_BMCS = pair(DISKLESS, BOTH, "st-bob", "watchdog")
+
+
+@pytest.mark.parametrize("cluster, is_default, skipped", [
+    (pair(DISKLESS, ""), True, {}), (pair("", SBD), True, {}),
+    (BEHIND_BMCS, False, {1: ["st-bob"]}),
+    (pair("", BOTH + SBD, "st-bob", "a,b", "sbd"), False, {1: ["st-bob"], 2: ["a", "b"]})])
+def test_the_levels_before_the_watchdog_are_left_out(cluster, is_default, skipped):
+    assert watchdog.is_only_way(cluster, "bob") == is_default
+    assert watchdog.earlier_levels(cluster, "bob") == skipped
+
+
+@pytest.mark.parametrize("cluster, words", [
+    (pair("", BOTH), "no watchdog fences bob"), (pair(DISKLESS, BOTH), "has no level for bob")])
+def test_a_drill_that_would_use_the_bmc_is_refused(cluster, words):
+    with pytest.raises(errors.Failed, match=words):
+        watchdog.earlier_levels(cluster, "bob")
+
+
+def test_a_watchdog_that_does_not_reset_is_reported_and_the_bmc_is_put_back(monkeypatch):
+    machine = FakeMachine()
+    monkeypatch.setattr(access, "other_node", lambda *_: contextlib.nullcontext(
+        SiteNode(machine, "bob")))
+    machine.children.answer(["sh"])
+    machine.children.answer(pacemaker.MONITOR,
+                            stdout=b'<r><nodes><node name="bob" online="true"/></nodes></r>')
+    with pytest.raises(errors.Failed, match="the watchdog has not reset bob"), \
+            watchdog.resetting(machine, BEHIND_BMCS, "bob"):
+        pytest.fail("the drill goes on")
+    here, there, last = [ran.argv[-1] for ran in machine.children.ran if ran.argv[0] == "sh"]
+    assert "ExecStopPost=-/usr/sbin/stonith_admin --register-level bob --index 1" in here
+    assert there.index("SIGCONT") < there.index("SIGSTOP") and machine.clock.slept < watchdog.RESET
+    assert last == f"systemctl stop {watchdog.UNIT}"
