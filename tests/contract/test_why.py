@@ -66,6 +66,15 @@ def test_the_true_cause_is_named(sandbox: Sandbox, case: str, kind: str, text: s
     assert (kind, text) in {(cause["kind"], cause["text"]) for cause in causes}
 
 
+@pytest.mark.matrix
+def test_a_reset_by_sbd_and_the_wait_for_the_watchdog_are_explained(sandbox: Sandbox) -> None:
+    said = told(sandbox, "watchdog", "--all").stdout
+    assert "because bob or its Corosync stalled" in said
+    assert "bob reset itself at 12:28:50, because Corosync did not answer sbd" in said
+    assert "alice counted bob as off: the time of its watchdog was over" in said
+    assert "alice did not reach the witness from 12:23:10 to 12:23:36" in said
+
+
 def test_two_faults_within_a_second_are_two_incidents(sandbox: Sandbox) -> None:
     first, second, *_ = explained(sandbox, "two-causes")
     assert [each["text"] for each in first["causes"]] == ["alice was lost"]

@@ -49,3 +49,20 @@ def test_restart_without_logs_has_an_unknown_cause():
 def test_corosync_that_was_stopped_in_order_is_no_blackout():
     deaths = Deaths(logs(alice=[START, (50, "Corosync Cluster Engine exiting normally")]))
     assert deaths.explain_restart(["alice"], BEGIN + 10, BEGIN + 100).kind == "shutdown"
+
+
+STALLS = [START, (92, "sbd[48]:  warning: inquisitor_child: Servant cluster is outdated (age: 4)"),
+          (98, "sbd[48]:  warning: inquisitor_child: Latency: No liveness for 7s exceeds watchdog")]
+RECOVERS = [*STALLS, (98, "sbd[48]:   notice: inquisitor_child: Servant cluster is healthy")]
+PANICS = (121, "pacemaker-controld[88]:  emerg: Signaling sbd[48] to panic")
+
+
+@pytest.mark.parametrize("log, reason", [
+    (STALLS, "Corosync did not answer sbd"), (RECOVERS, ""),
+    ([START, (100, "pacemaker-controld[88]:  warning: Quorum lost")], ""),
+    ([*RECOVERS, (121, "pacemaker-controld[88]:  crit: We were allegedly just fenced"), PANICS,
+      (122, "sbd[57]:    cluster:  warning: notify_parent: Our parent is dead."),
+      (160, START[1]), (161, RECOVERS[-1][1])], "it heard that it had been fenced")])
+def test_a_node_that_has_reset_itself_is_explained_by_the_first_reason(log, reason):
+    said = Deaths(logs(bob=log)).explain("bob", BEGIN + 100, fenced=BEGIN + 120)
+    assert ("reset itself" in said.more) == bool(reason) and reason in said.more

@@ -17,7 +17,7 @@ from mailha.cli.terminal import Progress, Terminal
 from mailha.cluster import pacemaker
 from mailha.node.machine import Machine
 from mailha.sync import ssh
-from mailha.why import bmc, copies, inputs, record, words
+from mailha.why import bmc, copies, inputs, record, watchdogs, words
 from mailha.why.bmc import BmcEvent
 from mailha.why.causes import Cause, Causes
 from mailha.why.changes import FAILURE
@@ -118,6 +118,8 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
     open_ends = list(words.left(series[-1], fenced, every[-1] if every else None))
     left = [each for each in open_ends if not each.passes]
     deaths = Deaths(logs)
+    absences = watchdogs.absences(logs, since if since or options.all or not found
+                                  else found[0].began)
     events: list[BmcEvent] = []
     if options.bmc:
         try:
@@ -129,6 +131,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
         terminal.line(json.dumps({
             "incidents": [_document(each, deaths, left if each is found[-1] else [])
                           for each in found],
+            "witness_away": [absence._asdict() for absence in absences],
             "bmc": [each._asdict() for each in events]}, indent=2))
         return 1 if left else 0
     if not found:
@@ -139,6 +142,10 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
         if not number or _day(each.began) != _day(found[number - 1].began):
             terminal.say(_day(each.began))
         _print(terminal, each, deaths)
+    for absence in absences:
+        terminal.say(f"{_day(absence.began)}: {absence.text}")
+    if absences:
+        terminal.say()
     for item in open_ends:
         if item.passes:
             terminal.say(f"{item.text}.")

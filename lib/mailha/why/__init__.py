@@ -15,6 +15,7 @@ causes     ask the scheduler which change had which effect
 outages    which resources were down, and when
 incidents  causes, effects and outages that belong together
 deaths     why a node has vanished: what the logs tell
+watchdogs  why a node has reset itself, and when the witness was away
 bmc        and what its controller has written down
 words      what people read of it
 =========  =========================================================================================

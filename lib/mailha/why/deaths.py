@@ -8,6 +8,7 @@ import shlex
 from typing import NamedTuple, Sequence
 
 from mailha.errors import listed
+from mailha.why import watchdogs
 from mailha.why.logs import Logs
 from mailha.why.record import STARTED, clock
 
@@ -20,7 +21,7 @@ BACK = 3600
 NOTICED = 60
 """Seconds from Corosync's token timeout to the first input about it, at most."""
 
-RUNS_ON = ("network", "corosync-died", "shutdown")
+RUNS_ON = ("network", "corosync-died", "shutdown", "stall")
 """The kinds of loss after which the services of a node may still have answered."""
 
 
@@ -52,6 +53,22 @@ class Deaths:
         fenced: when it was switched off, if that is known. cut_from: who recorded its loss while
         the node recorded theirs.
         """
+        silent = self.silent_since(node, when)
+        reset = watchdogs.reset(self._logs, node, silent - NOTICED, max(fenced, when) + 3)
+        if reset and reset.when <= silent + 1:
+            return Explanation("watchdog", f"{node} reset itself", self._reset(node, reset))
+        loss = self._loss(node, when, fenced, cut_from)
+        return loss._replace(more=f"{loss.more} {self._reset(node, reset)}".strip()) if reset \
+            else loss
+
+    def _reset(self, node: str, reset: watchdogs.Reset) -> str:
+        """Say when and why a node has reset itself, and whether it had the witness."""
+        away = [absence.text for absence in watchdogs.absences(self._logs, reset.when, reset.when)
+                if absence.node == node]
+        return " ".join([f"{node} reset itself at {clock(reset.when)}, because {reset.reason}.",
+                         *away])
+
+    def _loss(self, node: str, when: int, fenced: float, cut_from: str) -> Explanation:
         search, others = self._logs.search, self._others(node)
         if search("by sysadmin", others, when - 5, when + 2):
             return Explanation("shutdown", f"Corosync was stopped on {node}")
@@ -68,6 +85,12 @@ class Deaths:
         if power == "off":
             return Explanation("power-cut", f"{node} lost its power", f"{last}Its BMC said 'off' "
                                "before the cluster switched it off.")
+        # A node that continues after a stall also logs that it has lost the others.
+        signs = search(f"{watchdogs.STALLS}|no active links|Members left|A processor failed",
+                       [node], self.silent_since(node, when) - 3, when + 3)
+        if signs and watchdogs.STALLS in signs[0].text:
+            return Explanation("stall", f"{node} or its Corosync stalled",
+                               f"sbd noticed that at {clock(signs[0].when)}.")
         if cut_from:
             return Explanation("network", f"the network between {node} and {cut_from} was cut",
                                "Each took the other one for dead.")
@@ -105,6 +128,11 @@ class Deaths:
         unknown = [node for node, end in ends.items() if not end]
         if not crashed and not unknown:
             return Explanation("shutdown", f"Corosync was stopped on {listed(stopped)}")
+        for node in crashed:
+            reset = watchdogs.reset(self._logs, node, since, until)
+            if reset:
+                return Explanation("watchdog", f"{node} reset itself, and no other node took over",
+                                   self._reset(node, reset))
         more = [self._crash(node, end, since) for node, end in ends.items()
                 if end and not end.orderly]
         if stopped:

@@ -18,7 +18,10 @@ _TERMINATED = re.compile(r"Peer (\S+) was terminated \((?:reboot|off)\) by (\S+)
 
 
 class Fencing(NamedTuple):
-    """One attempt to switch a node off. client: who asked for it. origin: on which node."""
+    """One attempt to switch a node off. client: who asked for it. origin: on which node.
+
+    by_watchdog: whether the cluster has only waited for the node to reset itself.
+    """
 
     target: str
     when: int
@@ -27,6 +30,7 @@ class Fencing(NamedTuple):
     origin: str
     by: str
     reason: str
+    by_watchdog: bool = False
 
     @property
     def by_hand(self) -> bool:
@@ -42,7 +46,10 @@ def fencings(records: Sequence[NodeRecord], clocks: Mapping[str, int], logs: Log
         if not any(abs(other.when - fencing.when) <= 2 and other.target == fencing.target
                    and other.succeeded == fencing.succeeded for other in unique):
             unique.append(fencing)
-    return sorted(unique, key=lambda fencing: fencing.when)
+    return sorted((fencing._replace(by_watchdog=fencing.succeeded and bool(logs.search(
+        rf"Self-fencing \(\w+\) by {re.escape(fencing.target)} .*assumed complete", logs.nodes,
+        fencing.when - 10, fencing.when + 2))) for fencing in unique),
+        key=lambda fencing: fencing.when)
 
 
 def _remembered(records: Sequence[NodeRecord], clocks: Mapping[str, int]) -> Iterator[Fencing]:

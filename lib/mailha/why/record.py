@@ -26,15 +26,19 @@ LARGEST = 8 << 20
 
 NOW, FENCINGS, BOOTS = "now.xml", "fencing.xml", "boots.txt"
 
-LOGS = LOG, CONTROLLER_LOG = "corosync.log", "pacemaker.log"
+LOGS = LOG, CONTROLLER_LOG, WITNESS_LOG = "corosync.log", "pacemaker.log", "qdevice.log"
 
 STARTED = "Cluster Engine .*(starting up|started and ready)"
 """What Corosync 3 and 2 log when they start."""
 
+NO_WITNESS = "Can't connect to qnetd|Connect timeout|Server didn't send echo reply"
+"""What corosync-qdevice logs again and again while it does not reach the witness."""
+
 _RELEVANT = re.compile(
     b"no active links|Members (left|joined)|A processor failed|by sysadmin|Cluster Engine|"
     b"process exited|Kernel panic|action=(off|reboot) node=|was terminated|"
-    b"Result of (start|stop|promote|demote) ")
+    b"Result of (start|stop|promote|demote) |Self-fencing|Quorum (lost|acquired)|to panic|"
+    rb"allegedly just fenced| sbd\[|" + NO_WITNESS.encode())
 
 _FENCE_AGENTS = ("fence_ipmi", "fence_bmc_redfish", "fence_racadm", "fence_libvirt")
 """These log the power that they find before they switch a node off."""
@@ -44,10 +48,12 @@ COMMANDS = {
     # Without --verbose it shows the oldest fencing alone.
     FENCINGS: ("/usr/sbin/stonith_admin", "--history", "*", "--verbose", "--output-as=xml"),
     LOG: ("journalctl", "--quiet", "--lines=20000", "_SYSTEMD_UNIT=corosync.service", "+",
-          "UNIT=corosync.service", "+",
+          "UNIT=corosync.service", "+", "SYSLOG_IDENTIFIER=sbd",
           *(f"SYSLOG_IDENTIFIER={agent}" for agent in _FENCE_AGENTS)),
     CONTROLLER_LOG: ("journalctl", "--quiet", "--lines=10000",
-                     "SYSLOG_IDENTIFIER=pacemaker-controld"),
+                     "SYSLOG_IDENTIFIER=pacemaker-controld", "SYSLOG_IDENTIFIER=pacemaker-fenced"),
+    # Its complaints would push all other lines out of a common log.
+    WITNESS_LOG: ("journalctl", "--quiet", "--lines=10000", "SYSLOG_IDENTIFIER=corosync-qdevice"),
     BOOTS: ("journalctl", "--quiet", "--list-boots")}
 """What else a directory with a node's inputs may hold, and the commands that print it."""
 

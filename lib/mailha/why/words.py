@@ -253,8 +253,10 @@ def course(incident: Incident, deaths: Deaths) -> list[tuple[float, str]]:
              if not cause.change.key[-1].startswith(PROMOTION)]
     for fencing in incident.fencing:
         verb = "switched" if fencing.succeeded else "could not switch"
-        found.append((fencing.when, f"{fencing.by or 'the cluster'} {verb} {fencing.target} off"
-                      + f": {fencing.reason}" * bool(fencing.reason)))
+        what = f"counted {fencing.target} as off: the time of its watchdog was over" \
+            if fencing.by_watchdog \
+            else f"{verb} {fencing.target} off" + f": {fencing.reason}" * bool(fencing.reason)
+        found.append((fencing.when, f"{fencing.by or 'the cluster'} {what}"))
     places: dict[tuple[str, str, str], list[Outage]] = {}
     for outage in incident.away:
         if outage.ended:
