@@ -1,0 +1,137 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""check, status, the alerts, prove, why, drill and the refusals, on a pair with a witness."""
+
+from __future__ import annotations
+
+import json
+import time
+
+import pytest
+import watchdog_pair
+from alert_relay import AlertRelay
+from bare_machines import drill
+from mirrored import task
+from waiting import wait_for
+from whole_sites import words
+
+from failover.replication import Pairing
+from failover.watchdogs import NODES, WITNESS, WatchdogCluster
+from mailserver.dovecot import DOMAIN, PASSWORD
+
+pytestmark = pytest.mark.matrix
+
+USER = f"anna@{DOMAIN}"
+
+
+@pytest.fixture(scope="module")
+def pair(image, tmp_path_factory):
+    class Paired(WatchdogCluster):
+        def _provision(self, node, disk):
+            super()._provision(node, disk)
+            self._pairing = self._pairing or Pairing(tmp_path_factory.mktemp("keys"), {
+                name: self.lab.plan.address(name) for name in NODES})
+            self._pairing.provision(node, disk)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(watchdog_pair, "WatchdogCluster", Paired)
+        with watchdog_pair.running() as made:
+            for node in NODES:
+                made.sh(node, "mailha guards on dovecot_imapd; mailha guards on postfix")
+            yield made
+
+
+def mailha(pair, node, *arguments):
+    return task(pair.lab, node, *arguments)
+
+
+def findings(pair, node, command="check"):
+    document = json.loads(mailha(pair, node, command, "--json").stdout)
+    return {finding["check"]: finding for finding in document.get("findings", ())
+            if finding["level"] != "note"}
+
+
+def chassis(pair):
+    return [(entry.node, entry.who, entry.what) for entry in pair.lab.chassis_log(since=pair.start)]
+
+
+def test_a_sound_pair_has_no_findings_and_survives_every_single_fault(pair):
+    with pair.fault(bmcs=True):
+        assert not findings(pair, pair.active)
+        assert "ready: fence_ipmi, watchdog; the witness" in words(mailha(pair, "bob", "status"))
+        assert mailha(pair, "bob", "prove").returncode == 0
+
+
+def test_the_drill_uses_the_watchdog_and_gives_the_bmc_back(pair):
+    with pair.fault(bmcs=True):
+        before = pair.sh(pair.standby, "cibadmin --query --scope configuration")
+        drill(pair.lab, USER, PASSWORD, "--watchdog", node=pair.standby)
+        assert (pair.active, "watchdog", "reset") in chassis(pair)
+        assert (pair.active, "ipmi", "power off") not in chassis(pair)
+        assert pair.sh(pair.standby, "cibadmin --query --scope configuration") == before
+        assert f"counted {pair.active} as off: the time of its watchdog was over" in words(
+            mailha(pair, pair.standby, "why"))
+        pair.sh(pair.standby, f"stonith_admin --reboot {pair.active}")
+        assert (pair.active, "ipmi", "power off") in chassis(pair)
+
+
+def test_a_witness_that_is_away_sends_one_alert_and_only_a_switchover_is_allowed(pair):
+    def run_timer():
+        return pair.sh(pair.lab.mounts("dovecot")[-1].node, "mailha watch; echo ran")
+
+    with pair.fault(bmcs=True), AlertRelay(pair.lab) as relay:
+        for node in NODES:
+            pair.lab.copy_in(node, "/etc/mailha/watch.conf", "alert-to: admin@example.net\n"
+                             f"alert-relay: {relay.address}\n".encode(), 0o600)
+        pair.lab.separate(pair.standby, WITNESS)
+        finding = wait_for("the lost vote", lambda: findings(pair, pair.active, "status").get(
+            "witness-away"))
+        assert finding["found"] == f"the witness is away for {pair.standby}"
+        pair.lab.poweroff(WITNESS)
+        wait_for("both lost votes", lambda: "The witness is away:" in mailha(
+            pair, pair.active, "status").stdout)
+        wait_for("the alert", lambda: run_timer() and relay.messages)
+        for command in ("maintenance", "on", "--yes"), ("drill",), ("drill", "--watchdog"):
+            assert "the witness is away, so" in words(mailha(pair, pair.standby, *command))
+        assert mailha(pair, pair.active, "switchover", "--yes").returncode == 0
+        assert "did not reach the witness" in words(mailha(pair, pair.active, "why", "--all"))
+        run_timer()
+        pair.repair()
+        wait_for("the all-clear", lambda: run_timer() and relay.messages[1:], timeout=400)
+        alert, all_clear = relay.subjects()
+        assert "the witness is away: do not stop or restart a node" in alert
+        assert "all clear" in all_clear and not pair.deaths()
+
+
+def test_why_explains_an_active_node_that_has_lost_the_quorum(pair):
+    with pair.fault():
+        pair.lab.separate(pair.active, WITNESS)
+        pair.lab.separate(*NODES)
+        pair.wait_for_new_mount()
+    said = words(mailha(pair, pair.standby, "why"))
+    assert f"{pair.active} reset itself at" in said and "because it had lost the quorum" in said
+
+
+def test_a_cluster_that_is_stopped_under_running_mail_is_critical_on_both_nodes(pair):
+    with pair.fault():
+        pair.sh(pair.active, "crm_attribute --name maintenance-mode --update true; "
+                             "crm_resource --wait; systemctl stop pacemaker corosync")
+        for node in NODES:
+            for command in "check", "status":
+                assert findings(pair, node, command)["watchdog-disarmed"]["level"] == "critical"
+
+
+def test_a_node_without_any_second_vote_says_how_to_go_on(pair):
+    with pair.fault():
+        pair.lab.pull_plug(pair.standby)
+        wait_for("the fencing", lambda: pair.seen(pair.active, "fenced"))
+        assert "do not restart it" in words(mailha(pair, pair.active, "status"))
+        pair.lab.poweroff(WITNESS)
+        wait_for("the reset", lambda: pair.active in pair.deaths())
+        wait_for("the node alone", lambda: pair.active in pair.lab.online(pair.active))
+        alone = time.time()
+        assert "corosync-quorumtool -v 2" in words(mailha(pair, pair.active, "takeover", "--yes"))
+        said = words(mailha(pair, pair.active, "why"))
+        assert "because it had lost the quorum" in said and "did not reach the witness" in said
+        pair.sh(pair.active, "corosync-quorumtool -v 2")
+        assert mailha(pair, pair.active, "takeover", "--yes").returncode == 0
+        pair.wait_for_mail(alone - pair.start)
