@@ -30,7 +30,7 @@ BEHIND_BMCS = pair(DISKLESS, BOTH, "st-bob", "watchdog")
 
 
 @pytest.mark.parametrize("cluster, is_default, skipped", [
-    (pair(DISKLESS, ""), True, {}), (pair("", SBD), True, {}),
+    (pair(DISKLESS, ""), True, {}), (pair("", SBD), False, {}),
     (BEHIND_BMCS, False, {1: ["st-bob"]}),
     (pair("", BOTH + SBD, "st-bob", "a,b", "sbd"), False, {1: ["st-bob"], 2: ["a", "b"]})])
 def test_the_levels_before_the_watchdog_are_left_out(cluster, is_default, skipped):

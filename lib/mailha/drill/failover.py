@@ -115,8 +115,9 @@ def events(machine: Machine, group: MovingGroup, since: float) -> list[Event]:
     """
     missed = _missed(machine, group.node, since)
     found = [Event(f"{group.node} found dead", since, missed)] if missed else []
+    # Without --verbose, Pacemaker 2.1.5 shows only the oldest success.
     seen = pacemaker.ask_xml(machine, ("/usr/sbin/stonith_admin", "--history", group.node,
-                                       "--output-as=xml"), QUESTION)
+                                       "--output-as=xml", "--verbose"), QUESTION)
     for fencing in seen.iter("fence_event"):
         completed = _moment(fencing.get("completed", ""))
         if completed >= since and fencing.get("status") == "success":

@@ -33,8 +33,8 @@ QUESTION = 5.0
 
 
 def is_only_way(cib: Cib, node: str) -> bool:
-    """Return whether a node has a watchdog, and no other fencing device."""
-    return counts_on_sbd(cib, node) and not _other_devices(cib, node)
+    """Return whether a node has a watchdog, and no fencing device, not even one for sbd."""
+    return counts_on_sbd(cib, node) and not sbd_devices(cib) and not _other_devices(cib, node)
 
 
 def earlier_levels(cib: Cib, node: str) -> dict[int, list[str]]:
