@@ -43,6 +43,7 @@ GROUPS = {
         "sync": "compare, copy and restore the configuration of the nodes"},
     "setting up": {
         "setup": "make a pair of two machines; change its addresses; undo it",
+        "witness": "prepare a third machine as the witness of a pair",
         "alert": "send a test alert from both nodes",
         "storage": "show if each path of Cyrus is on suitable storage",
         "guards": "let only the cluster start the units of a resource"},

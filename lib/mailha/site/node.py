@@ -267,7 +267,13 @@ def admit(machine: Machine, key: str) -> str:
     here.run(f"umask 077; mkdir -p /root/.ssh; touch {AUTHORIZED}\n"
              f"grep -qxF {shlex.quote(key)} {AUTHORIZED} || printf '%s\\n' {shlex.quote(key)} "
              f">>{AUTHORIZED}")
-    return here.run("for key in /etc/ssh/ssh_host_*_key.pub; do ssh-keygen -lf $key; done")
+    return host_fingerprints(machine)
+
+
+def host_fingerprints(machine: Machine) -> str:
+    """Return the fingerprints of this machine's SSH server, one on each line."""
+    return SiteNode(machine, "this machine").run(
+        "for key in /etc/ssh/ssh_host_*_key.pub; do ssh-keygen -lf $key; done")
 
 
 def introduce(guest: SiteNode, host: SiteNode) -> None:

@@ -30,6 +30,14 @@ INSIDE = ("veth", "tun", "dummy")
 VIRTUAL = 10000
 """Milliseconds without a word after which a node is lost, where one is a virtual machine."""
 
+TWO_NODES = """\
+quorum {
+    provider: corosync_votequorum
+    # The survivor of two goes on; a lonely node starts nothing after a cold boot.
+    two_node: 1
+}
+"""
+
 STOP = 300.0
 START = 120.0
 """Seconds until both nodes see each other. The first election waits 20 s for others."""
@@ -108,19 +116,15 @@ def text(hosts: Sequence[SiteNode], links: Sequence[CommonNetwork]) -> str:
     return f"""# Made by 'mailha setup'; the same on both nodes.
 totem {{
     version: 2
-    cluster_name: mail
+    # A witness tells its pairs apart by their names.
+    cluster_name: mail-{secrets.token_hex(4)}
     transport: knet
 {token}    crypto_cipher: aes256
     crypto_hash: sha256
 }}
 nodelist {{
 {nodes}}}
-quorum {{
-    provider: corosync_votequorum
-    # The survivor of two goes on; a lonely node starts nothing after a cold boot.
-    two_node: 1
-}}
-logging {{
+{TWO_NODES}logging {{
     to_syslog: yes
     timestamp: on
 }}
@@ -138,6 +142,18 @@ def is_up(hosts: Sequence[SiteNode]) -> bool:
     """Tell whether the machines are a cluster already."""
     names = {host.name for host in hosts}
     return all(members(host) == names for host in hosts)
+
+
+def has_both(nodes: Sequence[SiteNode]) -> bool:
+    """Return whether each node has two nodes online and in service, whatever their names."""
+    return all(len(members(node)) == 2 for node in nodes)
+
+
+def require_both(nodes: Sequence[SiteNode]) -> None:
+    """Raise errors.Failed unless has_both()."""
+    if not has_both(nodes):
+        raise errors.Failed(f"{' and '.join(node.name for node in nodes)} are not both online and "
+                            "in service", remedy="'mailha status' says what to do")
 
 
 class ConfigureCorosync(Step):

@@ -234,6 +234,16 @@ def plan(source: SiteNode, standby: SiteNode, needed: Sequence[str],
     return _Comparison(source, standby, needed, machine_sources).simulate()
 
 
+@remote
+def install_named(machine: Machine, names: list[str]) -> None:
+    """Install packages from this machine's own repositories, and start none of their services."""
+    if machine.files.exists(f"{DPKG}/status"):
+        apt.install(machine, dict.fromkeys(names, ""), [], {}, "", [], [])
+        apt.finish(machine)
+    else:
+        rpm.install(machine, dict.fromkeys(names, ""), {})
+
+
 class InstallPackages(Step):
     """Install the missing packages on the standby without starting the site's services."""
 

@@ -1,0 +1,73 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""``mailha witness``: prepare a third machine, which gives a pair its deciding vote."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import sys
+
+from mailha import errors
+from mailha.cli.terminal import Terminal
+from mailha.node.machine import Machine
+from mailha.node.sockets import canonical
+from mailha.operations import witness
+from mailha.site.node import host_fingerprints
+from mailha.steps.witness import PORT
+from mailha.sync import peers
+
+DESCRIPTION = f"""\
+Make this machine the witness of a pair that is fenced by watchdogs. 'mailha setup' on the pair
+prints the whole command. It installs and starts corosync-qnetd, which listens on TCP port {PORT}.
+For one day the pair may log in by SSH, to fetch the CA and to have its certificate signed; it gets
+no shell. This machine needs no Pacemaker. One witness can serve several pairs with different
+cluster names."""
+
+WHOLE_LINE = "copy the whole line that 'mailha setup' shows, with its quotes"
+
+
+def declare(parser: argparse.ArgumentParser) -> None:
+    """Give the parser its arguments."""
+    parser.add_argument("cluster", metavar="CLUSTER", help="the name of the pair in corosync.conf")
+    parser.add_argument("nodes", metavar="NODE=ADDRESS", nargs="*", help="both of its nodes")
+    parser.add_argument("--key", default="", help="the public SSH key of the pair's setup")
+    parser.add_argument("--remove", action="store_true",
+                        help="free the name of a pair that no longer uses this witness")
+    parser.add_argument("--serve", action="store_true", help=argparse.SUPPRESS)
+
+
+def needs_root(options: argparse.Namespace) -> bool:
+    """Return True: it installs a package."""
+    return True
+
+
+def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
+    """Do what the options say. Raises errors.Failed."""
+    cluster = options.cluster
+    witness.require_name(cluster)
+    if options.serve:
+        terminal.line(witness.serve(machine, cluster, os.environ.get("SSH_ORIGINAL_COMMAND", ""),
+                                    sys.stdin.read(witness.LARGEST)))
+    elif options.remove:
+        witness.remove(machine, cluster)
+        terminal.say(f"The name '{cluster}' is free again.")
+    else:
+        key = _key(options)
+        witness.require_possible(machine, cluster, options.nodes)
+        witness.start(machine)
+        witness.admit(machine, cluster, options.nodes, key, os.path.realpath(sys.argv[0]))
+        terminal.say(f"This machine is the witness of '{cluster}'. Go on with 'mailha setup' on "
+                     "the pair. It has shown one of these fingerprints, if it is this machine that "
+                     "it reaches:")
+        terminal.line(host_fingerprints(machine))
+
+
+def _key(options: argparse.Namespace) -> str:
+    """Return the key. Raises errors.Failed unless the command line is complete."""
+    if len(options.nodes) != 2 or not all(canonical(node.partition("=")[2])
+                                          for node in options.nodes):
+        raise errors.Failed("two nodes are needed, each as NODE=ADDRESS", remedy=WHOLE_LINE)
+    try:
+        return peers.checked_key(options.key)
+    except errors.Failed:
+        raise errors.Failed("--key has no public key of SSH", remedy=WHOLE_LINE) from None

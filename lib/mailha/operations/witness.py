@@ -1,0 +1,133 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The third machine of a pair: it runs corosync-qnetd, and signs the certificate of each pair.
+
+Nothing here needs Pacemaker. corosync-qnetd tells clusters apart only by their names, and would
+give one vote to two pairs with the same name. So the nodes of each name are recorded.
+"""
+
+from __future__ import annotations
+
+import base64
+import binascii
+import re
+import shlex
+import time
+from typing import Sequence
+
+from mailha import errors
+from mailha.node.machine import Machine
+from mailha.node.sockets import canonical
+from mailha.site.node import local
+from mailha.steps import packages
+from mailha.steps.witness import AUTHORITY, CLUSTER_NAME, SIGN
+from mailha.sync import peers
+
+UNIT = "corosync-qnetd"
+DATABASE = "/etc/corosync/qnetd/nssdb"
+
+CLUSTERS = "/var/lib/mailha/witness"
+"""Has a file for each cluster, with its nodes."""
+
+LIFETIME = 24 * 3600
+"""Seconds for which the key of a setup is accepted."""
+
+LARGEST = 1 << 14
+"""Bytes of a request for a certificate."""
+
+
+def _certificate(cluster: str) -> str:
+    return f"{DATABASE}/cluster-{cluster}.crt"
+
+
+def _comment(cluster: str) -> str:
+    return f" mailha-witness-{cluster}"
+
+
+def require_name(cluster: str) -> None:
+    """Raise errors.Failed for a text that cannot be the name of a cluster."""
+    if not CLUSTER_NAME.fullmatch(cluster):
+        raise errors.Failed(f"'{cluster}' is no name of a cluster",
+                            remedy="copy the whole line that 'mailha setup' shows")
+
+
+def require_possible(machine: Machine, cluster: str, nodes: Sequence[str]) -> None:
+    """Raise errors.Failed unless this machine can be the witness. nodes: each as NAME=ADDRESS."""
+    own = set(map(canonical, machine.sockets.local_addresses()))
+    for name, _, address in (node.partition("=") for node in nodes):
+        if canonical(address) in own:
+            raise errors.Failed(f"this machine is {name}, a node of the pair, and its vote would "
+                                "fail together with that node", remedy="call it on a third machine")
+    record = f"{CLUSTERS}/{cluster}"
+    known = machine.files.read(record).decode().split() if machine.files.exists(record) else []
+    if known != sorted(nodes) and (known or machine.files.exists(_certificate(cluster))):
+        raise errors.Failed(
+            f"this witness serves another cluster with the name '{cluster}'"
+            f"{' (' + ' '.join(known) + ')' if known else ''}, and would treat both as one",
+            remedy=f"use another machine; if that cluster has no witness any more, call 'mailha "
+                   f"witness --remove {cluster}' first")
+
+
+def start(machine: Machine) -> None:
+    """Install corosync-qnetd, and start it now and at each boot. Raises errors.Failed.
+
+    One that runs is not restarted: another pair may depend on its vote at this moment.
+    """
+    here = local(machine)
+    if not here.test(f"command -v {UNIT}"):
+        packages.install_named(machine, [UNIT])
+    here.run(f"""[ -e {DATABASE}/qnetd-cacert.crt ] || corosync-qnetd-certutil -i >&2
+SYSTEMCTL_SKIP_SYSV=1 systemctl enable --quiet {UNIT}; sync; systemctl start {UNIT}""", timeout=300)
+
+
+def admit(machine: Machine, cluster: str, nodes: Sequence[str], key: str, program: str) -> None:
+    """Record the cluster, and let a key call serve() for it. program: the path of `mailha`."""
+    machine.files.make_directory(CLUSTERS.rpartition("/")[0])
+    machine.files.make_directory(CLUSTERS)
+    machine.files.write_atomic(f"{CLUSTERS}/{cluster}", f"{' '.join(sorted(nodes))}\n".encode())
+    end = time.strftime("%Y%m%d%H%M", time.localtime(machine.clock.wall() + LIFETIME))
+    command = shlex.join([program, "witness", "--serve", cluster]).replace('"', '\\"')
+    peers.authorize(machine, lambda line: line.endswith(_comment(cluster)),
+                    [f'restrict,expiry-time="{end}",command="{command}" {key}{_comment(cluster)}'])
+
+
+def serve(machine: Machine, cluster: str, request: str, body: str) -> str:
+    """Return the answer to a request of the pair. Raises errors.Failed for any other request."""
+    if request == AUTHORITY:
+        return machine.files.read(f"{DATABASE}/qnetd-cacert.crt").decode()
+    if request != SIGN:
+        raise errors.Failed("this key may only fetch the CA, and have one certificate signed")
+    try:
+        binary = base64.b64decode(body)
+    except (binascii.Error, ValueError):
+        binary = b""
+    if subject(binary) != cluster:
+        raise errors.Failed(f"this is no request for a certificate of the cluster '{cluster}'")
+    return local(machine).run(f"""request=$(mktemp); trap 'rm -f $request' EXIT
+base64 -d >$request; corosync-qnetd-certutil -s -c $request -n {cluster} >&2
+base64 {_certificate(cluster)}""", stdin=base64.b64encode(binary).decode())
+
+
+def subject(request: bytes) -> str:
+    """Return the common name in a request (PKCS #10, DER); "" unless that is its whole subject."""
+    # Two sequences, the version, then: sequence, set, sequence, the OID 2.5.4.3, a string.
+    match = re.match(rb"(?s)\x30\x82..\x30\x82..\x02\x01\x00\x30(.)\x31(.)\x30(.)"
+                     rb"\x06\x03\x55\x04\x03[\x0c\x13](.)", request)
+    if not match:
+        return ""
+    *outer, length = map(ord, match.groups())
+    return request[match.end():][:length].decode("ascii", "replace") \
+        if outer == [length + 11, length + 9, length + 7] else ""
+
+
+def remove(machine: Machine, cluster: str) -> None:
+    """Free the name of a cluster. Raises errors.Failed while one of its nodes is connected."""
+    paths = [f"{CLUSTERS}/{cluster}", _certificate(cluster)]
+    if not any(map(machine.files.exists, paths)):
+        raise errors.Failed(f"this witness has no cluster '{cluster}'",
+                            remedy=f"'ls {CLUSTERS}' shows the names")
+    if f'Cluster "{cluster}":' in local(machine).ask("corosync-qnetd-tool -l"):
+        raise errors.Failed(f"the cluster '{cluster}' is connected to this witness",
+                            remedy="switch its watchdog off first: mailha setup --change")
+    peers.authorize(machine, lambda line: line.endswith(_comment(cluster)), [])
+    for path in paths:
+        machine.files.remove(path)

@@ -1,0 +1,248 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A pair gets the vote of a witness, or goes back to two votes. Corosync keeps running.
+
+Two nodes that see each other have a quorum without the witness. So these steps need both online.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import shlex
+import socket
+from typing import Sequence
+
+from mailha import errors
+from mailha.cluster import quorum, watchdog
+from mailha.node.commands import ChildFailed
+from mailha.node.machine import Machine
+from mailha.site.node import (KEY, KNOWN_HOSTS, TIMEOUT, SiteNode, in_time, public_key, remote,
+                              rsync)
+from mailha.steps import corosync
+from mailha.steps.step import Step
+
+UNIT = "corosync-qdevice"
+PORT = 5403
+
+DATABASE = "/etc/corosync/qdevice/net/nssdb"
+
+SIGNED_BY = "/etc/corosync/qdevice/net/mailha-ca"
+"""Has the hash of the witness's CA, as soon as DATABASE is complete."""
+
+AUTHORITY, SIGN = "ca", "sign"
+"""The requests that a witness answers."""
+
+CLUSTER_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
+
+VOTE = 90.0
+"""Seconds until both nodes have the vote."""
+
+DISABLE = f"""systemctl stop {UNIT} 2>/dev/null || :
+SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet {UNIT} 2>/dev/null || :; sync"""
+
+# So "systemctl start corosync pacemaker" also brings the vote back.
+ENABLE = f"""SYSTEMCTL_SKIP_SYSV=1 systemctl enable --quiet --no-reload {UNIT}
+systemctl add-wants --quiet corosync.service {UNIT}; sync"""
+
+
+def settings(node: SiteNode) -> dict[str, str]:
+    """Return the values in the corosync.conf of a node, by their dotted names."""
+    return quorum.settings(node.ask(f"cat {corosync.FILE}"))[0]
+
+
+def address(node: SiteNode) -> str:
+    """Return the witness that setup has configured on a node, "" for none."""
+    values = settings(node)
+    is_ours = values.get("quorum.device.heuristics.exec_mail", "").startswith(watchdog.HEURISTIC)
+    return values.get("quorum.device.net.host", "") if is_ours else ""
+
+
+def has_vote(node: SiteNode) -> bool:
+    """Return whether a witness votes for a node."""
+    return watchdog.witness_votes(node.ask(f"{shlex.join(watchdog.VOTES)} || :"))
+
+
+def command(machine: Machine, node: SiteNode) -> str:
+    """Return the command that prepares the witness. Raises errors.Failed."""
+    values, entries, _ = quorum.settings(node.run(f"cat {corosync.FILE}"))
+    nodes = sorted(
+        f"{entry.get('name', link)}={node.run(f'getent ahosts {shlex.quote(link)}').split()[0]}"
+        for entry in entries for link in [entry.get("ring0_addr") or entry["name"]])
+    return shlex.join(["mailha", "witness", values.get("totem.cluster_name", ""), *nodes, "--key",
+                       " ".join(public_key(machine).split()[:2])])
+
+
+def request(machine: Machine, host: str, verb: str, body: str = "") -> str:
+    """Return the answer of the witness. Raises errors.Failed.
+
+    Only the key of setup is offered: with another key of root, the verb would run as a command.
+    """
+    try:
+        return machine.children.run(
+            ["ssh", "-T", "-l", "root", "-o", "BatchMode=yes", "-o", "ConnectTimeout=10",
+             "-F", "/dev/null", "-o", "IdentitiesOnly=yes", "-i", KEY,
+             "-o", f"UserKnownHostsFile={KNOWN_HOSTS}", "--", host, verb],
+            timeout=2 * TIMEOUT, stdin=body.encode()).stdout.decode("utf-8", "replace")
+    except ChildFailed as error:
+        lines = error.stderr.decode("utf-8", "replace").strip().splitlines() or [error.reason]
+        raise errors.Failed(f"the witness {host} refuses: {lines[-1].removeprefix('mailha: ')}",
+                            remedy="call 'mailha setup' again") from None
+
+
+@remote
+def port_trouble(machine: Machine, host: str) -> str:
+    """Return why this node cannot connect to corosync-qnetd, "" if it can."""
+    try:
+        socket.create_connection((host, PORT), 10).close()
+    except OSError as error:
+        return str(error.strerror or error)
+    return ""
+
+
+def with_quorum(text: str, section: str) -> str:
+    """Return a corosync.conf with another section "quorum". Raises errors.Failed without one."""
+    lines = text.splitlines(keepends=True)
+    first, depth = None, 0
+    for number, line in enumerate(map(str.strip, lines)):
+        if line.startswith("#"):
+            continue
+        if not depth and re.match(r"quorum\s*\{", line):
+            first = number
+        depth += line.endswith("{") - (line == "}")
+        if first is not None and not depth:
+            return "".join([*lines[:first], section, *lines[number + 1:]])
+    raise errors.Failed(f"{corosync.FILE} has no section 'quorum'", remedy="add one on both nodes")
+
+
+def _disconnect(nodes: Sequence[SiteNode]) -> None:
+    """End corosync-qdevice on both nodes for good. Raises errors.Failed unless both are online.
+
+    If only one node changed its witness, each half of a split would get a vote.
+    """
+    corosync.require_both(nodes)
+    for node in nodes:
+        node.run(DISABLE)
+
+
+def _reload(nodes: Sequence[SiteNode], section: str) -> None:
+    """Give both nodes a section "quorum", without corosync-qdevice."""
+    _disconnect(nodes)
+    for node in nodes:
+        node.write(corosync.FILE, with_quorum(node.run(f"cat {corosync.FILE}") + "\n", section))
+    nodes[0].run("corosync-cfgtool -R >&2")
+
+
+class GetCertificate(Step):
+    """Let the witness sign a certificate, and give it to both nodes. authority: its CA as text."""
+
+    def __init__(self, machine: Machine, nodes: Sequence[SiteNode], host: str, authority: str
+                 ) -> None:
+        super().__init__(nodes[0])
+        self.title = f"get the certificate of the pair from the witness {host}"
+        self._machine = machine
+        self._nodes = nodes
+        self._host = host
+        self._authority = authority
+        self._digest = hashlib.sha256(authority.encode()).hexdigest()
+
+    def done(self) -> bool:
+        """Return whether both nodes have a certificate of this CA."""
+        return all(node.ask(f"cat {SIGNED_BY}") == self._digest for node in self._nodes)
+
+    def apply(self) -> None:
+        """Make a new database, have its request signed, and copy it."""
+        first, second = self._nodes
+        _disconnect(self._nodes)
+        for node in self._nodes:
+            node.run(f"rm -rf {SIGNED_BY} {DATABASE}")
+        name = shlex.quote(settings(first).get("totem.cluster_name", ""))
+        given = "file=$(mktemp); trap 'rm -f $file' EXIT\n"
+        signing = first.run(f"""{given}cat >$file; mkdir -p {DATABASE}; chmod 770 {DATABASE}
+corosync-qdevice-net-certutil -i -c $file >&2; corosync-qdevice-net-certutil -r -n {name} >&2
+base64 {DATABASE}/qdevice-net-node.crq""", stdin=self._authority, timeout=5 * TIMEOUT)
+        first.run(f"{given}base64 -d >$file; corosync-qdevice-net-certutil -M -c $file >&2; sync",
+                  stdin=request(self._machine, self._host, SIGN, signing))
+        first.write(SIGNED_BY, f"{self._digest}\n")
+        copy_certificate(first, second)
+
+
+def copy_certificate(source: SiteNode, target: SiteNode) -> None:
+    """Give a node the certificate of the other one."""
+    target.run(f"mkdir -p {DATABASE}")
+    rsync(source, target, ["--archive", "--delete", "--ignore-times"], f"{DATABASE}/",
+          f"{DATABASE}/")
+    target.write(SIGNED_BY, source.ask(f"cat {SIGNED_BY}") + "\n")
+
+
+class AddVote(Step):
+    """Let the witness vote. directory: where the mail disk is mounted.
+
+    This comes before sbd, which resets its node if a quorum device is added below it.
+    """
+
+    def __init__(self, nodes: Sequence[SiteNode], host: str, directory: str) -> None:
+        super().__init__(nodes[0])
+        self.title = f"let the witness {host} vote"
+        self._nodes = nodes
+        self._host = host
+        self._section = watchdog.quorum_section(host, directory)
+
+    def done(self) -> bool:
+        """Return whether both nodes have this witness, and its vote."""
+        return all(address(node) == self._host and has_vote(node) for node in self._nodes)
+
+    def apply(self) -> None:
+        """Reload Corosync. Raises errors.Failed without the vote, and takes a first witness back.
+        """
+        _reload(self._nodes, self._section)
+        for node in self._nodes:
+            node.ask(f"{ENABLE}\nsystemctl start {UNIT}")
+        if in_time(VOTE, self.done):
+            return
+        if not any(node.test("systemctl is-active --quiet sbd") for node in self._nodes):
+            _reload(self._nodes, corosync.TWO_NODES)
+        raise errors.Failed(
+            f"the witness {self._host} gives no vote within {VOTE:.0f} s",
+            remedy=f"see 'journalctl -u {UNIT}' on the nodes, and 'journalctl -u corosync-qnetd' "
+                   "on the witness")
+
+
+class RemoveVote(Step):
+    """Let the survivor of two go on without a witness.
+
+    This comes after sbd has ended on both nodes: with two_node it would reset the survivor.
+    """
+
+    title = "let the nodes vote without a witness"
+
+    def __init__(self, nodes: Sequence[SiteNode]) -> None:
+        super().__init__(nodes[0])
+        self._nodes = nodes
+
+    def done(self) -> bool:
+        """Return whether no node has the witness, in its file or in the running Corosync."""
+        return not any(address(node) or watchdog.HEURISTIC in node.ask(
+            "corosync-cmapctl quorum.device.heuristics") for node in self._nodes)
+
+    def apply(self) -> None:
+        """Reload Corosync."""
+        _reload(self._nodes, corosync.TWO_NODES)
+
+
+class JoinWitness(Step):
+    """Give a new machine the certificate, and let it ask for the vote when Corosync starts."""
+
+    title = "copy the certificate for the witness"
+
+    def __init__(self, node: SiteNode, source: SiteNode) -> None:
+        super().__init__(node)
+        self._source = source
+
+    def done(self) -> bool:
+        """Return whether corosync-qdevice starts with Corosync."""
+        return self.node.exists(f"/etc/systemd/system/corosync.service.wants/{UNIT}.service")
+
+    def apply(self) -> None:
+        """Copy it, and enable the unit."""
+        copy_certificate(self._source, self.node)
+        self.node.run(ENABLE)
