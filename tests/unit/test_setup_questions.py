@@ -139,7 +139,8 @@ def test_a_slip_in_the_file_of_answers_is_refused_before_anything_is_done(
     monkeypatch.setattr(preflight, "require_tools", begin)
     options = SimpleNamespace(answers=tmp_path / "answers", answer=False, move=False,
                               put_back=False, join="", undo=False, debug=False, dry_run=False,
-                              in_unit=False, change=False, yes=False, join_task=False)
+                              in_unit=False, change=False, yes=False, join_task=False,
+                              succeed=False)
     with pytest.raises(errors.Failed if trouble else Begun, match=trouble or None):
         setup.run(machine, terminal.standard(), options)
 

@@ -23,13 +23,14 @@ from mailha import errors
 from mailha.check import examine, nodes
 from mailha.check.neighbours import BY_SETUP
 from mailha.cli import (joining, questions, setup_changes, setup_running, setup_screen, setup_undo,
-                        setup_watching, task)
+                        setup_watchdog, setup_watching, task)
 from mailha.cli.questions import Questions
 from mailha.cli.setup_site import SiteQuestions
 from mailha.cli.terminal import Terminal
 from mailha.cluster.cib import CibUnreadable
 from mailha.node.machine import Machine
-from mailha.operations import afterwards, change, dissolve, extend, move, preflight, setup, unit
+from mailha.operations import (afterwards, change, dissolve, extend, move, preflight, setup, unit,
+                               update, watchdog)
 from mailha.operations.undo import undo
 from mailha.products import mail_servers
 from mailha.site import access, model, render
@@ -44,6 +45,7 @@ from mailha.steps.fencing import TryFencing
 from mailha.steps.interruptions import SIGNALS
 from mailha.steps.state import COMMITTED
 from mailha.steps.step import Step
+from mailha.steps.watchdog import TryWatchdog, require_armed
 from mailha.sync import peers
 
 DESCRIPTION = """\
@@ -52,13 +54,13 @@ Everything that is not the operating system moves with the mail. The second
 machine needs no mail software: setup installs it, and rehearses a failover
 before it commits. Call it again at any time: it resumes where it was, and
 takes in services and data that are new. With --change, or with other answers
-in the file, it changes the addresses or the BMCs of a running pair."""
+in the file, it changes the addresses, BMCs or watchdog of a running pair."""
 
 ANSWERS = """\
 The file of --answers has lines "name: answer":
   other            the other machine, by name or address
   fencing          what switches the machines off: bmc, proxmox, vmware, libvirt, apc,
-                   raritan, or the name of another fence agent (bmc)
+                   raritan, the name of another fence agent, or none with a watchdog (bmc)
   bmc-user         user of the BMCs, who may switch the power
   bmc-password     the password of that user: let nobody else read the file
   bmc.NODE         address of the BMC of a machine, one line for each
@@ -71,6 +73,10 @@ The file of --answers has lines "name: answer":
                    proxmox and libvirt fence-ip.NODE, the host of a virtual machine
   fence-plug.NODE  the outlet or the virtual machine of a machine
   host.NODE        the host on which a virtual machine runs
+  watchdog         whether a lost node resets itself: none, witness or disk (none)
+  witness          address of the third machine that votes
+  sbd-disk         a second, small shared disk for sbd, which is erased
+  softdog          whether the kernel's timer may stand in for a watchdog (no)
   disk             disk for the mail, which both machines see; or drbd
   disk.NODE        with drbd, the disk, partition or volume group of a machine
   address          address for the mail clients
@@ -100,14 +106,17 @@ and only where the default is not right:
 Root of this machine has to be let in by SSH on the other one: by a key of yours,
 or by the line for the other machine that the first call prints, and then ends."""
 
-EPILOG = ANSWERS
+EPILOG = f"""{ANSWERS}
+
+The exit code is {task.HANDED_OVER} if the test of a watchdog resets this node, and the other
+node goes on with the change."""
 
 QUESTIONS = [name for line in re.findall(r"^  (\S+(?:, \S+)*)  ", ANSWERS, re.MULTILINE)
              for name in line.split(", ")]
 """The names of all questions: what ANSWERS does not explain is refused."""
 
 AGREED = ("cluster", "load", "reset.NODE", "selinux", "containers", setup_running.CONVERT,
-          setup_running.POSTFIX)
+          setup_running.POSTFIX, setup_watchdog.SOFTDOG)
 """The questions whose answer is yes or no."""
 
 
@@ -119,7 +128,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
                         help="on the other machine: let the one that calls 'mailha setup' in")
     parser.add_argument("--change", action="store_true",
                         help="in a running pair: ask for a new floating address, an IPv6 address, "
-                             "or a new address, user or password of the BMCs")
+                             "a new address, user or password of the BMCs, or the watchdog")
     parser.add_argument("--undo", action="store_true",
                         help="go back to one machine; after a finished setup, the active node "
                              "keeps the mail disk and the address")
@@ -127,7 +136,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--debug", action="store_true",
                         help="show every command that runs on either machine")
     # For the calls of setup itself.
-    for name in ("--answer", "--join-task", "--move", "--put-back"):
+    for name in ("--answer", "--join-task", "--move", "--put-back", change.SUCCEED):
         parser.add_argument(name, action="store_true", help=argparse.SUPPRESS)
 
 
@@ -151,6 +160,8 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
         move.put_back(machine, terminal.line)
     elif options.in_unit:
         unit.work(machine, lambda: _unit_steps(machine, undoes=options.undo), terminal.line)
+    elif options.succeed:
+        unit.start(machine, ["setup"])
     elif options.join:
         found = admit(machine, options.join)
         terminal.say("The other machine may log in here until its setup is done. It has shown one "
@@ -158,20 +169,38 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
         terminal.line(found)
     elif unit.running(machine) == setup_undo.ARGUMENTS and not options.dry_run:
         setup_undo.follow(machine, terminal)
-    elif not task.is_resumed(machine, terminal, options):
-        _converse(machine, terminal, options)
+    else:
+        try:
+            if not task.is_resumed(machine, terminal, options):
+                _converse(machine, terminal, options)
+        except unit.HandedOver as news:
+            terminal.say(str(news))
+            return task.HANDED_OVER
     return 0
+
+
+def _partner_address(machine: Machine, names: Sequence[str] = ()) -> str:
+    """Return the address of the other node. names: of both, if the cluster cannot be asked."""
+    here = local(machine)
+    name = next(name for name in names or model.read(here).nodes
+                if name.partition(".")[0].lower() != here.name.lower())
+    with contextlib.suppress(errors.Failed):
+        return peers.find(machine, name).address
+    return name
 
 
 def _unit_steps(machine: Machine, *, undoes: bool) -> list[Step]:
     """Return the steps of the change or the undo that the conversation has recorded."""
-    address = Questions(machine, None).known("other")
+    address = Questions(machine, None).known("other") or _partner_address(machine)
     here, other = local(machine), SiteNode(machine, address, address)
     other.name = other.run("hostname -s")
     if undoes and (single := dissolve.read(machine)):
         return dissolve.steps([here, other], single)
     planned = change.read(machine) or change.Change()
-    return [*change.steps(_pair([here, other]), planned), change.Finish(here, other, planned)]
+    if planned.watchdog:
+        update.wait_for_predecessor(other)
+    return [*change.steps(machine, _pair([here, other]), planned),
+            change.Finish(here, other, planned)]
 
 
 def _converse(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
@@ -216,6 +245,8 @@ def _require_right(asked: Questions) -> None:
     for name in AGREED:
         asked.require_right(name, lambda _, text: questions.neither_yes_nor_no(text))
     asked.require_right(f"{setup_screen.EARLIER}NAME", setup_screen.earlier_trouble)
+    asked.require_right(setup_watchdog.ANSWER,
+                        lambda _, text: text and setup_watchdog.kind_trouble(text))
     asked.require_right("address", lambda _, text: text and setup_changes.trouble(text, 4))
     asked.require_right("address6", lambda _, text: "" if text in ("", setup_changes.NONE)
                         else setup_changes.trouble(text, 6))
@@ -425,14 +456,16 @@ class Setup:
         if self._dry_run:
             if changes:
                 self._terminal.items(changes)
-            runner.show([*preparing, *trying, *formatting, *move.steps(pair, plan)],
-                        self._terminal.line)
+            runner.show([*preparing, *trying, *watchdog.new_pair_steps(
+                self._machine, pair.site, both, asked.watchdog), *formatting,
+                *move.steps(pair, plan)], self._terminal.line)
             self._say("Nothing was changed. The next call proposes these answers.")
             return
         self._prepare(pair, links, changes, preparing)
         for step in trying:
             self._try_fencing(step)
         runner.run(forming[2:], self._terminal.line)
+        self._switch_watchdog(pair, both, asked.watchdog)
         self._confirm_move(pair, asked)
         for guest, host in (both, both[::-1]):
             introduce(guest, host)
@@ -472,6 +505,24 @@ class Setup:
         else:
             self._terminal.warn(f"{step.place} was never tried: a wrong answer shows when {name} "
                                 "dies, and then nothing takes over")
+
+    def _switch_watchdog(self, pair: Pair, both: Sequence[SiteNode], planned: watchdog.Watchdog
+                         ) -> None:
+        """Test the watchdogs of a new pair and start sbd, or take back what a call has begun."""
+        setup_watchdog.WatchdogQuestions(self._machine, self._terminal, self._ask, both, pair.site,
+                                         is_new=True).reach_witness(planned)
+        for step in watchdog.new_pair_steps(self._machine, pair.site, both, planned):
+            name = step.node.name
+            remark = " (this machine: call 'mailha setup' again when it is back)" \
+                if step.node is self._here else ""
+            if isinstance(step, TryWatchdog) and not step.done() and not self._ask.agree(
+                    f"reset.{name}", f"reset {name} now by its watchdog, to see that it works"
+                    f"{remark}"):
+                raise errors.Failed(f"the watchdog of {name} counts only after it has reset {name}",
+                                    remedy="call 'mailha setup' again when it may")
+            runner.run([step], self._terminal.line)
+        if pair.site.watchdog:
+            require_armed(both, with_witness=bool(planned.witness))
 
     def _confirm_move(self, pair: Pair, asked: SiteQuestions) -> None:
         """Show the resources, simulate their faults, and ask the last question."""
@@ -528,12 +579,7 @@ class Setup:
 
         names: of both nodes, if the cluster cannot be asked for them.
         """
-        address = self._ask.proposed("other")
-        if not address:
-            address = next(name for name in names or model.read(self._here).nodes
-                           if name.partition(".")[0].lower() != self._here.name.lower())
-            with contextlib.suppress(errors.Failed):
-                address = peers.find(self._machine, address).address
+        address = self._ask.proposed("other") or _partner_address(self._machine, names)
         public_key(self._machine)
         self.logins.enter_context(access.granted(self._machine, address))
         if trouble := self._trouble_with_other(address):

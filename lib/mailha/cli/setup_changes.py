@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The part of ``mailha setup`` that changes the addresses or the BMCs of a running pair."""
+"""The part of ``mailha setup`` that changes the addresses, BMCs or watchdog of a running pair."""
 
 from __future__ import annotations
 
@@ -7,13 +7,14 @@ import ipaddress
 from dataclasses import replace
 
 from mailha import errors
-from mailha.cli import task
+from mailha.cli import setup_watchdog, task
 from mailha.cli.questions import Questions
 from mailha.cli.terminal import Terminal
 from mailha.node import documents
 from mailha.node.machine import Machine
-from mailha.operations import change, unit
+from mailha.operations import change, unit, watchdog
 from mailha.operations.change import Change
+from mailha.operations.watchdog import Watchdog
 from mailha.site.devices import BMC_PASSWORD, PASSWORD
 from mailha.site.model import Pair, Site
 from mailha.site.node import SiteNode, introduce
@@ -23,11 +24,13 @@ NONE = "none"
 CONFIRM = "bmc-confirm"
 """The answer with the addresses of the BMCs for which the administrator vouches."""
 
-HINT = "'mailha setup --change' changes the floating address, adds an IPv6 address, or gives the " \
-    "BMCs a new address, user or password. 'mailha setup --undo' goes back to one machine."
+HINT = "'mailha setup --change' changes the floating address, adds an IPv6 address, gives the " \
+    "BMCs a new address, user or password, or switches the watchdog on or off. 'mailha setup " \
+    "--undo' goes back to one machine."
 
 SUBJECTS = {"address": "the floating address", "address6": "an IPv6 address in addition",
-            "bmc": "the address, user or password of the BMCs"}
+            "bmc": "the address, user or password of the BMCs",
+            "watchdog": "the watchdog, for a failover when a machine loses its power supply"}
 
 PASSWORDS = {"bmc-password": BMC_PASSWORD, "fence-password": PASSWORD}
 
@@ -54,17 +57,21 @@ class ChangeQuestions:
         self._ask = questions
         self._change = change.read(machine) or Change()
         self._passwords: dict[str, str] = {}
+        self._asks_watchdog = False
 
     @property
     def is_wanted(self) -> bool:
         """Whether an answer differs from the pair, or a change is not finished."""
-        return self._change != Change() or bool(self._passwords)
+        return self._change != Change() or bool(self._passwords) or self._asks_watchdog
 
     def take(self, site: Site, node: SiteNode, *, ask: bool) -> None:
         """Compare the answers with the pair. ask: at the terminal. Raises errors.Failed."""
         answers = self._converse(site) if ask and not self._ask.is_unattended \
             else self._ask.given("")
         begun, bmcs = self._change, change.bmcs(site)
+        if self._ask.is_unattended:
+            self._asks_watchdog = bool(begun.watchdog) \
+                or setup_watchdog.differs(answers, site, node)
 
         def new(name: str, present: str, earlier: str) -> str:
             answer = answers.get(name, "")
@@ -100,6 +107,7 @@ class ChangeQuestions:
             "what is to change", "", lambda text: "" if set(text.split()) <= set(subjects)
             else "answer with one or more of the numbers", subjects).split()
         answers = {}
+        self._asks_watchdog = "watchdog" in chosen
         if "address" in chosen:
             answers["address"] = self._ask.ask_once("the floating address", site.ip,
                                                     lambda text: trouble(text, 4))
@@ -124,7 +132,7 @@ class ChangeQuestions:
         """
         try:
             planned = self._plan(pair)
-            steps = change.steps(pair, planned)
+            steps = change.steps(self._machine, pair, planned)
             if not steps:
                 return False
             change.simulate(steps)
@@ -136,6 +144,8 @@ class ChangeQuestions:
             here, other = sorted(pair.nodes, key=lambda node: bool(node.address))
             ports = addresses.deaf_ports(pair.active) if planned.address6 else []
             introduce(here, other)
+            if planned.watchdog:
+                introduce(other, here)
             documents.write(self._machine, change.RECORD,
                             replace(planned, is_last=not self._ask.is_unattended))
         finally:
@@ -147,13 +157,34 @@ class ChangeQuestions:
 
     def _plan(self, pair: Pair) -> Change:
         try:
-            return change.plan(pair, self._change, self._passwords, self._confirm)
+            return change.plan(pair, replace(self._change, watchdog=self._watchdog(pair)),
+                               self._passwords, self._confirm)
         except errors.Failed as error:
             for name, program in PASSWORDS.items():
                 if program in self._passwords and (hint := self._ask.password_hint(name)):
                     self._terminal.warn(hint)
             raise errors.Failed(f"nothing was changed: {error.reason}",
                                 remedy=error.remedy) from None
+
+    def _watchdog(self, pair: Pair) -> Watchdog | None:
+        """Return the watchdog that the pair gets; None if that stays. Raises errors.Failed."""
+        begun = self._change.watchdog
+        if not begun and not self._asks_watchdog:
+            return None
+        last = documents.read(self._machine, unit.RECORD, unit.TaskRecord)
+        if begun and last and last.error and not last.is_handed_over:
+            self._terminal.warn(f"the last attempt has failed: {last.error}")
+        nodes = sorted(pair.nodes, key=lambda node: bool(node.address))
+        asked = setup_watchdog.WatchdogQuestions(self._machine, self._terminal, self._ask, nodes,
+                                                 pair.site, is_new=False)
+        planned = asked.choose(begun, ask=self._asks_watchdog)
+        if not begun and planned.kind == NONE and not pair.site.watchdog \
+                and all(watchdog.present(node).kind == NONE for node in nodes):
+            self._terminal.say("The pair has no watchdog.")
+            return None
+        watchdog.require_possible(self._machine, pair, planned.kind)
+        asked.reach_witness(planned)
+        return planned
 
     def _confirm(self, node: str, address: str) -> None:
         self._terminal.warn(
@@ -173,6 +204,10 @@ class ChangeQuestions:
             self._terminal.say(f"The floating address changes from {pair.site.ip} to "
                                f"{planned.address}. The mail restarts, and clients reach it only "
                                "at the new address from then on.")
+        if planned.watchdog and planned.watchdog.kind != NONE and not pair.site.watchdog:
+            self._terminal.say("Each node is reset once while the mail is on the other one. Users "
+                               "are disconnected for one switchover. Before this node is reset, "
+                               "the other one takes the task over.")
         ip, ip6 = planned.address or pair.site.ip, planned.address6 or pair.site.ip6
         ours = {path for node in pair.nodes
                 for path in addresses.WriteAddresses(node, ip, ip6, planned.old).files()}

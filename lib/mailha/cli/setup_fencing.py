@@ -20,6 +20,9 @@ from mailha.steps import bmc, fencing
 NONE = "none"
 """The answer where nothing switches a machine off, and for a parameter that is left out."""
 
+WATCHDOG = "watchdog"
+"""The word that asks for a watchdog in the answer about fencing: alone, or behind a device."""
+
 NOTHING = """\
 without a device that switches a machine off there is no cluster: two machines that lose sight of \
 each other would both write to the mail. Nothing was changed"""
@@ -27,7 +30,8 @@ each other would both write to the mail. Nothing was changed"""
 GET_ONE = """\
 servers: enable the BMC (iDRAC, iLO, XClarity...), which most have, and connect its network port; \
 or buy a switched power strip (APC, Raritan). Virtual machines: ask for a user at Proxmox or \
-vCenter who may switch these two. Then call 'mailha setup' again"""
+vCenter who may switch these two. Then call 'mailha setup' again. Without any of that, answer \
+'watchdog'"""
 
 LOCKED = """\
 Proxmox refuses to stop a virtual machine that is locked, as it is during a backup or a snapshot. \
@@ -44,7 +48,10 @@ Fences = dict[str, list[FencingDevice]]
 
 
 class FencingQuestions:
-    """What switches each machine off. hosts: this machine first."""
+    """What switches each machine off. hosts: this machine first.
+
+    After choose(): wants_watchdog says whether the administrator has asked for one.
+    """
 
     def __init__(self, machine: Machine, terminal: Terminal, questions: Questions,
                  hosts: Sequence[SiteNode]) -> None:
@@ -53,6 +60,7 @@ class FencingQuestions:
         self._ask = questions
         self._hosts = hosts
         self._by_name = {host.name: host for host in hosts}
+        self.wants_watchdog = False
 
     def choose(self) -> Fences:
         """Return the devices, as far as one can see without trying them: each says "on".
@@ -60,13 +68,16 @@ class FencingQuestions:
         On the machines nothing is changed but the file with the password. Raises errors.Failed.
         """
         found = self._ask.until_right(self._devices)
-        self._terminal.say("Each machine reaches what switches the other one off, and reads there "
-                           "that it is on.")
+        if found:
+            self._terminal.say("Each machine reaches what switches the other one off, and reads "
+                               "there that it is on.")
         return found
 
     def _devices(self) -> Fences:
         """Ask for the kind of device, and for all that it needs."""
         kind = self._kind()
+        if kind == NONE:
+            return {}
         program = BMC_PASSWORD if kind == BMC else PASSWORD
         try:
             fencing.finish(self._machine, self._by_name)
@@ -91,7 +102,7 @@ class FencingQuestions:
             raise
 
     def _kind(self) -> str:
-        """Return what kind of device there is. Raises Hopeless if there is none."""
+        """Return what kind of device there is. Raises Hopeless if nothing would fence."""
         is_new = not self._ask.is_given("fencing")
         usual = _USUAL.get(self._hosts[0].ask("systemd-detect-virt --vm"), BMC)
         if self._ask.is_given("bmc-user"):
@@ -101,11 +112,18 @@ class FencingQuestions:
                                "that two never write to the mail. That can be done by")
             self._terminal.items([*((f"  {name}", offer.title)
                                     for name, offer in SETUP_OFFERS.items()),
-                                  ("  fence_...", "another fence agent, by its name")])
-        kind = self._ask.ask("fencing", f"what switches these machines off; or '{NONE}'", usual,
-                             lambda text: "" if text == NONE or setup_offer(text)
-                             else "that is none of them, or switches no machine off", settled=True)
-        if kind == NONE:
+                                  ("  fence_...", "another fence agent, by its name"),
+                                  (f"  {WATCHDOG}", "a lost node resets itself; this needs a third "
+                                   f"machine or a second shared disk. '{BMC} {WATCHDOG}' has it as "
+                                   "the last resort, for a machine that loses its power supply")])
+        answer = self._ask.ask(
+            "fencing", f"what switches these machines off; or '{NONE}'", usual,
+            lambda text: "" if _device_in(text) == NONE or setup_offer(_device_in(text))
+            else "that is none of them, or switches no machine off", settled=True)
+        kind = _device_in(answer)
+        self.wants_watchdog = WATCHDOG in answer.split() \
+            or self._ask.given("").get(WATCHDOG, "") not in ("", NONE)
+        if kind == NONE and not self.wants_watchdog:
             self._ask.forget("fencing")
             raise Hopeless(NOTHING, remedy=GET_ONE)
         offer = setup_offer(kind)
@@ -255,6 +273,11 @@ class FencingQuestions:
                                "with its virtual machine, no device can report that the machine is "
                                "off. The mail then waits until you have checked that, and call "
                                "'mailha takeover'.")
+
+
+def _device_in(answer: str) -> str:
+    """Return the kind of device in an answer about fencing."""
+    return " ".join(word for word in answer.split() if word != WATCHDOG) or NONE
 
 
 def _trouble_with(by: SiteNode, text: str, most: int) -> str:

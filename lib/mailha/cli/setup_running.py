@@ -13,6 +13,7 @@ from mailha.check.neighbours import STAYS
 from mailha.cli import setup_changes, setup_screen, setup_watching
 from mailha.cli.questions import YES, Questions
 from mailha.cli.setup_changes import NONE
+from mailha.cli.setup_fencing import WATCHDOG
 from mailha.cli.terminal import Terminal
 from mailha.cluster.cib import Cib
 from mailha.cluster.fence_agents import BMC, SETUP_OFFERS, setup_offer
@@ -104,7 +105,7 @@ def _impossible(answers: dict[str, str], site: Site, node: SiteNode) -> Iterator
 
 def _fixed_fencing(answers: dict[str, str], site: Site, node: SiteNode) -> dict[str, set[str]]:
     """Return the values that the fencing has, by the answers with which setup cannot change it."""
-    present: dict[str, set[str]] = {}
+    present = {"fencing": {WATCHDOG, *[NONE] * (not site.fencing)}} if site.watchdog else {}
     bmcs = change.bmcs(site)
     for target, several in site.fencing.items():
         name = target.partition(".")[0].lower()

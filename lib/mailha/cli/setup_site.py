@@ -12,10 +12,12 @@ from mailha.cli import setup_screen, setup_watching
 from mailha.cli.questions import Hopeless, Questions
 from mailha.cli.setup_disks import Disks
 from mailha.cli.setup_fencing import FencingQuestions
+from mailha.cli.setup_watchdog import WatchdogQuestions
 from mailha.cli.terminal import Terminal
 from mailha.mariadb.product import PRODUCT as MARIADB
 from mailha.node.machine import Machine
 from mailha.operations import move, preflight
+from mailha.operations.watchdog import Watchdog, with_watchdog
 from mailha.postfix.product import PRODUCT as POSTFIX
 from mailha.product import Primitive, Volume
 from mailha.services.contents import MAILSERVER, MTA, Contents
@@ -42,7 +44,8 @@ class SiteQuestions:
     ones. settled: whether an earlier call has asked, and gone on.
 
     After ask(): inventory is that of the original node, and conflicts are the standby's own units
-    that listen on a port of the site. watch_answers: see WatchQuestions.
+    that listen on a port of the site. watch_answers: see WatchQuestions. watchdog: what the pair
+    gets of that.
     """
 
     def __init__(self, machine: Machine, terminal: Terminal, questions: Questions,
@@ -59,6 +62,7 @@ class SiteQuestions:
         self.inventory = Inventory()
         self.conflicts: list[str] = []
         self.watch_answers: dict[str, str] = {}
+        self.watchdog = Watchdog()
 
     @property
     def disk_answers(self) -> list[str]:
@@ -97,11 +101,22 @@ class SiteQuestions:
         watch.ask()
         setup_watching.warn(self._terminal, self._ask, active, watch.settings)
         pair.site.recipient, self.watch_answers = watch.recipient, watch.answers
-        pair.site.fencing = FencingQuestions(self._machine, self._terminal, self._ask,
-                                             self._nodes).choose()
+        fencing = FencingQuestions(self._machine, self._terminal, self._ask, self._nodes)
+        pair.site.fencing = fencing.choose()
+        if fencing.wants_watchdog:
+            self.watchdog = self._watchdog(pair.site)
+            pair = pair._replace(site=with_watchdog(pair.site, self.watchdog))
         cluster.require_agents(self._nodes,
                                render.new_pair(pair.site, old=cluster.is_old(active)).agents())
         return pair
+
+    def _watchdog(self, site: Site) -> Watchdog:
+        try:
+            return WatchdogQuestions(self._machine, self._terminal, self._ask, self._nodes, site,
+                                     is_new=True).choose()
+        except errors.Failed:
+            self._ask.forget("fencing")     # the next call may choose a device instead
+            raise
 
     def _original(self, surveys: dict[str, Survey]) -> SiteNode:
         """Return the machine that has the mail today. One without a mail server is no choice."""

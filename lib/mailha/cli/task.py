@@ -19,6 +19,9 @@ from mailha.steps.step import Step
 
 OTHERWISE = "call it in a terminal, or with --yes"
 
+HANDED_OVER = 3
+"""The exit code if the task goes on on the other node."""
+
 Steps = Callable[[], Sequence[Step]]
 """Returns the steps of a task from the present state of the pair. The unit calls it again."""
 

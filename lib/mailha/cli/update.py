@@ -31,8 +31,6 @@ exit code:
   1  it has refused, or has stopped at a problem
   3  this node reboots, and the update goes on on the other node"""
 
-HANDED_OVER = 3
-
 
 def declare(parser: argparse.ArgumentParser) -> None:
     """Give the parser its arguments."""
@@ -58,7 +56,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
             task.launch(machine, terminal, update.arguments(options.ignore))
     except unit.HandedOver as news:
         terminal.say(str(news))
-        return HANDED_OVER
+        return task.HANDED_OVER
     return 0
 
 

@@ -12,6 +12,8 @@ takeover    a node that is alone starts the mail
 update      the packages of both nodes
 replace     a new machine takes the place of a node
 grow        the mail disks are enlarged
+watchdog    a pair switches fencing by the watchdog on or off
+witness     the third machine of such a pair
 backup      dumps, the administrator's backup program, and the stop of the services for it
 unit        runs the steps of a task as a systemd unit
 watch       one run of the timer: the probe, alerts, metrics

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A running pair changes its floating addresses, or the settings of its fencing devices.
+"""A running pair changes its floating addresses, the settings of its fencing, or its watchdog.
 
 plan() verifies the new values, and changes nothing that the cluster uses. The unit of the task then
 applies the steps. Its record stays until the last step, so the next call resumes.
@@ -7,12 +7,15 @@ applies the steps. Its record stays until the last step, so the next call resume
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field, replace
+import json
+from dataclasses import asdict, dataclass, field, replace
 from typing import Callable, Mapping
 
 from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
+from mailha.operations import unit, watchdog
+from mailha.operations.watchdog import Watchdog
 from mailha.site import devices, model
 from mailha.site.devices import BMC_PASSWORD, PASSWORD, FencingDevice
 from mailha.site.model import Pair, Site
@@ -20,9 +23,13 @@ from mailha.site.node import DIRECTORY, SiteNode, leave
 from mailha.steps import addresses, cluster, configuration, fencing_changes
 from mailha.steps.fencing_changes import CERTIFICATE, NEXT
 from mailha.steps.step import Step
+from mailha.steps.watchdog import RelyOnWatchdog, TryWatchdog
 from mailha.sync.cluster import addresses as floating_addresses
 
 RECORD = f"{DIRECTORY}/change.json"
+
+SUCCEED = "--succeed"
+"""The option with which one node lets the other one go on with the change."""
 
 
 @dataclass
@@ -30,7 +37,7 @@ class Change:
     """What is to be different; "" leaves a value as it is.
 
     bmcs: the new address of each node's BMC. user: of both BMCs. passwords: the programs that get a
-    new password, which waits next to them on both nodes.
+    new password, which waits next to them on both nodes. watchdog: None leaves that as it is.
 
     plan() adds the rest. old: the addresses to be replaced in files. parameters: the new ones of
     each fencing resource. is_last: whether setup has nothing else to do on the other node.
@@ -44,6 +51,7 @@ class Change:
     old: list[str] = field(default_factory=list)
     parameters: dict[str, dict[str, str]] = field(default_factory=dict)
     is_last: bool = False
+    watchdog: Watchdog | None = None
 
 
 def read(machine: Machine) -> Change | None:
@@ -129,7 +137,7 @@ def discard(machine: Machine, pair: Pair) -> None:
                                      if program not in begun.passwords))
 
 
-def steps(pair: Pair, change: Change) -> list[Step]:
+def steps(machine: Machine, pair: Pair, change: Change) -> list[Step]:
     """Return the steps of a change that plan() has verified."""
     result: list[Step] = [fencing_changes.SetPassword(node, program)
                           for program in change.passwords for node in pair.nodes]
@@ -141,6 +149,10 @@ def steps(pair: Pair, change: Change) -> list[Step]:
         result.append(fencing_changes.RetryDevices(pair.active))
     if change.address or change.address6 or change.old:
         result += _address_steps(pair, change)
+    for step in watchdog.steps(machine, pair, change.watchdog) if change.watchdog else ():
+        if isinstance(step, TryWatchdog) and not step.node.address:
+            result.append(HandOver(machine, pair, step, change))
+        result.append(step)
     return result
 
 
@@ -167,8 +179,33 @@ def _address_steps(pair: Pair, change: Change) -> list[Step]:
 def simulate(planned: list[Step]) -> None:
     """Raise errors.Failed now for a change of resources that would be refused half way."""
     for step in planned:
-        if isinstance(step, addresses.SetAddress) and not step.done():
+        if isinstance(step, (addresses.SetAddress, RelyOnWatchdog)) and not step.done():
             step.simulate()
+
+
+class HandOver(Step):
+    """Let the other node go on, because the next step resets this one."""
+
+    def __init__(self, machine: Machine, pair: Pair, reset: Step, change: Change) -> None:
+        super().__init__(reset.node)
+        self._machine = machine
+        self._other = next(node for node in pair.nodes if node is not reset.node)
+        self._reset = reset
+        self._rest = Change(is_last=True, watchdog=change.watchdog)
+        self.title = f"hand the rest over to {self._other.name}"
+
+    def done(self) -> bool:
+        """Return whether this node needs no reset."""
+        return self._reset.done()
+
+    def apply(self) -> None:
+        """Start the unit there. Raises unit.HandedOver, or errors.Failed."""
+        for node in (self._other, self.node):
+            node.write(RECORD, json.dumps(asdict(self._rest)), 0o600)
+        unit.unlock(self._machine)
+        self._other.run(f"mailha setup {SUCCEED}")
+        raise unit.HandedOver(f"{self.node.name} is reset now, which ends this connection. Call "
+                              f"'mailha setup' on {self._other.name} to follow the rest.")
 
 
 class Finish(Step):
@@ -187,7 +224,8 @@ class Finish(Step):
 
     def apply(self) -> None:
         """Remove them."""
-        self.node.run(f"rm -f {RECORD}; sync {DIRECTORY}")
+        for node in (self._other, self.node) if self._change.watchdog else (self.node,):
+            node.run(f"rm -f {RECORD}; sync {DIRECTORY}")
         for node in (self._other, self.node):
             node.run(f"rm -f {BMC_PASSWORD}{NEXT} {PASSWORD}{NEXT}")
         if self._change.is_last:

@@ -44,7 +44,7 @@ def fencing_steps(machine: Machine, site: Site, nodes: Sequence[SiteNode]
     by_name = {node.name: node for node in nodes}
     return [fencing.TryFencing(machine, node, by_name, site.fencing[node.name],
                                site.contents if node.name == site.active else None)
-            for node in reversed(nodes)]
+            for node in reversed(nodes) if site.fencing]
 
 
 def disk_steps(pair: Pair, nodes: Sequence[SiteNode], mark: str, mirror: Callable[[], str]

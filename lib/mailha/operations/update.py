@@ -408,7 +408,7 @@ class HandOver(ClusterStep):
 
 
 def wait_for_predecessor(other: SiteNode) -> None:
-    """Wait until the unit that has handed the update over has removed its key, and has ended."""
+    """Wait until the unit that has handed a task over has removed its key, and has ended."""
     in_time(QUESTION, lambda: not other.test(f"systemctl --quiet is-active {unit.UNIT}"))
 
 

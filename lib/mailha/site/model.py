@@ -12,6 +12,7 @@ from mailha import errors
 from mailha.cluster import cib, mirrors
 from mailha.cluster.cib import Cib, Resource, every
 from mailha.cluster.constraints import on_same_node
+from mailha.cluster.devices import uses_watchdog
 from mailha.cluster.disks import filesystems
 from mailha.mariadb.product import PRODUCT as MARIADB
 from mailha.node.sockets import canonical
@@ -27,7 +28,13 @@ ADDRESS, SYNC, PING = "ocf:heartbeat:IPaddr2", "ocf:mailha:config-sync", "ocf:pa
 STORAGE = "ocf:mailha:cyrus-storage"
 ALERT, ALERT_PROGRAM = "mailha_alert", "/usr/sbin/mailha-alert"
 
-_OF_THE_FENCER = ("pcmk_host_list", "pcmk_host_map", "pcmk_delay_base", "race_delay")
+WITNESS, DISK = "witness", "disk"
+"""The kinds of fencing by a watchdog: with a third vote, or with a shared disk for sbd."""
+
+SBD = "fence_sbd"
+
+_OF_THE_FENCER = ("pcmk_host_list", "pcmk_host_map", "pcmk_delay_base", "pcmk_reboot_retries",
+                  "race_delay")
 
 
 @dataclass
@@ -45,7 +52,8 @@ class Site:
 
     mirror: the DRBD resource, "" for a shared disk. backing: by node, the disks below DRBD.
     fencing: by node, the devices that must all be off. gateway: what the nodes ping, "" for
-    nothing. recipient: the email address for alerts, "" for none.
+    nothing. recipient: the email address for alerts, "" for none. watchdog: WITNESS or DISK if
+    Pacemaker relies on the watchdogs, else "". sbd_disk: the disk of the second kind.
 
     contents: what moves. It has no group for a pair that an earlier release or the administrator
     has made, where only what has a resource of its own moves.
@@ -69,6 +77,8 @@ class Site:
     contents: Contents = Contents()
     address_last: bool = False
     address6: Primitive | None = None
+    watchdog: str = ""
+    sbd_disk: str = ""
 
     @property
     def ip(self) -> str:
@@ -165,6 +175,7 @@ def of_configuration(running: Cib, listed: Contents) -> Site:
     product, names = of_resource(server), [resource.identifier for resource in members]
     database = next(filter(MARIADB.runs, members), None)
     mta = next(filter(is_mta, every(running)), None)
+    watchdog, sbd_disk = watchdog_of(running)
     return Site(
         product.name if product else "the mail server", nodes, "", _primitive(addresses[0]),
         _volumes(mounts, listed),
@@ -183,7 +194,14 @@ def of_configuration(running: Cib, listed: Contents) -> Site:
         address_last=addresses[0].containers == server.containers
         and names.index(addresses[0].identifier) > names.index(server.identifier),
         address6=next((_primitive(resource) for resource in addresses[1:]
-                       if ":" in resource.value("ip")), None))
+                       if ":" in resource.value("ip")), None),
+        watchdog=watchdog, sbd_disk=sbd_disk)
+
+
+def watchdog_of(running: Cib) -> tuple[str, str]:
+    """Return Site.watchdog and Site.sbd_disk."""
+    device = _parameter(running, f"stonith:{SBD}", "devices")
+    return DISK if device else WITNESS if uses_watchdog(running) else "", device
 
 
 def is_mta(resource: Resource) -> bool:
@@ -232,12 +250,13 @@ def fence_target(resource: Resource) -> str:
 
 
 def _fencing(running: Cib) -> dict[str, list[FencingDevice]]:
-    """Return the devices that are configured for exactly one node."""
+    """Return the devices that switch exactly one node off."""
     devices: dict[str, list[FencingDevice]] = {}
     for resource in every(running):
         parameters = resource.parameters()
         target = fence_target(resource)
-        if resource.standard == "stonith" and target and not re.search(r"[ ,;]", target):
+        if resource.standard == "stonith" and resource.type != SBD and target \
+                and not re.search(r"[ ,;]", target):
             node, _, plug = target.partition(":")
             devices.setdefault(node, []).append(FencingDevice(resource.type, node, {
                 name: value for name, value in parameters.items() if name not in _OF_THE_FENCER},

@@ -11,14 +11,16 @@ import re
 from typing import Any, Mapping, Sequence
 
 from mailha import errors
-from mailha.cluster.cib import Cib, every
+from mailha.cluster import watchdog
+from mailha.cluster.cib import Cib, Node, Resource, every
+from mailha.cluster.devices import configured_devices, devices, levels
 from mailha.cluster.guard import AGENT as FENCING_GUARD
 from mailha.loading import FENCE_AGENTS
 from mailha.product import Primitive, Volume, operations
 from mailha.services.contents import JOBS, MOUNTS_AGENT, SERVICES, SERVICES_AGENT, Contents
 from mailha.site import mounts_agent, services_agent
 from mailha.site.devices import FencingDevice
-from mailha.site.model import ADDRESS, ALERT, ALERT_PROGRAM, PING, SYNC, Site
+from mailha.site.model import ADDRESS, ALERT, ALERT_PROGRAM, DISK, PING, SBD, SYNC, WITNESS, Site
 
 try:
     from lxml import etree
@@ -26,6 +28,8 @@ except ImportError:     # only setup needs it, and says so in Patch()
     etree = None
 
 SCHEMAS = "/usr/share/pacemaker"
+
+GUARD = "ocf:mailha:fencing-guard"
 
 PROPERTIES = {"stonith-enabled": "true", "stonith-timeout": "120s"}
 PACEMAKER_WAITS = {"priority-fencing-delay": "8s"}
@@ -36,6 +40,14 @@ DEFAULTS = {"resource-stickiness": "200", "migration-threshold": "3", "failure-t
 CLONE = {"promotable": "true", "promoted-max": "1", "promoted-node-max": "1", "clone-max": "2",
          "clone-node-max": "1", "notify": "true", "interleave": "true"}
 """One of the two disks that DRBD mirrors is primary."""
+
+LAST_RESORT = "9"
+"""The level of the watchdog in the fencing topology."""
+
+FIRST_LEVEL = "before_watchdog_"
+"""Begins the id of a level that a device needs only because of the watchdog."""
+
+RETRIES = "pcmk_reboot_retries"
 
 _OF_OPERATION = ("interval", "timeout", "role", "on-fail")
 
@@ -180,15 +192,19 @@ def start_order(site: Site) -> list[Primitive]:
 def new_pair(site: Site, *, old: bool) -> Patch:
     """Return the configuration of a cluster that has no resources yet."""
     patch, group = Patch(old=old), site.contents.group
-    has_race_delay = all(device.agent in FENCE_AGENTS for devices in site.fencing.values()
-                         for device in devices)
+    has_race_delay = all(device.agent in FENCE_AGENTS for several in site.fencing.values()
+                         for device in several)
     patch.pairs("crm_config", "cluster_property_set",
-                {**PROPERTIES, **({} if has_race_delay else PACEMAKER_WAITS)},
-                "cib-bootstrap-options")
+                {**PROPERTIES, **({} if has_race_delay else PACEMAKER_WAITS),
+                 **_watchdog_properties(site, is_alone=not site.fencing)}, "cib-bootstrap-options")
     for node in (site.active, site.standby):
         delay = {"race_delay": "8s"} if has_race_delay else \
             {} if node == site.active else {"pcmk_delay_base": "3s"}
-        _fencing(patch, node, site.fencing[node], delay)
+        several = site.fencing.get(node, [])
+        is_first_level = bool(site.watchdog) and len(several) == 1
+        _fencing(patch, node, several, {**delay, **({RETRIES: "1"} if is_first_level else {})})
+        if site.watchdog:
+            _watchdog(patch, site, node, [f"fence_{node}"] * is_first_level, is_alone=not several)
     members = patch.add("resources", "group", group)
     patch.primitive(_guard(group), members)
     outside = [site.mta, None if site.needs_database else site.database]
@@ -246,6 +262,71 @@ def dependence(site: Site, *, old: bool) -> Patch:
     return patch
 
 
+def with_watchdog(site: Site, running: Cib, *, old: bool) -> Patch:
+    """Return what a running pair needs to rely on its watchdogs. site: as it is to be."""
+    patch = Patch(old=old)
+    patch.pairs("crm_config", "cluster_property_set", _watchdog_properties(site, is_alone=not any(
+        power_devices(running, node) for node in running.members())), "cib-bootstrap-options")
+    first = {node: [] if levels(running, node) else power_devices(running, node)
+             for node in running.members()}
+    for node, names in first.items():
+        _watchdog(patch, site, node.name, names, is_alone=not power_devices(running, node))
+    for name in sorted({name for names in first.values() for name in names}):
+        set_parameters(patch, running, name, {RETRIES: "1"})
+    for resource in every(running):
+        if resource.agent == GUARD:
+            _lengthen_start(patch, running, resource)
+    return patch
+
+
+def power_devices(running: Cib, node: Node) -> list[str]:
+    """Return the fencing devices of a node that need no watchdog."""
+    known = devices(running)
+    return sorted(name for name in configured_devices(running, node) if known[name].agent != SBD)
+
+
+def _watchdog_properties(site: Site, *, is_alone: bool) -> dict[str, str]:
+    if site.watchdog == DISK:
+        return {"fence-reaction": watchdog.PROPERTIES["fence-reaction"],
+                **(PACEMAKER_WAITS if is_alone else {})}
+    return watchdog.PROPERTIES if site.watchdog == WITNESS else {}
+
+
+def _watchdog(patch: Patch, site: Site, node: str, first: Sequence[str], *, is_alone: bool) -> None:
+    """Add the watchdog of one node. first: its other devices that have no level yet."""
+    last = watchdog.LEVEL
+    if site.watchdog == DISK:
+        last = f"sbd_{node}"
+        # Without a delay, both halves of a split would reset each other.
+        delay = {"pcmk_delay_base": "3s"} if node == max(site.nodes) else {}
+        _device(patch, last, SBD, {"devices": site.sbd_disk, "pcmk_host_list": node, **delay})
+    for index, name in enumerate(first, 1):
+        patch.add("fencing-topology", "fencing-level", f"{FIRST_LEVEL}{node}_{index}", target=node,
+                  index=str(index), devices=name)
+    if not is_alone:
+        patch.add("fencing-topology", "fencing-level", f"watchdog_{node}", target=node,
+                  index=LAST_RESORT, devices=last)
+
+
+def _lengthen_start(patch: Patch, running: Cib, guard: Resource) -> None:
+    """Give a guard the time to wait for a node that has rejoined. That restarts nothing."""
+    start: Mapping[str, str] = next((operation.attrib for operation in guard.operations()
+                                     if operation.get("name") == "start"), {})
+    patch.add(etree.SubElement(_enclosed(patch, running, guard), "operations"), "op",
+              start.get("id", f"{guard.identifier}-start-0s"), name="start",
+              interval=start.get("interval", "0s"), timeout=f"{watchdog.GUARD_START}s")
+
+
+def _enclosed(patch: Patch, running: Cib, resource: Resource) -> Any:
+    """Add the empty element of a resource that the cluster has, inside its group or clone."""
+    parent: Any = "resources"
+    for identifier in (*resource.containers, resource.identifier):
+        element = running.by_id(identifier)
+        assert element is not None
+        parent = patch.add(parent, element.tag, identifier)
+    return parent
+
+
 def add_alert(patch: Patch, site: Site, recipient: str) -> None:
     """Add the alerts by email."""
     alert = patch.add("alerts", "alert", ALERT, path=ALERT_PROGRAM)
@@ -271,11 +352,7 @@ def tie_address6(patch: Patch, site: Site, name: str) -> None:
 def set_parameters(patch: Patch, running: Cib, name: str, values: Mapping[str, str]) -> None:
     """Change parameters of a resource. Raises errors.Failed unless it has one plain set of them."""
     resource = next(resource for resource in every(running) if resource.identifier == name)
-    parent: Any = "resources"
-    for identifier in (*resource.containers, name):
-        element = running.by_id(identifier)
-        assert element is not None
-        parent = patch.add(parent, element.tag, identifier)
+    parent, element = _enclosed(patch, running, resource), running.by_id(name)
     sets = element.findall("instance_attributes") if element is not None else []
     if len(sets) != 1 or any(child.tag != "nvpair" or child.get("id-ref") for child in sets[0]) \
             or sets[0].get("id-ref"):
@@ -334,7 +411,7 @@ def validate(document: str) -> None:
 
 
 def _guard(name: str) -> Primitive:
-    return Primitive(f"{name}_guard", "ocf:mailha:fencing-guard", operations(FENCING_GUARD))
+    return Primitive(f"{name}_guard", GUARD, operations(FENCING_GUARD))
 
 
 def _jobs(patch: Patch, site: Site) -> None:
@@ -345,18 +422,21 @@ def _jobs(patch: Patch, site: Site) -> None:
         patch.order(resource.name, jobs.name, "Optional")
 
 
-def _fencing(patch: Patch, node: str, devices: Sequence[FencingDevice], delay: Mapping[str, str]
+def _device(patch: Patch, name: str, agent: str, parameters: dict[str, str]) -> None:
+    patch.primitive(Primitive(
+        name, f"stonith:{agent}", ["start timeout=60s", "monitor interval=120s timeout=60s"],
+        parameters, {"migration-threshold": "INFINITY", "failure-timeout": "2min"}))
+
+
+def _fencing(patch: Patch, node: str, several: Sequence[FencingDevice], delay: Mapping[str, str]
              ) -> None:
-    """Add the devices of one node. delay: the parameter for the first of them, if any."""
-    names = [f"fence_{node}{f'_{number + 1}' if number else ''}" for number in range(len(devices))]
-    for name, device in zip(names, devices):
+    """Add the devices of one node. delay: the parameters for the first of them, if any."""
+    names = [f"fence_{node}{f'_{number + 1}' if number else ''}" for number in range(len(several))]
+    for name, device in zip(names, several):
         target = {"pcmk_host_map": f"{node}:{device.plug}"} if device.plug else \
             {"pcmk_host_list": node}
-        patch.primitive(Primitive(
-            name, f"stonith:{device.agent}",
-            ["start timeout=60s", "monitor interval=120s timeout=60s"],
-            {**device.parameters, **target, **(delay if name == names[0] else {})},
-            {"migration-threshold": "INFINITY", "failure-timeout": "2min"}))
+        _device(patch, name, device.agent,
+                {**device.parameters, **target, **(delay if name == names[0] else {})})
         patch.add("constraints", "rsc_location", f"{name}_not_on_{node}", rsc=name,
                   score="-INFINITY", node=node)
     if len(names) > 1:

@@ -7,6 +7,7 @@ users, renumbering  the standby gets the accounts of the site
 packages            and its software: by apt with its repositories, or by rpm
 corosync            the two machines become a cluster
 fencing             each node switches the other one off once; bmc finds out how
+watchdog, witness   a node gets sbd and tests its watchdog; the pair gets a third vote
 volumes             the mail disk gets its mirror and file system, with disk, blocks and drbd
 growing             the mail disk is enlarged while it is mounted
 data                the directories are copied to the mail disk

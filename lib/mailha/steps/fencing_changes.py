@@ -99,7 +99,7 @@ def _identity(by: SiteNode, device: FencingDevice) -> str:
 def resource_of(node: SiteNode, device: FencingDevice) -> str:
     """Return the resource of a device that is the only one of its node."""
     return next(resource.identifier for resource in every(model.configuration(node))
-                if resource.standard == "stonith"
+                if resource.agent == f"stonith:{device.agent}"
                 and model.fence_target(resource).partition(":")[0] == device.node)
 
 

@@ -1,0 +1,485 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A node gets sbd, proves that its watchdog resets it, and gives sbd up again.
+
+No step stops anything on a node with the mail. What stops Pacemaker runs as a unit of its own,
+which also starts it again, so the end of a task never leaves a node without its cluster.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shlex
+from typing import Callable, Sequence
+
+from mailha import errors
+from mailha.cluster import devices, mirrors, watchdog
+from mailha.cluster.cib import Cib
+from mailha.cluster.watchdog import SbdSettings
+from mailha.services.contents import Contents
+from mailha.site import model, render
+from mailha.site.model import Site
+from mailha.site.node import BEFORE, SiteNode, Unreachable, in_time
+from mailha.steps import cluster, corosync, disk, drbd, fencing, packages, units, witness
+from mailha.steps.step import Step
+
+DEVICE = SbdSettings().device
+
+OURS = "# Made by 'mailha setup'"
+
+PRESET = "/etc/systemd/system-preset/00-mailha-sbd.preset"
+MODULES = "/etc/modules-load.d/mailha-softdog.conf"
+
+TRIAL = "/var/lib/mailha/watchdog-test"
+"""The uptime, some times a second from the start of the test until the reset."""
+
+ARMED = "/run/mailha-watchdog-test"
+"""The script of the test. It is gone after a boot."""
+
+TRIAL_UNIT, RESTART_UNIT = "mailha-watchdog-test", "mailha-restart-pacemaker"
+
+EARLIEST, LATEST = watchdog.TIMEOUT / 2, watchdog.TIMEOUT + 2
+"""Promise: a watchdog counts if it has reset its node between these seconds after the last feed."""
+
+READY = 900.0
+"""Seconds for a node that has joined until it can take over."""
+
+ENABLE = "SYSTEMCTL_SKIP_SYSV=1 systemctl enable --quiet sbd; sync"
+DISABLE = "SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet sbd 2>/dev/null || :; sync"
+
+# The node records its own last moment, so the result does not depend on who watches.
+_TRIAL = f"""\
+survive() {{
+    [ ! -e {DEVICE} ] || printf V >{DEVICE}
+    echo survived >>{TRIAL}; sync {TRIAL}
+    systemctl start --no-block corosync pacemaker
+    exit
+}}
+trap survive TERM
+systemctl stop pacemaker corosync || survive
+sync
+cut -d ' ' -f 1 /proc/uptime >>{TRIAL}
+sbd -w {DEVICE} -1 {watchdog.TIMEOUT} test-watchdog &
+while kill -0 $! 2>/dev/null; do
+    read -r now rest </proc/uptime; echo $now >>{TRIAL}; sync {TRIAL}; sleep 0.2
+done
+survive
+"""
+
+_START = f"""systemctl stop pacemaker; {ENABLE}
+systemctl start pacemaker && exit
+{DISABLE}; systemctl start pacemaker; exit 1"""
+
+# systemd stops sbd only together with Corosync, whose vote the other node may need. On SIGTERM, sbd
+# disarms the watchdog.
+_STOP = f"""systemctl stop pacemaker || exit; {DISABLE}
+systemctl kill --kill-who=main --signal=TERM sbd
+for second in $(seq 60); do systemctl is-active --quiet sbd || break; sleep 1; done
+systemctl start pacemaker"""
+
+Guard = Callable[[SiteNode], None]
+"""Raises errors.Failed unless Pacemaker may be stopped on a node now."""
+
+
+def file_of(node: SiteNode) -> str:
+    """Return the file with the settings of sbd."""
+    debian, others = watchdog.FILES
+    return others if node.exists(others) or not node.exists("/etc/debian_version") else debian
+
+
+def settings(node: SiteNode) -> SbdSettings | None:
+    """Return the settings of sbd if setup has written them."""
+    text = node.ask(f"cat {shlex.join(watchdog.FILES)} 2>/dev/null || :")
+    return watchdog.parse(text) if OURS in text else None
+
+
+def is_running(node: SiteNode) -> bool:
+    """Return whether sbd runs on a node."""
+    return node.test("systemctl is-active --quiet sbd")
+
+
+def holders(node: SiteNode) -> list[str]:
+    """Return the names of the programs that have a watchdog open."""
+    return sorted(set(node.ask(
+        f"for link in $(find /proc/[0-9]*/fd -lname '{DEVICE}*' 2>/dev/null); do "
+        "cat ${link%/fd/*}/comm; done").splitlines()))
+
+
+def needs_softdog(node: SiteNode) -> bool:
+    """Return whether a node has no watchdog but the timer of its own kernel. It opens no device."""
+    first = "/sys/class/watchdog/watchdog0"
+    return node.test(f"[ ! -e {DEVICE} ] || grep -qsx 'Software Watchdog' {first}/identity || "
+                     f"{{ [ -d /sys/module/softdog ] && [ ! -e {first}/device ]; }}")
+
+
+def require_usable(node: SiteNode) -> None:
+    """Raise errors.Failed if another program feeds the watchdog, or if sbd cannot disarm it."""
+    if node.ask("cat /sys/class/watchdog/watchdog0/nowayout") == "1":
+        raise errors.Failed(f"the watchdog of {node.name} cannot be disarmed, so each stop of the "
+                            "cluster would reset the node",
+                            remedy="load its driver with the option nowayout=0")
+    if others := [name for name in holders(node) if name != "sbd" or not settings(node)]:
+        raise errors.Failed(
+            f"{errors.listed(others)} holds the watchdog of {node.name}, and would keep feeding it",
+            remedy="disable that program; for systemd set RuntimeWatchdogSec=0 in "
+                   "/etc/systemd/system.conf, and call 'systemctl daemon-reexec'")
+
+
+def trial_trouble(record: str) -> str:
+    """Return why the record of a test that has ended does not prove a watchdog; "" if it does."""
+    # A reset can leave zero bytes at the end of a file, or half a line.
+    lines = record.replace("\0", "").splitlines()
+    times = [float(line) for line in lines if line.replace(".", "", 1).isdecimal()]
+    if "survived" in lines or not times:
+        return "has not reset it"
+    silence = max(times) - times[0]
+    return "" if EARLIEST <= silence <= LATEST else \
+        f"has reset it after {silence:.0f} s instead of {watchdog.TIMEOUT} s"
+
+
+class InstallSbd(Step):
+    """Install the packages, and leave sbd disabled.
+
+    Debian's package would enable it. In a pair without a witness it would then reset the survivor
+    of a failover.
+    """
+
+    def __init__(self, node: SiteNode, names: Sequence[str]) -> None:
+        super().__init__(node)
+        self.title = f"install {' and '.join(names)}, and leave sbd disabled"
+        self._names = list(names)
+
+    def _is_installed(self) -> bool:
+        return self.node.test("\n".join(f"command -v {name}" for name in self._names))
+
+    def done(self) -> bool:
+        """Return whether they are installed, and only setup has enabled sbd."""
+        return self._is_installed() and not self.node.exists(PRESET) and (
+            settings(self.node) is not None or not self.node.exists(watchdog.LINK))
+
+    def apply(self) -> None:
+        """Install them. The preset also holds if this is interrupted."""
+        if not self._is_installed() or self.node.exists(PRESET):
+            self.node.write(PRESET, "disable sbd.service\ndisable sbd_remote.service\n")
+            self.node.call(packages.install_named, names=self._names, timeout=packages.TIMEOUT)
+        if not is_running(self.node):
+            self.node.run(DISABLE)
+        self.node.run(f"rm -f {PRESET}")
+
+
+class LoadSoftdog(Step):
+    """Load the kernel's software watchdog, now and at each boot."""
+
+    title = "load softdog, now and at each boot"
+
+    def done(self) -> bool:
+        """Return whether it is listed, and there is a watchdog."""
+        return self.node.exists(MODULES) and self.node.exists(DEVICE)
+
+    def apply(self) -> None:
+        """Load it as a boot does, which obeys a blacklist. Raises errors.Failed."""
+        self.node.write(MODULES, f"{OURS}.\nsoftdog\n")
+        self.node.ask("systemctl restart systemd-modules-load")
+        if not in_time(10, self.done):
+            raise errors.Failed(f"{self.node.name} does not load softdog", remedy="see 'journalctl "
+                                "-u systemd-modules-load'; Ubuntu has the module on a blacklist in "
+                                "/lib/modprobe.d")
+
+
+class CreateDisk(Step):
+    """Erase the disk for sbd, and write its header."""
+
+    def __init__(self, nodes: Sequence[SiteNode], device: str) -> None:
+        super().__init__(nodes[0])
+        self.title = f"erase {device}, and write the header of sbd"
+        self._nodes = nodes
+        self._device = device
+
+    def done(self) -> bool:
+        """Return whether a node has the disk in its settings, which come next."""
+        return any((known := settings(node)) and known.disks == (self._device,)
+                   for node in self._nodes)
+
+    def apply(self) -> None:
+        """Create it. Raises errors.Failed unless both nodes see the same disk."""
+        disk.require_free(self._nodes, self._device)
+        disk.erase(self.node, self._device)
+        if not disk.is_one(self._nodes, [self._device] * 2):
+            raise errors.Failed(f"{self._device} is not the same disk on both nodes",
+                                remedy="name one that both see, as in /dev/disk/by-id")
+        self.node.run(f"sbd -d {shlex.quote(self._device)} -1 {watchdog.TIMEOUT} "
+                      f"-4 {watchdog.MESSAGE_WAIT} create >&2")
+
+
+class WriteSettings(Step):
+    """Write the settings of sbd. name: of the node in the cluster. device: the disk, or ""."""
+
+    title = "write the settings of sbd"
+
+    def __init__(self, node: SiteNode, name: str, device: str) -> None:
+        super().__init__(node)
+        self._name = name
+        self._wanted = SbdSettings(timeout=watchdog.TIMEOUT, disks=(device,) if device else ())
+
+    def done(self) -> bool:
+        """Return whether the node has them."""
+        return settings(self.node) == self._wanted
+
+    def apply(self) -> None:
+        """Write them. With its host name, sbd might never find its node in the cluster."""
+        path = file_of(self.node)
+        if settings(self.node) is None:
+            self.node.keep(path)
+        self.node.write(path, f'{self._wanted.to_text()}SBD_OPTS="-n {self._name}"\n')
+
+
+class TryWatchdog(Step):
+    """Let the watchdog reset its node. listed: the site if it runs there without the cluster."""
+
+    title = "stop the cluster here, and let the watchdog reset this node as a test"
+
+    def __init__(self, node: SiteNode, guard: Guard, listed: Contents | None = None) -> None:
+        super().__init__(node)
+        self._guard = guard
+        self._listed = listed
+
+    def _record(self) -> str:
+        """Return the record of a test that a boot has ended."""
+        return self.node.ask(f"[ ! -e {ARMED} ] || exit; cat {TRIAL}")
+
+    def done(self) -> bool:
+        """Return whether the node has booted after a reset at the right time."""
+        return not trial_trouble(self._record())
+
+    def _has_ended(self) -> bool:
+        with contextlib.suppress(Unreachable):
+            return self.node.test(f"[ ! -e {ARMED} ] || ! systemctl is-active --quiet {TRIAL_UNIT}",
+                                  timeout=15)
+        return False
+
+    def apply(self) -> str:
+        """Begin the test unless one has begun, and judge it. Raises errors.Failed."""
+        node = self.node
+        with contextlib.ExitStack() as stack:
+            if not node.exists(TRIAL):
+                require_usable(node)
+                self._guard(node)
+                if self._listed is not None:
+                    stack.enter_context(units.paused(node, self._listed))
+                node.write(ARMED, _TRIAL, 0o600)
+                node.run(f"mkdir -p {os.path.dirname(TRIAL)}; touch {TRIAL}\n"
+                         f"systemd-run --quiet --collect --unit={TRIAL_UNIT} sh {ARMED}")
+            if not in_time(corosync.STOP + fencing.RESTART, self._has_ended):
+                raise errors.Failed(f"{node.name} is not back after the test of its watchdog",
+                                    remedy="look at its console, and call 'mailha setup' again")
+        record = self._record()
+        if trouble := trial_trouble(record):
+            node.run(f"rm -f {TRIAL} {ARMED}")
+            raise errors.Failed(
+                f"the watchdog of {node.name} {trouble}, so it does not count",
+                remedy=f"see 'journalctl -u {TRIAL_UNIT}' there and the firmware's settings, and "
+                       "call this command again; 'watchdog: none' takes back what is done")
+        # In some clusters the administrator starts it after each boot.
+        node.ask("systemctl start --no-block corosync pacemaker")
+        return f"The watchdog has reset {node.name} in time."
+
+
+class _RestartPacemaker(Step):
+    """Restart Pacemaker on a node without the mail. Corosync keeps its vote meanwhile."""
+
+    script = ""
+
+    def __init__(self, node: SiteNode, guard: Guard) -> None:
+        super().__init__(node)
+        self._guard = guard
+
+    def apply(self) -> None:
+        """Run the script, after that of an earlier call has ended. Raises errors.Failed."""
+        node = self.node
+        in_time(2 * corosync.STOP,
+                lambda: not node.test(f"systemctl is-active --quiet {RESTART_UNIT}"))
+        if self.done():
+            return
+        self._guard(node)
+        node.write(f"/run/{RESTART_UNIT}", f"{self.script}\n", 0o600)
+        node.ask(f"systemd-run --quiet --collect --wait --unit={RESTART_UNIT} sh "
+                 f"/run/{RESTART_UNIT}", timeout=2 * corosync.STOP)
+        if not self.done():
+            raise errors.Failed(f"{node.name} cannot {self.title}", remedy="see 'journalctl -u sbd "
+                                f"-u pacemaker -u {RESTART_UNIT}' there")
+
+
+def is_armed(node: SiteNode) -> bool:
+    """Return whether sbd holds the watchdog, and will after a boot."""
+    return node.exists(watchdog.LINK) and is_running(node) and holders(node) == ["sbd"]
+
+
+class StartSbd(_RestartPacemaker):
+    """Let sbd feed the watchdog. Pacemaker does not rely on that yet."""
+
+    title = "restart Pacemaker with sbd"
+    script = _START
+
+    def done(self) -> bool:
+        """Return whether sbd holds the watchdog."""
+        return is_armed(self.node)
+
+
+class StopSbd(_RestartPacemaker):
+    """End sbd. Only a restart also makes Pacemaker forget no-quorum-policy=suicide."""
+
+    title = "restart Pacemaker without sbd"
+    script = _STOP
+
+    def done(self) -> bool:
+        """Return whether sbd neither runs nor is enabled."""
+        return not self.node.exists(watchdog.LINK) and not is_running(self.node)
+
+
+class EnableSbd(Step):
+    """Let sbd start with the cluster on a machine that has not joined yet."""
+
+    title = "enable sbd"
+
+    def done(self) -> bool:
+        """Return whether it is enabled."""
+        return self.node.exists(watchdog.LINK)
+
+    def apply(self) -> None:
+        """Enable it."""
+        self.node.run(ENABLE)
+
+
+class WaitForBoth(Step):
+    """Wait until both nodes are in the cluster. mirror: the DRBD resource, or ""."""
+
+    def __init__(self, nodes: Sequence[SiteNode], mirror: str = "") -> None:
+        super().__init__(nodes[0])
+        self.title = "wait until both nodes are online" + ", and have the same data" * bool(mirror)
+        self._nodes = nodes
+        self._mirror = mirror
+
+    def done(self) -> bool:
+        """Return False: Pacemaker may still be at work."""
+        return False
+
+    def _has_copy(self) -> bool:
+        return not any(map(drbd.behind, self._nodes)) and not cluster.has(
+            self.node, mirrors.constraint(self._mirror))
+
+    def apply(self) -> None:
+        """Wait. Raises errors.Failed."""
+        in_time(READY, lambda: corosync.has_both(self._nodes))
+        corosync.require_both(self._nodes)
+        cluster.settle(self.node)
+        if self._mirror and not in_time(READY, self._has_copy):
+            raise errors.Failed("the mirrored disk is not up to date",
+                                remedy="call 'mailha setup' again when 'mailha status' says it is")
+
+
+def require_armed(nodes: Sequence[SiteNode], *, with_witness: bool) -> None:
+    """Raise errors.Failed unless Pacemaker may rely on the watchdog of each node."""
+    for node in nodes:
+        if not is_armed(node) or with_witness and not in_time(
+                witness.VOTE, lambda: witness.has_vote(node)):
+            raise errors.Failed(f"{node.name} has lost sbd or the vote of the witness, so its "
+                                "watchdog cannot count", remedy="call 'mailha setup' again")
+
+
+class RelyOnWatchdog(Step):
+    """Let Pacemaker count a lost node as off when its time has run out. site: as it is to be."""
+
+    title = "let Pacemaker fence by the watchdog when nothing else can"
+
+    def __init__(self, nodes: Sequence[SiteNode], site: Site) -> None:
+        super().__init__(nodes[0])
+        self._nodes = nodes
+        self._site = site
+
+    def done(self) -> bool:
+        """Return whether the cluster has it."""
+        return model.watchdog_of(model.configuration(self.node))[0] == self._site.watchdog
+
+    def simulate(self) -> render.Patch:
+        """Return the patch. Raises errors.Failed if it would touch more than fencing devices."""
+        running = model.configuration(self.node)
+        patch = render.with_watchdog(self._site, running, old=cluster.is_old(self.node))
+        cluster.require_harmless(self.node, patch, devices.devices(running))
+        return patch
+
+    def apply(self) -> None:
+        """Apply the patch in one transaction."""
+        require_armed(self._nodes, with_witness=self._site.watchdog == model.WITNESS)
+        self.node.run(cluster.MODIFY, stdin=str(self.simulate()), timeout=cluster.SIMULATION)
+        cluster.settle(self.node)
+
+
+class ForgetWatchdog(Step):
+    """Let Pacemaker no longer rely on the watchdog. This comes before any sbd ends."""
+
+    title = "let Pacemaker fence only by the fencing devices"
+
+    def done(self) -> bool:
+        """Return whether the cluster has no watchdog."""
+        return not model.watchdog_of(model.configuration(self.node))[0]
+
+    def apply(self) -> None:
+        """Delete in one transaction what RelyOnWatchdog has added."""
+        self.node.run(removal(model.configuration(self.node)), timeout=cluster.SIMULATION)
+        cluster.settle(self.node)
+
+
+def removal(running: Cib) -> str:
+    """Return the command that deletes from the cluster all that belongs to the watchdog."""
+    first = [level.get("devices", "") for level in running.section("fencing-topology")
+             if level.get("id", "").startswith(render.FIRST_LEVEL)]
+    paths = [*(f"//crm_config//nvpair[@name='{name}']" for name in watchdog.PROPERTIES),
+             f"//fencing-level[@index='{render.LAST_RESORT}']",
+             f"//fencing-level[starts-with(@id, '{render.FIRST_LEVEL}')]",
+             f"//configuration//primitive[@type='{model.SBD}']",
+             *(f"//primitive[@id='{name}']//nvpair[@name='{render.RETRIES}']" for name in first)]
+    return f"cibadmin --delete-all --force --xpath {shlex.quote(' | '.join(paths))}"
+
+
+class RemoveSettings(Step):
+    """Remove the files of setup. The packages stay, and sbd is disabled."""
+
+    title = "remove the settings of sbd, and the result of the test"
+
+    def done(self) -> bool:
+        """Return whether they are gone."""
+        return settings(self.node) is None and not self.node.test(
+            f"[ -e {MODULES} ] || [ -e {TRIAL} ] || [ -e {witness.SIGNED_BY} ]")
+
+    def apply(self) -> None:
+        """Remove them."""
+        path = file_of(self.node)
+        self.node.run(f"""[ ! -e {witness.SIGNED_BY} ] || rm -rf {witness.DATABASE}
+rm -f {MODULES} {TRIAL} {ARMED} {witness.SIGNED_BY}
+if grep -qsF "{OURS}" {path}; then
+    if [ -e {path}{BEFORE} ]; then mv {path}{BEFORE} {path}; else rm {path}; fi
+fi; sync""")
+
+
+def remove(node: SiteNode) -> None:
+    """Stop the cluster on a node that has our sbd, and remove that. No resource may run there."""
+    if settings(node):
+        node.run(f"systemctl stop pacemaker corosync\n{DISABLE}\n{witness.DISABLE}",
+                 timeout=corosync.STOP)
+        RemoveSettings(node).apply()
+
+
+class StopPacemaker(Step):
+    """Stop Pacemaker on the standby for good. Its Corosync keeps the quorum of the active node."""
+
+    title = "stop and disable Pacemaker and sbd; Corosync still votes"
+
+    def done(self) -> bool:
+        """Return whether Pacemaker is off, and stays so."""
+        return not self.node.exists(watchdog.LINK) and not self.node.test(
+            "systemctl is-active --quiet pacemaker")
+
+    def apply(self) -> None:
+        """Stop it."""
+        self.node.run("SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet pacemaker\n"
+                      f"systemctl stop pacemaker; {DISABLE}", timeout=corosync.STOP)

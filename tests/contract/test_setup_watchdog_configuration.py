@@ -1,0 +1,45 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What `mailha setup` adds for a watchdog and removes again, with the real cibadmin."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from xml.etree import ElementTree
+
+import pytest
+
+import clusterplan
+import sample_sites
+from mailha.cluster import cib
+from mailha.site import render
+from mailha.steps import watchdog
+from test_examples import OF_OLD
+from test_setup_configuration import loaded, machine, on_file, patched  # noqa: F401 (a fixture)
+
+# flake8: noqa: F811 (the fixture is a parameter)
+
+pytestmark = pytest.mark.matrix
+
+
+def configuration(text):
+    return cib.parse(ElementTree.tostring(ElementTree.fromstring(text).find("configuration")))
+
+
+def elements(text):
+    return {element.get("id"): element.attrib for element in ElementTree.fromstring(text).iter()
+            if element.get("id")}
+
+
+@pytest.mark.parametrize("mirror, kind, disk", [("mail", "witness", ""),
+                                                ("", "disk", "/dev/mapper/sbd")])
+def test_a_running_pair_gets_what_a_new_pair_has_and_loses_it_again(machine, mirror, kind, disk):
+    site = replace(sample_sites.site("dovecot", mirror), watchdog=kind, sbd_disk=disk)
+    new = patched(machine, clusterplan.empty_cib(machine), render.new_pair(site, old=OF_OLD))
+    before = loaded(machine, "dovecot", mirror)
+    switched = patched(machine, before, render.with_watchdog(site, configuration(before),
+                                                             old=OF_OLD))
+    guards = {name: {**element, "timeout": "120s"} for name, element in elements(before).items()
+              if name.endswith("guard-start-0s")}
+    assert guards and elements(switched) == {**elements(new), **guards}
+    on_file(machine, watchdog.removal(configuration(switched)))
+    assert elements(machine.path("/new.xml").read_text()) == {**elements(before), **guards}

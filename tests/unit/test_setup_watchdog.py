@@ -1,0 +1,187 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The watchdog in `mailha setup`: questions, refusals, the order of the steps, the configuration.
+"""
+
+from __future__ import annotations
+
+import io
+import sys
+from dataclasses import replace
+
+import pytest
+from fake_machine import FakeMachine
+from scripted_node import ScriptedNode
+from test_setup_changes import configuration
+
+import sample_sites
+from mailha import errors
+from mailha.cli import questions, setup_watchdog
+from mailha.cli.setup_fencing import FencingQuestions
+from mailha.cli.terminal import Terminal
+from mailha.cluster import devices, quorum
+from mailha.cluster.cib import property_values
+from mailha.cluster.watchdog import LINK, SbdSettings, quorum_section
+from mailha.operations import change, roles, watchdog
+from mailha.operations.watchdog import Watchdog
+from mailha.services.contents import Contents
+from mailha.site import model, render
+from mailha.site.model import Pair
+from mailha.steps import corosync, witness
+from mailha.steps.step import Step
+from mailha.steps.watchdog import MODULES, TRIAL, trial_trouble
+
+NO = errors.Failed("no")
+CONF = f"totem {{\n    cluster_name: mail\n}}\n{corosync.TWO_NODES}logging {{\n}}\n"
+VOTING = witness.with_quorum(CONF, quorum_section("192.0.2.13", "/srv"))
+WITH_WITNESS = "watchdog: witness\nwitness: 192.0.2.13\n"
+PASSED = "100.00\n109.90\n"
+
+
+def node(name, **says):
+    """Return a machine with a hardware watchdog, and without sbd."""
+    return ScriptedNode(name, {
+        **says, "Software Watchdog": says.get("Software Watchdog", NO), "is-active": NO, LINK: NO,
+        MODULES: NO, "getent ahosts": "192.0.2.13", "ip -json": "[]", **says})
+
+
+def asked(text, site=None, agreed=(), **says):
+    machine = FakeMachine()
+    machine.files.directories.add("/var/lib/mailha")
+    given = questions.Questions(machine, text and questions.parse(text), agreed)
+    return setup_watchdog.WatchdogQuestions(
+        machine, Terminal(sys.stdout, sys.stderr), given,
+        [node("alice", **says), node("bob", **says)], site or sample_sites.site(), is_new=True)
+
+
+def test_the_price_is_said(capsys):
+    assert asked(WITH_WITNESS).choose() == Watchdog("witness", "192.0.2.13")
+    assert "resets itself, also with healthy mail" in " ".join(capsys.readouterr().out.split())
+
+
+@pytest.mark.parametrize("typed, given", [
+    ("watchdog\n", None), ("", {"fencing": "none", "watchdog": "witness"})])
+def test_machines_without_a_device_can_ask_for_the_watchdog(monkeypatch, typed, given):
+    monkeypatch.setattr("sys.stdin", io.StringIO(typed))
+    machine = FakeMachine()
+    machine.files.directories.add("/var/lib/mailha")
+    fencing = FencingQuestions(machine, Terminal(None, None), questions.Questions(machine, given),
+                               [node("alice"), node("bob")])
+    assert fencing.choose() == {} and fencing.wants_watchdog
+
+
+def test_softdog_needs_its_own_yes(monkeypatch):
+    soft = {"Software Watchdog": ""}
+    assert asked(f"{WITH_WITNESS}softdog: yes", **soft).choose().softdog == ["alice", "bob"]
+    monkeypatch.setattr("sys.stdin", io.StringIO("witness\nn\n"))
+    for conversation in asked(WITH_WITNESS, **soft), asked(None, agreed=["load"], **soft):
+        with pytest.raises(errors.Failed, match="no hardware watchdog on alice and bob"):
+            conversation.choose()
+
+
+def test_virtual_machines_on_a_shared_disk_never_get_the_watchdog_alone(capsys):
+    virtual = {"detect-virt": "kvm"}
+    with pytest.raises(errors.Failed, match="alice is a virtual machine on a shared disk"):
+        asked(WITH_WITNESS, sample_sites.site(fencing={}), **virtual).choose()
+    asked(WITH_WITNESS, sample_sites.site(fencing={}, mirror="mail"), **virtual).choose()
+    asked(WITH_WITNESS, **virtual).choose()
+    assert "destroys mail when it resumes" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("answers, says, refusal", [
+    (WITH_WITNESS, {"-lname": "systemd"}, "systemd holds the watchdog of alice"),
+    (WITH_WITNESS, {"nowayout": "1"}, "cannot be disarmed"),
+    (WITH_WITNESS, {"is-active": ""}, "runs an sbd that setup has not configured"),
+    (WITH_WITNESS, {"getent ahosts": "203.0.113.100"}, "must be a third machine"),
+    ("watchdog: disk\nsbd-disk: /dev/mapper/b", {"/etc/corosync": VOTING}, "switch that off first"),
+    ("watchdog: disk", {}, "sbd-disk: there is no answer"),
+    ("watchdog: disk\nsbd-disk: /dev/sdb", {}, "can change at a boot"),
+    ("watchdog: disk\nsbd-disk: /dev/mapper/b", {"MAJ:MIN": "8:16"}, "the disk of the mail"),
+    ("watchdog: disk\nsbd-disk: /dev/mapper/b", {"blkid -p -o": "xfs"}, "/dev/mapper/b holds xfs")])
+def test_refusals(answers, says, refusal):
+    with pytest.raises(errors.Failed, match=refusal):
+        asked(answers, **says).choose()
+
+
+def test_a_file_without_these_answers_asks_no_node():
+    alice = node("alice")
+    assert not setup_watchdog.differs({"address": "192.0.2.1"}, sample_sites.site(), alice)
+    assert not alice.ran
+    assert not setup_watchdog.differs({"watchdog": "none"}, sample_sites.site(), alice)
+
+
+@pytest.mark.parametrize("record, trouble", [
+    (PASSED, ""), (f"{PASSED}11\0\0\0", ""), ("", "has not reset it"),
+    (f"{PASSED}survived\n", "has not reset it"), ("100.0\n101.2\n", "after 1 s"),
+    ("100.0\n115.0\n", "after 15 s")])
+def test_only_a_reset_at_the_right_time_counts(record, trouble):
+    assert trouble in trial_trouble(record) and bool(trouble) == bool(trial_trouble(record))
+
+
+def test_only_the_quorum_of_corosync_changes():
+    assert quorum.parse(VOTING).device_votes and not quorum.parse(VOTING).two_node
+    assert witness.with_quorum(VOTING, corosync.TWO_NODES) == CONF
+
+
+class Switchover(Step):
+    pass
+
+
+ARMED = {f"cat {TRIAL}": PASSED, LINK: "", "is-active": "", "-lname": "sbd",
+         "/etc/default/sbd": SbdSettings(timeout=10).to_text()}
+
+
+def order(monkeypatch, planned, active={}, standby={}):
+    """Return the steps that matter for safety. The mail, and setup, run on bob."""
+    pair = Pair(sample_sites.site(), node("bob", **active), node("alice", **standby))
+    pair.standby.address = "alice"
+    monkeypatch.setattr(roles, "look", lambda machine: None)
+    monkeypatch.setattr(roles, "switchover", lambda *_: [Switchover(pair.standby)])
+    return [f"{type(step).__name__} {step.node.name}"
+            for step in change.steps(None, pair, change.Change(watchdog=planned))
+            if not type(step).__name__.startswith(("Wait", "Install", "Write", "Delay", "Get"))]
+
+
+def test_pacemaker_relies_on_the_watchdogs_last_and_sbd_follows_the_witness(monkeypatch):
+    assert order(monkeypatch, Watchdog("witness", "carol")) == [
+        "TryWatchdog alice", "AddVote alice", "StartSbd alice", "Switchover alice", "HandOver bob",
+        "TryWatchdog bob", "StartSbd bob", "RelyOnWatchdog bob"]
+
+
+def test_switching_off_has_the_opposite_order(monkeypatch):
+    assert order(monkeypatch, Watchdog(), ARMED, ARMED)[:5] == [
+        "ForgetWatchdog bob", "StopSbd alice", "Switchover alice", "StopSbd bob",
+        "RemoveVote alice"]
+
+
+def test_a_resumed_switch_does_not_move_the_mail_again(monkeypatch):
+    assert "Switchover alice" not in order(monkeypatch, Watchdog("witness", "carol"), ARMED)
+    assert "Switchover alice" not in order(monkeypatch, Watchdog(), standby=ARMED)
+
+
+@pytest.mark.parametrize("kind, disk, last", [("witness", "", "watchdog"),
+                                              ("disk", "/dev/mapper/sbd", "sbd_{}")])
+def test_the_watchdog_is_the_last_level_behind_the_devices(kind, disk, last):
+    site = sample_sites.site(watchdog=kind, sbd_disk=disk)
+    running = configuration(site)
+    alice, bob = running.members()
+    assert devices.levels(running, bob) == [["fence_bob"], [last.format("bob")]]
+    assert devices.levels(running, alice) == [["fence_alice", "fence_alice_2"],
+                                              [last.format("alice")]]
+    assert property_values(running, "fence-reaction") == {"panic"}
+    read = model.of_configuration(running, Contents())
+    assert (read.watchdog, read.sbd_disk, read.fencing) == (kind, disk, site.fencing)
+
+    # A running pair gets the same.
+    before = configuration(replace(site, watchdog="", sbd_disk=""))
+    patch = render.with_watchdog(site, before, old=False)
+    assert all(running.by_id(element.get("id")) is not None
+               for element in patch.root.iter() if element.get("id"))
+    assert {operation.get("timeout") for operation in patch.root.iter("op")
+            if "guard" in operation.get("id")} == {"120s"}
+
+
+def test_the_watchdog_alone_needs_no_level():
+    running = configuration(watchdog.with_watchdog(sample_sites.site(fencing={}),
+                                                   Watchdog("witness", "carol")))
+    assert devices.uses_watchdog(running) and not running.section("fencing-topology")
+    assert not devices.devices(running)
