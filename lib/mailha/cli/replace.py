@@ -100,6 +100,7 @@ def _converse(machine: Machine, terminal: Terminal, options: argparse.Namespace,
     changes = setup_running.standby_changes(pair, new_pair.inventory, planned.conflicts)
     planned.bmc, planned.plug = options.bmc or planned.bmc, options.plug or planned.plug
     planned.fencing = replace.choose_fencing(pair, planned.bmc, planned.plug, confirm)
+    planned.softdog = replace.choose_softdog(pair, confirm)
     if site.mirror:
         planned.disks = replace.choose_disks(pair, options.disk or planned.disks, confirm)
     else:
@@ -119,6 +120,9 @@ def _converse(machine: Machine, terminal: Terminal, options: argparse.Namespace,
     task.launch(machine, terminal, ["replace", node])
     terminal.say(f"Test the new {node} at a quiet hour: mailha switchover. The old disk has the "
                  "passwords of the fencing devices, the alerts and the site: erase it.")
+    if site.watchdog == model.WITNESS:
+        terminal.warn(f"never boot the old {node} again: the witness cannot revoke its "
+                      "certificate, and could give it the vote")
 
 
 def _begin(machine: Machine, view: View, node: str) -> tuple[Replacement, bool]:
@@ -138,7 +142,8 @@ def _begin(machine: Machine, view: View, node: str) -> tuple[Replacement, bool]:
 def _introduction(new_pair: replace.NewPair, planned: Replacement) -> str:
     text = f"The machine at {planned.address}, with the host key " \
         f"{peers.fingerprint(planned.host_keys[0])}, becomes {planned.node}. It is restarted " \
-        f"once. The mail keeps running on {new_pair.pair.active.name}."
+        f"{'for each test of its fencing' if new_pair.pair.site.watchdog else 'once'}. " \
+        f"The mail keeps running on {new_pair.pair.active.name}."
     return text if new_pair.is_whole else f"{text} In this pair only what has a resource moves " \
         f"with the mail: {planned.node} gets no cron jobs, and runs the other services with its " \
         "own empty data. 'mailha setup' converts the pair."

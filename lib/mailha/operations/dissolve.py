@@ -25,7 +25,7 @@ from mailha.services import contents, guards, records
 from mailha.site import disks, model
 from mailha.site.model import ADDRESS, PING, Pair
 from mailha.site.node import DIRECTORY, SiteNode, leave, remote
-from mailha.steps import addresses, cluster, single, units
+from mailha.steps import addresses, cluster, single, units, watchdog
 from mailha.steps.single import SingleMachine
 from mailha.steps.step import Step
 
@@ -48,9 +48,6 @@ def record(nodes: Sequence[SiteNode], planned: SingleMachine) -> None:
 def require_possible(running: Cib) -> None:
     """Raise errors.Failed for a cluster with anything that the single machine would lack."""
     model.of_configuration(running, contents.Contents())
-    if is_on(running, "have-watchdog"):
-        raise errors.Failed("this cluster has a watchdog (SBD), which --undo does not switch off; "
-                            "nothing was changed", remedy=BY_HAND)
     for resource in every(running):
         if not (resource.standard in ("stonith", "systemd") or resource.provider == "mailha"
                 or resource.agent in (ADDRESS, PING, mirrors.AGENT)
@@ -88,7 +85,8 @@ def plan(pair: Pair) -> SingleMachine:
         sorted(name for name in {*started, *(path.rpartition(".d/")[0] for path in guarded)}
                if name.endswith(".service")),
         [volume.place for volume in site.volumes],
-        sorted(single.listening(active).intersection(addresses.MAIL_PORTS)), resources)
+        sorted(single.listening(active).intersection(addresses.MAIL_PORTS)), resources,
+        has_watchdog=is_on(running, "have-watchdog") or any(map(watchdog.settings, pair.nodes)))
 
 
 def _backing(pair: Pair, used: Sequence[Resource], resources: Sequence[str]) -> dict[str, str]:
@@ -183,9 +181,12 @@ def guard_steps(pair: Pair) -> list[Step]:
 def steps(nodes: Sequence[SiteNode], planned: SingleMachine) -> list[Step]:
     """Return the steps. nodes: this machine first."""
     active, standby = sorted(nodes, key=lambda node: node.name != planned.node)
+    leaving: list[Step] = [single.LeaveCluster(node, planned) for node in (standby, active)]
+    if planned.has_watchdog:
+        # Without the standby's vote, a witness that is away would reset the active node.
+        leaving = [watchdog.StopPacemaker(standby), *reversed(leaving)]
     return [*([single.VerifyCopy(active, standby, planned)] if planned.mirrors else []),
-            single.StopTimer(standby), single.StopTimer(active),
-            single.LeaveCluster(standby, planned), single.LeaveCluster(active, planned),
+            single.StopTimer(standby), single.StopTimer(active), *leaving,
             *(single.RemoveMirror(node, name) for node in (active, standby)
               for name in planned.mirrors),
             single.KeepSite(active, planned), single.StartSite(active, planned), Forget(nodes)]

@@ -18,7 +18,7 @@ from mailha.cluster import pacemaker, quorum
 from mailha.cluster.cib import every
 from mailha.node import documents
 from mailha.node.machine import Machine
-from mailha.operations import extend, preflight, setup
+from mailha.operations import extend, preflight, setup, watchdog
 from mailha.products import in_cluster
 from mailha.services import guards
 from mailha.site import model, programs, survey
@@ -32,6 +32,7 @@ from mailha.steps import (cluster, configuration, corosync, disk, drbd, fencing,
 from mailha.steps.roles import QUESTION, SetService
 from mailha.steps.step import Step
 from mailha.steps.updating import WaitForSync
+from mailha.steps.watchdog import MODULES, needs_softdog, require_usable
 
 RECORD = f"{DIRECTORY}/replace.json"
 
@@ -50,7 +51,7 @@ class Replacement:
 
     node: its name in the cluster. address, host_keys: of the new machine's SSH server. secrets:
     see replacement.Revoke. bmc, plug, disks: the options. fencing: the new parameters of the
-    node's device. conflicts: see units.GuardStandby.
+    node's device. conflicts: see units.GuardStandby. softdog: whether it stands in for a watchdog.
     """
 
     node: str
@@ -62,6 +63,7 @@ class Replacement:
     disks: list[str] = field(default_factory=list)
     fencing: dict[str, str] = field(default_factory=dict)
     conflicts: list[str] = field(default_factory=list)
+    softdog: bool = False
 
 
 class NewPair(NamedTuple):
@@ -89,10 +91,14 @@ def require_possible(machine: Machine, view: View, node: str) -> Site:
         raise errors.Failed(f"the mail does not run on {here}", remedy=f"switch the new {node} "
                             "off, and call 'mailha takeover' first; 'mailha status' says more")
     site = model.read(local(machine))
+    own = watchdog.present(local(machine))
     reason = "has no config-sync" if not site.sync else \
-        "has a watchdog" if is_on(situation.cib, "have-watchdog") else \
-        "has a quorum device" if quorum.parse_partial(situation.corosync).device_votes else \
-        f"has no fencing device for {node} alone" if node not in site.fencing else \
+        "has a watchdog that setup has not configured" \
+        if is_on(situation.cib, "have-watchdog") and own.kind == watchdog.NONE else \
+        "has a quorum device that setup has not configured" \
+        if quorum.parse_partial(situation.corosync).device_votes and not own.witness else \
+        f"has no fencing device for {node} alone" \
+        if node not in site.fencing and (site.fencing or not site.watchdog) else \
         f"has another DRBD resource than {drbd.FILE}" \
         if site.mirror and (site.mirror != drbd.NAME or node not in site.backing) else ""
     if reason:
@@ -210,6 +216,11 @@ def choose_fencing(pair: Pair, address: str, plug: str, confirm: Confirm) -> dic
     It only reads the power: the test of a wrong address would switch off the mail.
     """
     site, name = pair.site, pair.site.standby
+    if not site.fencing:
+        if address or plug:
+            raise errors.Failed("only the watchdog fences this pair",
+                                remedy="leave out --bmc and --plug")
+        return {}
     several, others = site.fencing[name], site.fencing.get(site.active, [])
     values = {**({"ip": address} if address else {}),
               **({"pcmk_host_map": f"{name}:{plug}"} if plug else {})}
@@ -235,6 +246,21 @@ def choose_fencing(pair: Pair, address: str, plug: str, confirm: Confirm) -> dic
             confirm(f"{device.place} answers, but nothing shows that it belongs to {name}. The "
                     "test switches off the machine to which it belongs", plug or address)
     return {key: value for key, value in values.items() if value != several[0].parameters.get(key)}
+
+
+def choose_softdog(pair: Pair, confirm: Confirm) -> bool:
+    """Return whether the new machine gets softdog. Raises errors.Failed if sbd cannot run there."""
+    own, new = watchdog.present(pair.active), pair.standby
+    if own.kind == watchdog.NONE:
+        return False
+    watchdog.require_not_paused(pair.site, [new])
+    require_usable(new)
+    if own.disk:
+        watchdog.require_same_disk(pair, own.disk)
+    if needs_softdog(new) and not new.exists(MODULES):
+        confirm(f"{new.name} has no hardware watchdog. softdog is a timer of the kernel, and does "
+                "not reset a machine whose kernel hangs", "softdog")
+    return needs_softdog(new)
 
 
 def _with(several: Sequence[FencingDevice], values: dict[str, str]) -> list[FencingDevice]:
@@ -263,12 +289,15 @@ def steps(machine: Machine, new_pair: NewPair, planned: Replacement) -> list[Ste
         result.append(cluster.ChangeResources(
             here, f"change the fencing device of {name}",
             {fencing_changes.resource_of(here, site.fencing[name][0]): planned.fencing}))
-    result += [fencing.TryFencing(machine, new, {node.name: node for node in pair.nodes},
-                                  _with(site.fencing[name], planned.fencing)),
-               fencing_changes.RetryDevices(here)]
+    if site.fencing:
+        result += [fencing.TryFencing(machine, new, {node.name: node for node in pair.nodes},
+                                      _with(site.fencing[name], planned.fencing)),
+                   fencing_changes.RetryDevices(here)]
+    testing, enabling = watchdog.replacement_steps(pair, planned.softdog)
+    result += testing
     if site.mirror:
         result.append(replacement.CreateEmptyCopy(pair, planned.disks))
-    result += [replacement.JoinCorosync(pair), corosync.StartCluster(new),
+    result += [replacement.JoinCorosync(pair), *enabling, corosync.StartCluster(new),
                corosync.DelayBoot(new), replacement.WaitForNode(machine, name),
                cluster.GuardProducts(new, list(in_cluster(running))),
                configuration.PairNodes(here, new), replacement.RequireConfiguration(pair),

@@ -14,7 +14,7 @@ from mailha.services.contents import FILE
 from mailha.site import watching
 from mailha.site.devices import BMC_PASSWORD, PASSWORD
 from mailha.site.node import BEFORE, WATCH_BEFORE, SiteNode
-from mailha.steps import corosync, drbd
+from mailha.steps import corosync, drbd, watchdog
 from mailha.steps.configuration import OVERWRITTEN
 from mailha.steps.state import COMMITTED
 
@@ -39,6 +39,8 @@ def undo(hosts: Sequence[SiteNode]) -> None:
                 raise errors.Failed(f"on {host.name}: {what}",
                                     remedy="'mailha setup' finishes the pair; 'mailha setup "
                                            "--undo' then goes back to one machine")
+    for host in hosts:
+        watchdog.remove(host)
     for host, other in zip(hosts, hosts[::-1]):
         host.run(f"""ours() {{ grep -qs "{OURS}" "$1"; }}
 mailha sync pair {other.name} --remove >/dev/null 2>&1 || :

@@ -21,7 +21,7 @@ from mailha.services.contents import SINGLE_UNIT
 from mailha.site import programs, watching
 from mailha.site.devices import BMC_PASSWORD, PASSWORD
 from mailha.site.node import SiteNode, in_time
-from mailha.steps import corosync, drbd, units
+from mailha.steps import corosync, drbd, units, watchdog
 from mailha.steps.step import Step
 
 SCRIPT = "/usr/local/sbin/mail-site"
@@ -91,6 +91,7 @@ class SingleMachine:
     boot. guarded: the services that need the mail disk. places: where the disks are mounted.
     address: the floating one. nodes: the names of both. ports: those of mail on which it listens.
     mirrors: the resources of DRBD, without which the node mounts its own disks.
+    has_watchdog: whether the nodes run sbd.
     """
 
     node: str
@@ -103,6 +104,7 @@ class SingleMachine:
     places: list[str] = field(default_factory=list)
     ports: list[int] = field(default_factory=list)
     mirrors: list[str] = field(default_factory=list)
+    has_watchdog: bool = False
 
 
 def resource_file(name: str) -> str:
@@ -134,7 +136,8 @@ class VerifyCopy(Step):
 
     def done(self) -> bool:
         """Return whether the standby has left, after which its copy cannot become newer."""
-        return not self._standby.exists(corosync.FILE)
+        return not self._standby.exists(corosync.FILE) \
+            or self._single.has_watchdog and watchdog.StopPacemaker(self._standby).done()
 
     def apply(self) -> None:
         """Raise errors.Failed unless it is."""
@@ -181,6 +184,9 @@ class LeaveCluster(Step):
             if not self._is_active and self.node.test(f"mountpoint -q {shlex.quote(place)}"):
                 raise errors.Failed(f"{place} is still mounted on {self.node.name}",
                                     remedy="unmount it, and call 'mailha setup --undo' again")
+        if self._single.has_watchdog:
+            self.node.run(watchdog.DISABLE)
+        watchdog.remove(self.node)
         self.node.run(f"""\
 for unit in {boot.UNIT} corosync-qdevice pacemaker corosync; do
     SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet $unit 2>/dev/null || :
