@@ -67,7 +67,7 @@ print(admin.create("user.{user}"))"""
 
 
 @contextlib.contextmanager
-def machines(letter, provision, *, disks, layers=(), kind=Lab):
+def machines(letter, provision, *, disks, layers=(), kind=Lab, **options):
     """Have two machines with SSH, and Corosync as its package leaves it."""
     def bare(node, disk):
         for file in ("etc/corosync/corosync.conf", "etc/corosync/authkey",
@@ -75,7 +75,7 @@ def machines(letter, provision, *, disks, layers=(), kind=Lab):
             (disk / file).unlink()
 
     lab = kind(f"t{os.getpid()}-{letter}", suite=SUITE, disks=disks, layers=layers,
-               provision=[bare, provision], post_seconds=1.0)
+               provision=[bare, provision], post_seconds=1.0, **options)
     with keep(lab):
         lab.up(wait=False)
         for node in lab.plan.nodes:

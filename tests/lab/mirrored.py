@@ -99,11 +99,13 @@ class Traffic:
         """Cut the power of a node under running mail, and wait until the other one accepts mail."""
         self.flows("before the power cut")
         lab.poweroff(node)
-        begin = time.time()
-        self.flows("after the power cut")
-        first = self._postman.acknowledged_since(begin + 1)[0].when
-        print(f"{node}: {first - begin:.0f} s without mail")
+        print(f"{node}: {self.pause_since(time.time()):.0f} s without mail")
         assert active(lab) == other(lab, node)
+
+    def pause_since(self, fault):
+        """Wait until mail flows; return the seconds from a fault to the first message after it."""
+        self.flows("after the fault")
+        return self._postman.acknowledged_since(fault + 1)[0].when - fault
 
     def require_all(self):
         """Send no more, and fail unless each acknowledged message can be read."""

@@ -14,10 +14,10 @@ from waiting import wait_for
 
 
 @contextlib.contextmanager
-def site(suffix, archive, script, mebibytes=256):
+def site(suffix, archive, script, mebibytes=256, disks={}, **options):
     """Have two machines: alice with a site, and bob without mail software."""
-    with machines(suffix, lambda node, disk: None, disks={"mail": mebibytes},
-                  layers=(archive,)) as lab:
+    with machines(suffix, lambda node, disk: None, disks={"mail": mebibytes, **disks},
+                  layers=(archive,), **options) as lab:
         sh(lab, "alice", script)
         let_in(lab)
         yield lab

@@ -1,0 +1,130 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What the tests have in common in which `mailha setup` gives a pair its watchdogs."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import re
+import time
+
+from bare_machines import ADDRESS, booted
+from failover import mailboxes
+from failover.mail import Postman, Smtp
+from mailserver.sites import FOR_WITNESSED_TOWN, PASSWORD, TOWN
+from mirrored import PATIENCE, Traffic, active, ask, other, task
+from waiting import wait_for
+from whole_sites import sh, site, succeeds
+
+WITNESS = "carol"
+WITH_WITNESS = ("watchdog: witness", f"witness: {WITNESS}")
+
+HANDED_OVER = 3
+
+ANNA = "anna@town.example"
+
+
+def be_metal(lab, node):
+    """Hide the hypervisor on which the laboratory may run."""
+    sh(lab, node, "printf '#!/bin/sh\\necho none; exit 1\\n' >/usr/bin/systemd-detect-virt")
+
+
+@contextlib.contextmanager
+def town(suffix):
+    """Have a site on alice, an empty bob, a small shared disk, and a third machine."""
+    with site(suffix, FOR_WITNESSED_TOWN, TOWN, disks={"sbd": 16}, watchdogs=("alice", "bob"),
+              witness=WITNESS) as lab:
+        for node in lab.plan.nodes:
+            be_metal(lab, node)
+        yield lab
+
+
+@contextlib.contextmanager
+def messages(lab, monkeypatch):
+    """Let messages arrive; in the end none may be lost, and no disk was mounted twice."""
+    def port(number):
+        return lambda timeout: lab.connect(ADDRESS, number, timeout)
+
+    sent = Traffic(monkeypatch, Postman(port(25), [ANNA], 1, protocol=Smtp),
+                   lambda: mailboxes.by_imap(port(143), [(ANNA, PASSWORD)]))
+    begin = time.time()
+    yield sent
+    sent.require_all()
+    mounts = [mount for mount in lab.mounts("mail") if mount.end > begin]
+    assert all(first.end <= second.begin for first, second in itertools.combinations(mounts, 2))
+
+
+def write_answers(lab, node, *lines):
+    sh(lab, node, "cat >/root/watchdog <<'END'\n" + "\n".join(lines) + "\nEND")
+    return "--answers", "/root/watchdog"
+
+
+def prepare_witness(lab, done):
+    """Call the command on the witness that a call of setup has printed; return that command."""
+    line = re.search(r"mailha witness .*'", done.stdout)
+    assert line, done
+    assert "This machine is the witness" in sh(lab, WITNESS, line.group())
+    return line.group()
+
+
+def change(lab, node, *lines):
+    """Call setup with some answers; prepare the witness if it asks for that."""
+    done = task(lab, node, "setup", *write_answers(lab, node, *lines))
+    if "mailha witness" in done.stdout:
+        prepare_witness(lab, done)
+        done = task(lab, node, "setup", "--answers", "/root/watchdog")
+    return done
+
+
+def follow(lab, node, done):
+    """Follow a change from node to node; return the last call."""
+    while done.returncode == HANDED_OVER:
+        node = other(lab, node)
+        done = task(lab, node, "setup")
+    return done
+
+
+def resets(lab, since):
+    """Return the nodes that their watchdogs have reset, in that order."""
+    return [entry.node for entry in lab.chassis_log(since=since)
+            if (entry.who, entry.what) == ("watchdog", "reset")]
+
+
+def mounted(lab, since):
+    """Return the nodes that have mounted the mail disk, in that order."""
+    return [mount.node for mount in lab.mounts("mail") if mount.begin > since]
+
+
+def wait_for_both(lab):
+    wait_for("both nodes", lambda: all(
+        booted(lab, node) and lab.online(node) == set(lab.plan.nodes) for node in lab.plan.nodes),
+        timeout=PATIENCE)
+    sh(lab, "alice", "crm_resource --wait")
+
+
+def wait_for_votes(lab):
+    wait_for("three votes", lambda: all(
+        re.search(r"Total votes: +3", ask(lab, node, "corosync-quorumtool -s"))
+        for node in lab.plan.nodes), timeout=PATIENCE)
+
+
+def has_sbd(lab):
+    """Return the nodes on which sbd runs or is enabled."""
+    return [node for node in lab.plan.nodes if succeeds(
+        lab, node, "systemctl is-active sbd || ls /etc/systemd/system/*.requires/sbd.service")]
+
+
+def pull_plug(lab, traffic):
+    """Take the power from the active node and its BMC; return that node when mail flows again."""
+    node = active(lab)
+    traffic.flows("before the plug is pulled")
+    lab.pull_plug(node)
+    print(f"{node}: {traffic.pause_since(time.time()):.0f} s without mail")
+    assert active(lab) == other(lab, node)
+    return node
+
+
+def plug_in(lab, node):
+    lab.plug_in(node)
+    lab.poweron(node)
+    wait_for_both(lab)
