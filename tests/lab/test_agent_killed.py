@@ -15,6 +15,8 @@ from agent_node import Node
 from calling import Answer
 from waiting import wait_for
 
+pytestmark = pytest.mark.slow
+
 MANAGERS = ["systemd", pytest.param("direct", marks=pytest.mark.matrix)]
 FEW = "server dagent ical"
 
