@@ -36,7 +36,9 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace,
             "disconnected for a moment.", [*guarding, *dissolve.steps(nodes, planned)]):
         return
     runner.run(guarding, terminal.line)
+    # Either node may resume, and by then no cluster can announce a key.
     introduce(*nodes)
+    introduce(*nodes[::-1])
     dissolve.record(nodes, planned)
     unit.start(machine, ARGUMENTS)
     follow(machine, terminal)
