@@ -54,15 +54,10 @@ def present(node: SiteNode) -> Watchdog:
     return Watchdog(WITNESS, host) if settings or host else Watchdog()
 
 
-def is_virtual(node: SiteNode) -> bool:
-    """Return whether a node is a virtual machine."""
-    return node.ask("systemd-detect-virt --vm") not in ("", "none")
-
-
 def require_not_paused(site: Site, nodes: Sequence[SiteNode]) -> None:
     """Raise errors.Failed if only a watchdog would keep a virtual machine from a shared disk."""
     for node in nodes if not site.mirror and not site.fencing else ():
-        if is_virtual(node):
+        if corosync.is_virtual(node):
             raise errors.Failed(
                 f"{node.name} is a virtual machine on a shared disk. Its watchdog stands still "
                 "while it is paused, and it destroys mail when it resumes",

@@ -102,10 +102,15 @@ def _default_route(host: SiteNode) -> dict[str, str]:
     return routes[0] if routes else {}
 
 
+def is_virtual(node: SiteNode) -> bool:
+    """Return whether a node is a virtual machine."""
+    return node.ask("systemd-detect-virt --vm") not in ("", "none")
+
+
 def text(hosts: Sequence[SiteNode], links: Sequence[CommonNetwork]) -> str:
     """Return corosync.conf. What it does not say is as Corosync has it."""
     token = ""
-    if any(host.ask("systemd-detect-virt --vm") not in ("", "none") for host in hosts):
+    if any(map(is_virtual, hosts)):
         token = f"    # A busy host stops a virtual machine for seconds.\n    token: {VIRTUAL}\n"
     nodes = ""
     for number, host in enumerate(hosts):
