@@ -30,7 +30,7 @@ from mailha.cli.terminal import Terminal
 from mailha.cluster.cib import CibUnreadable
 from mailha.node.machine import Machine
 from mailha.operations import (afterwards, change, dissolve, extend, move, preflight, setup, unit,
-                               update, watchdog)
+                               watchdog)
 from mailha.operations.undo import undo
 from mailha.products import mail_servers
 from mailha.site import access, model, render
@@ -136,7 +136,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--debug", action="store_true",
                         help="show every command that runs on either machine")
     # For the calls of setup itself.
-    for name in ("--answer", "--join-task", "--move", "--put-back", change.SUCCEED):
+    for name in ("--answer", "--join-task", "--move", "--put-back", unit.SUCCEED):
         parser.add_argument(name, action="store_true", help=argparse.SUPPRESS)
 
 
@@ -198,7 +198,7 @@ def _unit_steps(machine: Machine, *, undoes: bool) -> list[Step]:
         return dissolve.steps([here, other], single)
     planned = change.read(machine) or change.Change()
     if planned.watchdog:
-        update.wait_for_predecessor(other)
+        unit.wait_for_predecessor(other)
     return [*change.steps(machine, _pair([here, other]), planned),
             change.Finish(here, other, planned)]
 

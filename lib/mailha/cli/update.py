@@ -36,7 +36,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
     """Give the parser its arguments."""
     switchover.declare_ignore(parser)
     task.declare(parser)
-    parser.add_argument(update.SUCCEED, action="store_true", help=argparse.SUPPRESS)
+    parser.add_argument(unit.SUCCEED, action="store_true", help=argparse.SUPPRESS)
 
 
 def needs_root(options: argparse.Namespace) -> bool:
@@ -66,7 +66,7 @@ def _work(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> 
         def steps() -> Iterator[Step]:
             view = roles.look(machine)
             other = stack.enter_context(access.other_node(machine, update.require_supported(view)))
-            update.wait_for_predecessor(other)
+            unit.wait_for_predecessor(other)
             return update.steps(machine, update.plan(machine, view, other), options.ignore,
                                 lambda member: member.node.exists(upgrades.REBOOT_FLAG))
 

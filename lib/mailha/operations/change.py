@@ -28,9 +28,6 @@ from mailha.sync.cluster import addresses as floating_addresses
 
 RECORD = f"{DIRECTORY}/change.json"
 
-SUCCEED = "--succeed"
-"""The option with which one node lets the other one go on with the change."""
-
 
 @dataclass
 class Change:
@@ -202,10 +199,7 @@ class HandOver(Step):
         """Start the unit there. Raises unit.HandedOver, or errors.Failed."""
         for node in (self._other, self.node):
             node.write(RECORD, json.dumps(asdict(self._rest)), 0o600)
-        unit.unlock(self._machine)
-        self._other.run(f"mailha setup {SUCCEED}")
-        raise unit.HandedOver(f"{self.node.name} is reset now, which ends this connection. Call "
-                              f"'mailha setup' on {self._other.name} to follow the rest.")
+        unit.hand_over(self._machine, self._other, ["setup"], f"{self.node.name} is reset")
 
 
 class Finish(Step):

@@ -8,14 +8,16 @@ the floating address. The command only starts the unit and shows its output.
 from __future__ import annotations
 
 import contextlib
+import shlex
 from dataclasses import dataclass
-from typing import Callable, Iterable, Sequence
+from typing import Callable, Iterable, NoReturn, Sequence
 
 from mailha import errors
 from mailha.cluster import pacemaker
 from mailha.cluster.pacemaker import TASK
 from mailha.node import documents
 from mailha.node.machine import Machine
+from mailha.site.node import SiteNode, in_time
 from mailha.steps import runner
 from mailha.steps.runner import Say
 from mailha.steps.step import Step
@@ -27,6 +29,9 @@ LOG, RECORD = f"{DIRECTORY}/log", f"{DIRECTORY}/record.json"
 
 IN_UNIT = "--in-unit"
 """The option with which the unit calls the command."""
+
+SUCCEED = "--succeed"
+"""The option with which a node takes a task over. Every later release must keep it."""
 
 TIMEOUT, POLL = 30.0, 0.5
 
@@ -92,9 +97,20 @@ def work(machine: Machine, steps: Callable[[], Iterable[Step]], say: Say,
     documents.write(machine, RECORD, record)
 
 
-def unlock(machine: Machine) -> None:
-    """Let the other node start a task while this unit still runs. Raises errors.Failed."""
+def hand_over(machine: Machine, other: SiteNode, arguments: Sequence[str], fate: str) -> NoReturn:
+    """Start the task on the other node. Raises HandedOver, or errors.Failed.
+
+    arguments: of `mailha`. fate: what happens to this node, as in "bob reboots".
+    """
     pacemaker.set_attribute(machine, TASK, "", TIMEOUT)
+    other.run(shlex.join(["mailha", *arguments, SUCCEED]))
+    raise HandedOver(f"{fate} now, which ends this connection. Call 'mailha {arguments[0]}' on "
+                     f"{other.name} to follow the rest.")
+
+
+def wait_for_predecessor(other: SiteNode) -> None:
+    """Wait until the unit that has handed the task over has removed its key, and has ended."""
+    in_time(TIMEOUT, lambda: not other.test(f"systemctl --quiet is-active {UNIT}"))
 
 
 def follow(machine: Machine, show: Say) -> None:

@@ -22,18 +22,14 @@ from mailha.operations import roles, unit
 from mailha.products import in_cluster, mail_servers
 from mailha.services import contents, release
 from mailha.site.model import SYNC
-from mailha.site.node import SiteNode, in_time, local
+from mailha.site.node import SiteNode, local
 from mailha.site.packages import DPKG, MACHINE, kind_of, matcher
 from mailha.status.gather import View
 from mailha.steps import cluster, updating, upgrades
-from mailha.steps.roles import (CONFIG_SYNC, QUESTION, ClusterStep, FinishSync, MoveMail,
-                                SetService, under_way)
+from mailha.steps.roles import CONFIG_SYNC, ClusterStep, FinishSync, MoveMail, SetService, under_way
 from mailha.steps.step import Step
 from mailha.steps.updating import PauseSync, Reboot, RequireMail, TakeOut, WaitForSync
 from mailha.steps.upgrades import Download, Install, Offer
-
-SUCCEED = "--succeed"
-"""The option with which a node takes the update over. Every later release must keep it."""
 
 BY_HAND = "update each node by hand, between 'mailha maintenance on' and 'off'"
 
@@ -401,15 +397,8 @@ class HandOver(ClusterStep):
 
     def apply(self) -> None:
         """Start the unit there. Raises unit.HandedOver, or errors.Failed."""
-        unit.unlock(self._machine)
-        self._other.run(shlex.join(["mailha", *arguments(self._ignored), SUCCEED]))
-        raise unit.HandedOver(f"{self.node.name} reboots now, which ends this connection. Call "
-                              f"'mailha update' on {self._other.name} to follow the rest.")
-
-
-def wait_for_predecessor(other: SiteNode) -> None:
-    """Wait until the unit that has handed a task over has removed its key, and has ended."""
-    in_time(QUESTION, lambda: not other.test(f"systemctl --quiet is-active {unit.UNIT}"))
+        unit.hand_over(self._machine, self._other, arguments(self._ignored),
+                       f"{self.node.name} reboots")
 
 
 def explain(machine: Machine, error: errors.MailhaError) -> str:
