@@ -19,7 +19,7 @@ from pathlib import Path
 from twonode import idracaccess, image, layer
 from twonode.lab import Lab
 from twonode.layer import Recipe
-from twonode.plan import NETWORKS
+from twonode.plan import NETWORKS, Plan
 
 RELEASE = "forky"
 """The release of Debian with the kernel. Its user-mode Linux need not trace each system call, and
@@ -56,7 +56,9 @@ for each in dev proc; do
     mount --rbind /$each {KERNEL}/$each
 done
 export HOME=/dev/shm TMPDIR=/dev/shm
+# This kernel's own /dev/watchdog resets nothing, and its softdog could not be disarmed.
 chroot {KERNEL} linux.uml seccomp=on umid=$me mem=1100M root=/dev/ubda rw \
+    initcall_blacklist=harddog_miscdev_init softdog.nowayout=0 \
     ubda=/dev/san-$me ubdb=/dev/san-$me-mail "$@" con=null con0=null,fd:1
 """
 
@@ -123,12 +125,36 @@ class Kernels(Lab):
                      timeout=timeout)
         self.poweroff(node)
 
+    def _write_disk(self, node):
+        """The witness is an ordinary machine of the laboratory."""
+        if node == self.plan.witness:
+            init = self.places.machine_disk(node) / self.plan.init.lstrip("/")
+            init.parent.mkdir(parents=True)
+            init.symlink_to(Plan.init)
+        super()._write_disk(node)
+
+    def separate(self, one, other):
+        """Let what two machines send to each other vanish, until each of them boots."""
+        self._set_neighbours(one, other, "replace {} dev {} lladdr 02:00:00:00:00:ff nud permanent")
+
+    def reconnect(self, one, other):
+        """Undo `separate`."""
+        self._set_neighbours(one, other, "flush to {} dev {} nud permanent")
+
+    def _set_neighbours(self, one, other, command):
+        for node, peer in ((one, other), (other, one)):
+            self.execute(node, ["ip", "-batch", "-"], timeout=60, input="".join(
+                f"neigh {command.format(self.plan.address(peer, network), network.interface)}\n"
+                for network in NETWORKS))
+
     def renew(self, node):
         """Let a machine that is off begin again with what the node has; its second disk stays."""
         (self.places.machine_disk(node) / "var/lib/copied").unlink()
 
     def execute(self, node, argv, *, environment={}, **options):
         """Run a command on a machine, as root; see Lab."""
+        if node == self.plan.witness:
+            return super().execute(node, argv, environment=environment, **options)
         # It is ten times slower than a node.
         options["timeout"] *= 10
         words = ["env", *(f"{name}={value}" for name, value in environment.items()), *argv]
