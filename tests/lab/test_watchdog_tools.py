@@ -22,6 +22,8 @@ pytestmark = pytest.mark.matrix
 
 USER = f"anna@{DOMAIN}"
 
+ALONE = "corosync-cmapctl -s quorum.device.votes u32 0; corosync-quorumtool -e 1"
+
 
 @pytest.fixture(scope="module")
 def pair(image, tmp_path_factory):
@@ -129,9 +131,16 @@ def test_a_node_without_any_second_vote_says_how_to_go_on(pair):
         wait_for("the reset", lambda: pair.active in pair.deaths())
         wait_for("the node alone", lambda: pair.active in pair.lab.online(pair.active))
         alone = time.time()
-        assert "corosync-quorumtool -v 2" in words(mailha(pair, pair.active, "takeover", "--yes"))
+        assert ALONE in words(mailha(pair, pair.active, "takeover", "--yes"))
         said = words(mailha(pair, pair.active, "why"))
         assert "because it had lost the quorum" in said and "did not reach the witness" in said
-        pair.sh(pair.active, "corosync-quorumtool -v 2")
+        pair.sh(pair.active, ALONE)
         assert mailha(pair, pair.active, "takeover", "--yes").returncode == 0
         pair.wait_for_mail(alone - pair.start)
+        pair.lab.plug_in(pair.standby)
+        for machine in WITNESS, pair.standby:
+            pair.lab.poweron(machine)
+        wait_for("both nodes", lambda: pair.lab.online(pair.active) == set(NODES))
+        pair.sh(pair.active, "corosync-cfgtool -R; systemctl restart corosync-qdevice")
+        wait_for("three votes", pair.cluster.witness_votes)
+        assert len(pair.mounts()) == 2

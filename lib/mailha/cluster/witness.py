@@ -21,6 +21,10 @@ NOT_QUORATE = 2
 
 TIMEOUT = 10.0
 
+ALONE = "corosync-cmapctl -s quorum.device.votes u32 0; corosync-quorumtool -e 1"
+"""Gives one node a quorum. A second vote for it would do that, too, but cannot be taken back, and
+corosync-qdevice refuses to start with it."""
+
 _MEMBER = re.compile(r"(?m)^ *[1-9]\d* +\d+ +(?:(NR|N?A,N?V,N?MW) +)?(\S+)")
 
 
@@ -78,8 +82,9 @@ def go_on_alone(corosync: str, other: str) -> str:
     """Return what to do on one node of a pair that has neither the other node nor the witness."""
     host = quorum.settings(corosync)[0].get("quorum.device.net.host", "")
     return (f"start {other} or the witness {host}, and the mail starts by itself. If both are "
-            f"dead, unplug {other} so that it cannot boot, call 'corosync-quorumtool -v 2', and "
-            "then 'mailha takeover'")
+            f"dead, unplug {other} so that it cannot boot, call '{ALONE}', and then 'mailha "
+            "takeover'. When both are back, call 'corosync-cfgtool -R', and restart "
+            "corosync-qdevice")
 
 
 def require_spare_vote(machine: Machine, action: str) -> None:
