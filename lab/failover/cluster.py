@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import contextlib
-import re
 import socket
 import subprocess
 import tempfile
@@ -235,6 +234,5 @@ class Cluster:
             self._pairing.provision(node, disk)
         configuration.install(disk, [configuration.SECRET, *self.product.node_files])
         if self._as_shipped:
-            # corosync.conf of the examples has Corosync's own token.
             path = disk / "etc/corosync/corosync.conf"
-            path.write_text(re.sub(r" *token: .*\n", "", path.read_text()))
+            path.write_text(configuration.with_shipped_timeouts(path.read_text()))

@@ -89,6 +89,13 @@ def install(disk_root: Path, files: Iterable[NodeFile]) -> None:
         path.chmod(file.mode)
 
 
+def with_shipped_timeouts(corosync: str) -> str:
+    """Return a corosync.conf of the laboratory with the section "totem" of the examples."""
+    totem = re.compile(r"(?ms)^totem \{.*?^\}\n")
+    [shipped] = totem.findall((EXAMPLES / "nodes/corosync.conf").read_text())
+    return totem.sub(shipped.replace("cluster_name: mail", "cluster_name: lab"), corosync)
+
+
 def install_secret(node: str, disk_root: Path) -> None:
     """Write what fence devices ask for the BMCs' password; a provision of Lab."""
     install(disk_root, [SECRET])

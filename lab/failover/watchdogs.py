@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import re
 from pathlib import Path
-from typing import Any
+from typing import Any, Callable
 
 from failover import configuration
 from failover.cluster import Cluster, Say
@@ -41,9 +41,13 @@ _ENABLE = ("env", "SYSTEMCTL_SKIP_SYSV=1", "systemctl", "enable", "--quiet")
 class WatchdogCluster(Cluster):
     """Dovecot with the times of the examples, on nodes that have watchdogs."""
 
-    def __init__(self, name: str, suite: str = "", *, with_disk: bool = False, **options: Any
-                 ) -> None:
-        """Describe it. with_disk: sbd has a shared disk, and there is no witness."""
+    def __init__(self, name: str, suite: str = "", *, with_disk: bool = False,
+                 timeouts: Callable[[str], str] = str, **options: Any) -> None:
+        """Describe it. with_disk: sbd has a shared disk, and there is no witness.
+
+        timeouts: changes the text of corosync.conf.
+        """
+        self._timeouts = timeouts
         product = Dovecot()
         product.layers = (WITH_SBD,)
         product.disks = {**product.disks, **({"sbd": 16} if with_disk else {})}
@@ -80,6 +84,8 @@ class WatchdogCluster(Cluster):
     def _provision(self, node: str, disk: Path) -> None:
         super()._provision(node, disk)
         configuration.install(disk, [SETTINGS])
+        path = disk / "etc/corosync/corosync.conf"
+        path.write_text(self._timeouts(path.read_text()))
         links = ["corosync.service.requires/sbd.service", "pacemaker.service.requires/sbd.service"]
         if self.with_disk:
             with open(disk / SETTINGS.place, "a") as settings:
@@ -90,7 +96,6 @@ class WatchdogCluster(Cluster):
             [section] = configuration.node_files([NodeFile(
                 "fencing/nodes/quorum.conf", "", 0,
                 {"203.0.113.9": self.lab.plan.address(WITNESS)})]).values()
-            path = disk / "etc/corosync/corosync.conf"
             path.write_text(re.sub(r"(?ms)^quorum \{.*?^\}\n", section, path.read_text()))
         for link in (disk / "etc/systemd/system" / name for name in links):
             link.parent.mkdir(parents=True, exist_ok=True)

@@ -9,12 +9,13 @@ from __future__ import annotations
 import pytest
 import watchdog_pair
 from waiting import wait_for
+from watchdog_pair import ISOLATED, SPLIT, at, lab, on, play, signal, stall
 
-from failover.watchdogs import NODES, WITNESS
+from failover.watchdogs import WITNESS
 
 pytestmark = pytest.mark.matrix
 
-DETECTION, FENCING = 6.6, 20
+DETECTION, FENCING = 3.6, 20
 """Seconds: token + consensus, and stonith-watchdog-timeout."""
 
 HARDLY = 10.0
@@ -27,29 +28,6 @@ def pair(image):
         yield made
 
 
-# The steps of a fault. "active" and "standby" stand for the nodes.
-
-def lab(verb, *machines):
-    return lambda pair: getattr(pair.lab, verb)(*(getattr(pair, name, name) for name in machines))
-
-
-def on(machine, script):
-    return lambda pair: pair.sh(getattr(pair, machine, machine), script)
-
-
-def at(seconds):
-    return lambda pair: pair.at(seconds)
-
-
-def signal(name, program):
-    process = "cat /run/sbd.pid" if program == "sbd" else f"pidof {program}"
-    return on("active", f"kill -s {name} $({process})")
-
-
-def stall(seconds):
-    return on("active", f"set -- $(pidof corosync); kill -STOP $1; sleep {seconds}; kill -CONT $1")
-
-
 def rows(table):
     """Parametrise by a table: name -> steps, and what is expected. "BMC" in a name enables them."""
     return pytest.mark.parametrize("bmcs, steps, expected", [
@@ -57,48 +35,10 @@ def rows(table):
         for name, (steps, expected) in table.items()])
 
 
-def play(pair, steps):
-    for step in steps:
-        step(pair)
-
-
-SPLIT = lab("separate", "active", "standby")
-ISOLATED = [SPLIT, lab("separate", "active", WITNESS)]
 WITNESS_AWAY = [lab("poweroff", WITNESS), at(8)]
 STANDBY_OFF = [lab("shutdown", "standby"), at(10)]
 MAINTENANCE = on("active", "crm_attribute --name maintenance-mode --update true")
 DARK = [lab("pull_plug", "standby"), lab("pull_plug", "active"), lab("poweroff", WITNESS)]
-SECOND_LOSS = [at(DETECTION + FENCING - 2), signal("STOP", "corosync")]
-"""Shortly before the node would hear that it was fenced."""
-
-
-@pytest.mark.parametrize("seconds, then", [
-    *(pytest.param(seconds, [], id=f"{seconds}s") for seconds in range(3, 13)),
-    *(pytest.param(seconds, SECOND_LOSS, id=f"{seconds}s-twice") for seconds in range(6, 13)),
-    pytest.param(8, [SECOND_LOSS[0], *ISOLATED], id="8s-isolated")])
-def test_stall_of_corosync_never_gives_two_mounts(pair, seconds, then):
-    with pair.fault():
-        play(pair, [stall(seconds), *then])
-        pair.wait_for_mail(seconds + 4)
-        pair.wait_for_new_mount() if then else pair.wait_for_calm()
-        assert pair.away() < 120
-
-
-def test_second_stall_at_the_end_of_the_fencing_never_gives_two_mounts(pair):
-    with pair.fault():
-        play(pair, [stall(8), SECOND_LOSS[0], stall(8)])
-        pair.wait_for_mail(DETECTION + FENCING + 15)
-        pair.wait_for_calm()
-        assert pair.away() < 120
-
-
-@pytest.mark.parametrize("seconds", [7, 8, 9])
-def test_stall_of_the_whole_node_never_gives_two_mounts(pair, seconds):
-    with pair.fault():
-        play(pair, [lab("freeze", "active"), at(seconds), lab("thaw", "active")])
-        pair.wait_for_mail(seconds + 4)
-        pair.wait_for_calm()
-        assert pair.away() < 120
 
 
 @rows({
@@ -213,7 +153,7 @@ def test_earlier_fencing_delays_no_switchover_and_no_shutdown(pair):
 def test_earlier_fencing_does_not_hide_a_new_one(pair):
     fence_standby_and_switch_over(pair)
     with pair.fault():
-        play(pair, [stall(8), *SECOND_LOSS])
+        play(pair, [stall(5), at(DETECTION + FENCING - 2), signal("STOP", "corosync")])
         pair.wait_for_new_mount()
         assert pair.margins()[0] > HARDLY
 
@@ -224,27 +164,3 @@ def test_guard_reports_a_witness_that_is_away(pair):
         wait_for("the report", lambda: "the witness 198.51.100.13 gives no vote"
                  in pair.sh(pair.active, "crm_mon -1"))
         assert len(pair.mounts()) == 1 and pair.away() < HARDLY
-
-
-@pytest.fixture
-def long_token(pair):
-    """Give Corosync the token of virtual machines, 10 s."""
-    def edit(command):
-        pair.repair()
-        for node in NODES:
-            pair.sh(node, f"sed -i '{command}' /etc/corosync/corosync.conf")
-        return pair.sh(NODES[0], "corosync-cfgtool -R; corosync-cmapctl runtime.config.totem.")
-
-    assert "totem.consensus (u32) = 12000" in edit("/^totem/a token: 10000")
-    yield
-    edit("/^token:/d")
-
-
-@pytest.mark.parametrize("verb, seconds", [("pause", 21), ("pause", 23), ("pause", 25),
-                                           ("freeze", 23)])
-def test_stall_with_a_long_token_never_gives_two_mounts(pair, long_token, verb, seconds):
-    with pair.fault():
-        play(pair, [lab(verb, "active"), at(seconds), lab("thaw", "active")])
-        pair.wait_for_mail(seconds + 4)
-        pair.wait_for_calm()
-        assert pair.away() < 150

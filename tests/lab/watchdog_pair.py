@@ -178,3 +178,35 @@ class Pair:
         return views and not any(view.find(path) is not None for view in views for path in (
             "nodes/node[@unclean='true']", ".//fence_event[@status='pending']",
             ".//resource[@id='postfix'][@active='false']"))
+
+
+# The steps of a fault. "active" and "standby" stand for the nodes.
+
+def lab(verb, *machines):
+    return lambda pair: getattr(pair.lab, verb)(*(getattr(pair, name, name) for name in machines))
+
+
+def on(machine, script):
+    return lambda pair: pair.sh(getattr(pair, machine, machine), script)
+
+
+def at(seconds):
+    return lambda pair: pair.at(seconds)
+
+
+def signal(name, program):
+    process = "cat /run/sbd.pid" if program == "sbd" else f"pidof {program}"
+    return on("active", f"kill -s {name} $({process})")
+
+
+def stall(seconds):
+    return on("active", f"set -- $(pidof corosync); kill -STOP $1; sleep {seconds}; kill -CONT $1")
+
+
+def play(pair, steps):
+    for step in steps:
+        step(pair)
+
+
+SPLIT = lab("separate", "active", "standby")
+ISOLATED = [SPLIT, lab("separate", "active", WITNESS)]

@@ -5,13 +5,15 @@ from __future__ import annotations
 
 import json
 import re
+from pathlib import Path
 
 import pytest
 from fake_machine import FakeMachine
 
 from mailha import errors
+from mailha.cluster import boot
 from mailha.site.node import SiteNode
-from mailha.steps import corosync
+from mailha.steps import corosync, node_timeout
 
 
 class Said:
@@ -51,8 +53,44 @@ def test_corosync_talks_over_each_common_network():
 def test_a_virtual_machine_may_stand_still_for_seconds():
     pairs = [[Said("alice", eth0="192.0.2.11"), Said("bob", virtual=each, eth0="192.0.2.12")]
              for each in ("none", "kvm")]
-    texts = [corosync.text(hosts, corosync.common(hosts)) for hosts in pairs]
-    assert "token" not in texts[0] and "\n    token: 10000\n" in texts[1]
+    assert [node_timeout.default(hosts) for hosts in pairs] == [3, 10]
+
+
+def two_links():
+    hosts = [Said("alice", eth0="192.0.2.11", eth1="198.51.100.11"),
+             Said("bob", eth0="192.0.2.12", eth1="198.51.100.12")]
+    return corosync.text(hosts, corosync.common(hosts))
+
+
+def test_a_node_timeout_replaces_the_one_before_it_and_nothing_else():
+    plain = two_links()
+    earlier = plain.replace("    crypto_cipher", "    # A busy host stops a virtual machine for "
+                            "seconds.\n    token: 10000\n    crypto_cipher")
+    text = node_timeout.with_timeout(plain, 4)
+    assert text == node_timeout.with_timeout(node_timeout.with_timeout(earlier, 7), 4)
+    assert "    token: 4000\n    consensus: 600\n" in text
+    assert re.findall(r"linknumber: (\d)\s+knet_ping_interval: 200\s+knet_ping_timeout: 2000",
+                      text) == ["0", "1"]
+    assert set(plain.splitlines()) < set(text.splitlines())
+    assert boot.detection(text) == 4.6
+
+
+def test_the_example_has_the_timeouts_of_setup():
+    example = (Path(__file__).parents[2] / "examples/nodes/corosync.conf").read_text()
+
+    def settings(text):
+        return sorted(line for line in text.splitlines() if "#" not in line)
+
+    assert settings(node_timeout.with_timeout(example, 3)) == settings(example)
+
+
+@pytest.mark.parametrize("old, new", [
+    ("transport: knet", "transport: udpu"),
+    ("transport: knet", "interface {\nlinknumber: 0\nknet_pong_count: 5\n}"),
+    ("nodelist {", "nodelist {\nnode {\nring0_addr: 192.0.2.13\n}")])
+def test_a_short_consensus_is_refused_where_it_was_not_measured(old, new):
+    with pytest.raises(errors.Failed, match="change 'token' in it yourself"):
+        node_timeout.with_timeout(two_links().replace(old, new), 3)
 
 
 def test_a_bridge_of_docker_is_no_network_between_the_machines():

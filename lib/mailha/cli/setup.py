@@ -23,7 +23,7 @@ from mailha import errors
 from mailha.check import examine, nodes
 from mailha.check.neighbours import BY_SETUP
 from mailha.cli import (joining, questions, setup_changes, setup_running, setup_screen, setup_undo,
-                        setup_watchdog, setup_watching, task)
+                        setup_timeout, setup_watchdog, setup_watching, task)
 from mailha.cli.questions import Questions
 from mailha.cli.setup_site import SiteQuestions
 from mailha.cli.terminal import Terminal
@@ -38,7 +38,7 @@ from mailha.site.devices import BMC_PASSWORD, PASSWORD
 from mailha.site.model import Pair
 from mailha.site.node import (BEFORE, DIRECTORY, KEY, LOG, CommandFailed, SiteNode, admit, answer,
                               introduce, leave, local, public_key)
-from mailha.steps import addresses, corosync, runner, watching
+from mailha.steps import addresses, corosync, node_timeout, runner, watching
 from mailha.steps.configuration import AddressOwnMail
 from mailha.steps.corosync import CommonNetwork
 from mailha.steps.fencing import TryFencing
@@ -54,7 +54,8 @@ Everything that is not the operating system moves with the mail. The second
 machine needs no mail software: setup installs it, and rehearses a failover
 before it commits. Call it again at any time: it resumes where it was, and
 takes in services and data that are new. With --change, or with other answers
-in the file, it changes the addresses, BMCs or watchdog of a running pair."""
+in the file, it changes the addresses, BMCs, watchdog or node timeout of a
+running pair."""
 
 ANSWERS = """\
 The file of --answers has lines "name: answer":
@@ -77,6 +78,8 @@ The file of --answers has lines "name: answer":
   witness          address of the third machine that votes
   sbd-disk         a second, small shared disk for sbd, which is erased
   softdog          whether the kernel's timer may stand in for a watchdog (no)
+  node-timeout     seconds for which a node may be silent before it is switched off; each
+                   failover takes that long (3; 10 with a virtual machine)
   disk             disk for the mail, which both machines see; or drbd
   disk.NODE        with drbd, the disk, partition or volume group of a machine
   address          address for the mail clients
@@ -128,7 +131,8 @@ def declare(parser: argparse.ArgumentParser) -> None:
                         help="on the other machine: let the one that calls 'mailha setup' in")
     parser.add_argument("--change", action="store_true",
                         help="in a running pair: ask for a new floating address, an IPv6 address, "
-                             "a new address, user or password of the BMCs, or the watchdog")
+                             "a new address, user or password of the BMCs, the watchdog, or the "
+                             "node timeout")
     parser.add_argument("--undo", action="store_true",
                         help="go back to one machine; after a finished setup, the active node "
                              "keeps the mail disk and the address")
@@ -247,6 +251,7 @@ def _require_right(asked: Questions) -> None:
     asked.require_right(f"{setup_screen.EARLIER}NAME", setup_screen.earlier_trouble)
     asked.require_right(setup_watchdog.ANSWER,
                         lambda _, text: text and setup_watchdog.kind_trouble(text))
+    asked.require_right(setup_timeout.ANSWER, lambda _, text: text and node_timeout.trouble(text))
     asked.require_right("address", lambda _, text: text and setup_changes.trouble(text, 4))
     asked.require_right("address6", lambda _, text: "" if text in ("", setup_changes.NONE)
                         else setup_changes.trouble(text, 6))
@@ -447,6 +452,7 @@ class Setup:
         finally:
             for node, paths in had.items() if self._dry_run else ():
                 node.run(f"rm -f {' '.join(paths)}")
+        forming.append(node_timeout.SetNodeTimeout(both, asked.node_timeout))
         changes = setup_running.standby_changes(pair, asked.inventory, asked.conflicts)
         preparing = [*watching.files(pair, asked.watch_answers),
                      *setup.standby_steps(pair, asked.inventory, asked.conflicts), *forming]

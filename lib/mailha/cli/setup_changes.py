@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The part of ``mailha setup`` that changes the addresses, BMCs or watchdog of a running pair."""
+"""The part of ``mailha setup`` that changes the settings of a running pair."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import ipaddress
 from dataclasses import replace
 
 from mailha import errors
-from mailha.cli import setup_watchdog, task
+from mailha.cli import setup_timeout, setup_watchdog, task
 from mailha.cli.questions import Questions
 from mailha.cli.terminal import Terminal
 from mailha.node import documents
@@ -18,19 +18,20 @@ from mailha.operations.watchdog import Watchdog
 from mailha.site.devices import BMC_PASSWORD, PASSWORD
 from mailha.site.model import Pair, Site
 from mailha.site.node import SiteNode, introduce
-from mailha.steps import addresses, runner
+from mailha.steps import addresses, node_timeout, runner
 
 NONE = "none"
 CONFIRM = "bmc-confirm"
 """The answer with the addresses of the BMCs for which the administrator vouches."""
 
 HINT = "'mailha setup --change' changes the floating address, adds an IPv6 address, gives the " \
-    "BMCs a new address, user or password, or switches the watchdog on or off. 'mailha setup " \
-    "--undo' goes back to one machine."
+    "BMCs a new address, user or password, switches the watchdog on or off, or changes the node " \
+    "timeout. 'mailha setup --undo' goes back to one machine."
 
 SUBJECTS = {"address": "the floating address", "address6": "an IPv6 address in addition",
             "bmc": "the address, user or password of the BMCs",
-            "watchdog": "the watchdog, for a failover when a machine loses its power supply"}
+            "watchdog": "the watchdog, for a failover when a machine loses its power supply",
+            setup_timeout.ANSWER: "the node timeout, for which each failover waits"}
 
 PASSWORDS = {"bmc-password": BMC_PASSWORD, "fence-password": PASSWORD}
 
@@ -66,7 +67,7 @@ class ChangeQuestions:
 
     def take(self, site: Site, node: SiteNode, *, ask: bool) -> None:
         """Compare the answers with the pair. ask: at the terminal. Raises errors.Failed."""
-        answers = self._converse(site) if ask and not self._ask.is_unattended \
+        answers = self._converse(site, node) if ask and not self._ask.is_unattended \
             else self._ask.given("")
         begun, bmcs = self._change, change.bmcs(site)
         if self._ask.is_unattended:
@@ -90,6 +91,9 @@ class ChangeQuestions:
             bmcs={name: address for name, device in bmcs.items() for address in [new(
                 f"bmc.{name}", device.parameters.get("ip", ""), begun.bmcs.get(name, ""))]
                 if address})
+        seconds = int(answers.get(setup_timeout.ANSWER) or 0)
+        if seconds and (begun.node_timeout or not node_timeout.is_set(node, seconds)):
+            self._change.node_timeout = seconds
         used = {device.parameters.get("password_script") for several in site.fencing.values()
                 for device in several}
         self._passwords = {
@@ -97,7 +101,7 @@ class ChangeQuestions:
             if answers.get(name) and program in used
             and (program in begun.passwords or node.ask(program) != answers[name].strip())}
 
-    def _converse(self, site: Site) -> dict[str, str]:
+    def _converse(self, site: Site, node: SiteNode) -> dict[str, str]:
         """Return answers from the terminal, by the names that they have in a file."""
         bmcs = change.bmcs(site)
         subjects = [name for name in SUBJECTS if bmcs or name != "bmc"]
@@ -123,6 +127,10 @@ class ChangeQuestions:
             if self._ask.agree("", "is the password new"):
                 answers["bmc-password"] = self._ask.password("bmc-password",
                                                              "password of that user")
+        if setup_timeout.ANSWER in chosen:
+            self._terminal.say(setup_timeout.PRICE)
+            answers[setup_timeout.ANSWER] = self._ask.ask_once(
+                setup_timeout.QUESTION, str(node_timeout.present(node)), node_timeout.trouble)
         return answers
 
     def apply(self, pair: Pair, *, dry_run: bool) -> bool:

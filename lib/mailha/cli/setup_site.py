@@ -8,7 +8,7 @@ import shlex
 from typing import Sequence
 
 from mailha import errors
-from mailha.cli import setup_screen, setup_watching
+from mailha.cli import setup_screen, setup_timeout, setup_watching
 from mailha.cli.questions import Hopeless, Questions
 from mailha.cli.setup_disks import Disks
 from mailha.cli.setup_fencing import FencingQuestions
@@ -27,7 +27,8 @@ from mailha.site.model import Pair, Site
 from mailha.site.node import CommandFailed, SiteNode
 from mailha.site.places import is_within
 from mailha.site.survey import Survey
-from mailha.steps import cluster, configuration, corosync, drbd, postfix, rehearsal, units
+from mailha.steps import (cluster, configuration, corosync, drbd, node_timeout, postfix, rehearsal,
+                          units)
 from mailha.steps.corosync import CommonNetwork
 
 GENERAL_GROUP = "mail"
@@ -63,6 +64,7 @@ class SiteQuestions:
         self.conflicts: list[str] = []
         self.watch_answers: dict[str, str] = {}
         self.watchdog = Watchdog()
+        self.node_timeout = 0
 
     @property
     def disk_answers(self) -> list[str]:
@@ -106,6 +108,8 @@ class SiteQuestions:
         if fencing.wants_watchdog:
             self.watchdog = self._watchdog(pair.site)
             pair = pair._replace(site=with_watchdog(pair.site, self.watchdog))
+        self.node_timeout = setup_timeout.choose(
+            self._terminal, self._ask, node_timeout.default(self._nodes), settled=self._settled)
         cluster.require_agents(self._nodes,
                                render.new_pair(pair.site, old=cluster.is_old(active)).agents())
         return pair

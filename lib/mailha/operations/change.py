@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A running pair changes its floating addresses, the settings of its fencing, or its watchdog.
+"""A running pair changes its floating addresses, its fencing, its watchdog or its node timeout.
 
 plan() verifies the new values, and changes nothing that the cluster uses. The unit of the task then
 applies the steps. Its record stays until the last step, so the next call resumes.
@@ -20,7 +20,7 @@ from mailha.site import devices, model
 from mailha.site.devices import BMC_PASSWORD, PASSWORD, FencingDevice
 from mailha.site.model import Pair, Site
 from mailha.site.node import DIRECTORY, SiteNode, leave
-from mailha.steps import addresses, cluster, configuration, fencing_changes
+from mailha.steps import addresses, cluster, configuration, corosync, fencing_changes, node_timeout
 from mailha.steps.fencing_changes import CERTIFICATE, NEXT
 from mailha.steps.step import Step
 from mailha.steps.watchdog import RelyOnWatchdog, TryWatchdog
@@ -35,6 +35,7 @@ class Change:
 
     bmcs: the new address of each node's BMC. user: of both BMCs. passwords: the programs that get a
     new password, which waits next to them on both nodes. watchdog: None leaves that as it is.
+    node_timeout: in seconds; 0 leaves it.
 
     plan() adds the rest. old: the addresses to be replaced in files. parameters: the new ones of
     each fencing resource. is_last: whether setup has nothing else to do on the other node.
@@ -49,6 +50,7 @@ class Change:
     parameters: dict[str, dict[str, str]] = field(default_factory=dict)
     is_last: bool = False
     watchdog: Watchdog | None = None
+    node_timeout: int = 0
 
 
 def read(machine: Machine) -> Change | None:
@@ -69,6 +71,8 @@ def plan(pair: Pair, change: Change, passwords: Mapping[str, str],
     passwords: the new ones, by program. confirm: is called with node and address of a BMC that may
     be that of a third machine, and raises errors.Failed unless the administrator vouches for it.
     """
+    for node in pair.nodes if change.node_timeout else ():
+        node_timeout.with_timeout(node.run(f"cat {corosync.FILE}"), change.node_timeout)
     for program, password in passwords.items():
         for node in pair.nodes:
             devices.write_password(node, program + NEXT, password)
@@ -144,6 +148,8 @@ def steps(machine: Machine, pair: Pair, change: Change) -> list[Step]:
             for name, values in change.parameters.items()), change.parameters))
     if change.passwords or change.bmcs or change.user:
         result.append(fencing_changes.RetryDevices(pair.active))
+    if change.node_timeout:
+        result.append(node_timeout.SetNodeTimeout(pair.nodes, change.node_timeout))
     if change.address or change.address6 or change.old:
         result += _address_steps(pair, change)
     for step in watchdog.steps(machine, pair, change.watchdog) if change.watchdog else ():

@@ -8,10 +8,10 @@ import json
 import os
 import re
 import secrets
-from typing import NamedTuple, Sequence
+from typing import Callable, NamedTuple, Sequence
 
 from mailha import errors
-from mailha.cluster import boot
+from mailha.cluster import boot, quorum
 from mailha.site.node import SiteNode, in_time
 from mailha.steps.step import Step
 
@@ -26,9 +26,6 @@ MOST_LINKS = 2
 
 INSIDE = ("veth", "tun", "dummy")
 """Kinds of cards that lead to a container or a virtual machine, or nowhere."""
-
-VIRTUAL = 10000
-"""Milliseconds without a word after which a node is lost, where one is a virtual machine."""
 
 TWO_NODES = """\
 quorum {
@@ -109,9 +106,6 @@ def is_virtual(node: SiteNode) -> bool:
 
 def text(hosts: Sequence[SiteNode], links: Sequence[CommonNetwork]) -> str:
     """Return corosync.conf. What it does not say is as Corosync has it."""
-    token = ""
-    if any(map(is_virtual, hosts)):
-        token = f"    # A busy host stops a virtual machine for seconds.\n    token: {VIRTUAL}\n"
     nodes = ""
     for number, host in enumerate(hosts):
         addresses = "".join(f"        ring{ring}_addr: {link.cards[number].interface.ip}\n"
@@ -124,7 +118,7 @@ totem {{
     # A witness tells its pairs apart by their names.
     cluster_name: mail-{secrets.token_hex(4)}
     transport: knet
-{token}    crypto_cipher: aes256
+    crypto_cipher: aes256
     crypto_hash: sha256
 }}
 nodelist {{
@@ -134,6 +128,38 @@ nodelist {{
     timestamp: on
 }}
 """
+
+
+def settings(node: SiteNode) -> dict[str, str]:
+    """Return the values in the corosync.conf of a node, by their dotted names."""
+    return quorum.settings(node.ask(f"cat {FILE}"))[0]
+
+
+def around(text: str, name: str) -> tuple[str, str, str]:
+    """Return what is before a section of corosync.conf, the section, and what is after it.
+
+    Raises errors.Failed if there is no such section.
+    """
+    lines = text.splitlines(keepends=True)
+    first, depth = None, 0
+    for number, line in enumerate(map(str.strip, lines)):
+        if line.startswith("#"):
+            continue
+        if not depth and re.match(rf"{name}\s*\{{", line):
+            first = number
+        depth += line.endswith("{") - (line == "}")
+        if first is not None and not depth:
+            return ("".join(lines[:first]), "".join(lines[first:number + 1]),
+                    "".join(lines[number + 1:]))
+    raise errors.Failed(f"{FILE} has no section '{name}'", remedy="add one on both nodes")
+
+
+def edit(nodes: Sequence[SiteNode], change: Callable[[str], str]) -> None:
+    """Change corosync.conf on both nodes, and let Corosync read it. Raises errors.Failed."""
+    texts = [change(node.run(f"cat {FILE}") + "\n") for node in nodes]
+    for node, changed in zip(nodes, texts):
+        node.write(FILE, changed)
+    nodes[0].run("corosync-cfgtool -R >&2")
 
 
 def members(host: SiteNode) -> set[str]:

@@ -45,14 +45,9 @@ ENABLE = f"""SYSTEMCTL_SKIP_SYSV=1 systemctl enable --quiet --no-reload {UNIT}
 systemctl add-wants --quiet corosync.service {UNIT}; sync"""
 
 
-def settings(node: SiteNode) -> dict[str, str]:
-    """Return the values in the corosync.conf of a node, by their dotted names."""
-    return quorum.settings(node.ask(f"cat {corosync.FILE}"))[0]
-
-
 def address(node: SiteNode) -> str:
     """Return the witness that setup has configured on a node, "" for none."""
-    values = settings(node)
+    values = corosync.settings(node)
     is_ours = values.get("quorum.device.heuristics.exec_mail", "").startswith(watchdog.HEURISTIC)
     return values.get("quorum.device.net.host", "") if is_ours else ""
 
@@ -101,17 +96,8 @@ def port_trouble(machine: Machine, host: str) -> str:
 
 def with_quorum(text: str, section: str) -> str:
     """Return a corosync.conf with another section "quorum". Raises errors.Failed without one."""
-    lines = text.splitlines(keepends=True)
-    first, depth = None, 0
-    for number, line in enumerate(map(str.strip, lines)):
-        if line.startswith("#"):
-            continue
-        if not depth and re.match(r"quorum\s*\{", line):
-            first = number
-        depth += line.endswith("{") - (line == "}")
-        if first is not None and not depth:
-            return "".join([*lines[:first], section, *lines[number + 1:]])
-    raise errors.Failed(f"{corosync.FILE} has no section 'quorum'", remedy="add one on both nodes")
+    before, _, after = corosync.around(text, "quorum")
+    return before + section + after
 
 
 def _disconnect(nodes: Sequence[SiteNode]) -> None:
@@ -127,9 +113,7 @@ def _disconnect(nodes: Sequence[SiteNode]) -> None:
 def _reload(nodes: Sequence[SiteNode], section: str) -> None:
     """Give both nodes a section "quorum", without corosync-qdevice."""
     _disconnect(nodes)
-    for node in nodes:
-        node.write(corosync.FILE, with_quorum(node.run(f"cat {corosync.FILE}") + "\n", section))
-    nodes[0].run("corosync-cfgtool -R >&2")
+    corosync.edit(nodes, lambda text: with_quorum(text, section))
 
 
 class GetCertificate(Step):
@@ -155,7 +139,7 @@ class GetCertificate(Step):
         _disconnect(self._nodes)
         for node in self._nodes:
             node.run(f"rm -rf {SIGNED_BY} {DATABASE}")
-        name = shlex.quote(settings(first).get("totem.cluster_name", ""))
+        name = shlex.quote(corosync.settings(first).get("totem.cluster_name", ""))
         given = "file=$(mktemp); trap 'rm -f $file' EXIT\n"
         signing = first.run(f"""{given}cat >$file; mkdir -p {DATABASE}; chmod 770 {DATABASE}
 corosync-qdevice-net-certutil -i -c $file >&2; corosync-qdevice-net-certutil -r -n {name} >&2

@@ -1,0 +1,107 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The node timeout: for how many seconds a node may be silent before the other one fences it.
+
+It is Corosync's token. Corosync then waits for a consensus on the new membership, by default even
+longer than for the token. corosync.conf(5) allows a short consensus for two nodes. That alone would
+lose a node that stalls for little more than half of the token: knet has marked its links as down by
+then, and needs two pings to use them again. So the pings come often enough for the consensus.
+bench/stalls measures this.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Sequence
+
+from mailha import errors
+from mailha.cluster import boot, quorum
+from mailha.site.node import SiteNode, in_time
+from mailha.steps import corosync
+from mailha.steps.step import Step
+
+PHYSICAL, VIRTUAL = 3, 10
+"""The default in seconds. A busy host stops a virtual machine for seconds."""
+
+LONGEST = 20
+"""Seconds. The halves of a split notice it up to a fifth of the token apart. The fencing delay of
+8 s and the watchdog's reserve of 5 s must cover that."""
+
+CONSENSUS, PING_INTERVAL = 600, 200
+"""Milliseconds."""
+
+RELOAD = 30.0
+
+_COMMENT = "# The node timeout; 'mailha setup --change' changes it."
+
+_REPLACED = re.compile(rf"(?m)^[ \t]*(?:{re.escape(_COMMENT)}|# A busy host stops .*"
+                       r"|(?:token|consensus|knet_ping_interval|knet_ping_timeout) *:.*)\n")
+"""The lines of an earlier timeout. Earlier releases wrote the second comment."""
+
+
+def trouble(text: str) -> str:
+    """Return why a text is no node timeout, "" if it is one."""
+    return "" if text.isdecimal() and 1 <= int(text) <= LONGEST \
+        else f"'{text}' is no whole number of seconds from 1 to {LONGEST}"
+
+
+def default(nodes: Sequence[SiteNode]) -> int:
+    """Return the timeout that suits the machines."""
+    return VIRTUAL if any(map(corosync.is_virtual, nodes)) else PHYSICAL
+
+
+def present(node: SiteNode) -> int:
+    """Return the token of a node, in whole seconds."""
+    token = corosync.settings(node).get("totem.token", "")
+    return round((int(token) if token.isdecimal() else boot.TOKEN) / 1000)
+
+
+def with_timeout(text: str, seconds: int) -> str:
+    """Return a corosync.conf with a timeout. Raises errors.Failed if it is not fit for that."""
+    values, nodes, _ = quorum.settings(text)
+    if len(nodes) != 2 or values.get("totem.transport", "knet") != "knet" \
+            or "totem.join" in values or "totem.interface.knet_pong_count" in values:
+        raise errors.Failed(
+            f"{corosync.FILE} is not for two nodes with knet, or it sets join or knet_pong_count",
+            remedy="change 'token' in it yourself on all nodes, and call 'corosync-cfgtool -R'")
+    before, totem, after = corosync.around(text, "totem")
+    first, *lines, last = _REPLACED.sub("", totem).splitlines(keepends=True)
+    body, token = "".join(lines), seconds * 1000
+    for link in re.findall(r"ring(\d)_addr", " ".join(nodes[0])):
+        number = re.compile(rf"(?m)^([ \t]*)(?:link|ring)number *: *{link}\b.*\n")
+        if not number.search(body):
+            body += f"    interface {{\n        linknumber: {link}\n    }}\n"
+        body = number.sub(rf"\g<0>\1knet_ping_interval: {PING_INTERVAL}\n"
+                          rf"\1knet_ping_timeout: {token // 2}\n", body)
+    return f"{before}{first}    {_COMMENT}\n    token: {token}\n    consensus: {CONSENSUS}\n" \
+        f"{body}{last}{after}"
+
+
+def is_set(node: SiteNode, seconds: int) -> bool:
+    """Return whether a node has a timeout, in its file and in the running Corosync."""
+    wanted = {"token": seconds * 1000, "consensus": CONSENSUS}
+    written, running = corosync.settings(node), node.ask("corosync-cmapctl runtime.config.totem.")
+    return all(written.get(f"totem.{name}") == str(value)
+               and f"totem.{name} (u32) = {value}\n" in f"{running}\n"
+               for name, value in wanted.items())
+
+
+class SetNodeTimeout(Step):
+    """Give both nodes a timeout. Corosync and the mail keep running."""
+
+    def __init__(self, nodes: Sequence[SiteNode], seconds: int) -> None:
+        super().__init__(nodes[0])
+        self.title = f"set the node timeout to {seconds} s"
+        self._nodes = nodes
+        self._seconds = seconds
+
+    def done(self) -> bool:
+        """Return whether both nodes have it."""
+        return all(is_set(node, self._seconds) for node in self._nodes)
+
+    def apply(self) -> None:
+        """Write both files, and reload Corosync. Raises errors.Failed."""
+        corosync.require_both(self._nodes)
+        corosync.edit(self._nodes, lambda text: with_timeout(text, self._seconds))
+        if not in_time(RELOAD, self.done):
+            raise errors.Failed(f"Corosync has not taken the new settings of {corosync.FILE}",
+                                remedy="see 'journalctl -u corosync' on both nodes")
