@@ -31,7 +31,7 @@ INSTALL = install
 agents := $(notdir $(wildcard agents/*))
 programs := $(wildcard fence/* bin/*)
 units := $(wildcard units/*.service units/*.timer)
-modules := $(shell cd lib && find mailha -name '*.py' | sort)
+modules := $(shell cd lib && find mailha -name '*.py' -o -name '*.xml' | sort)
 documents := $(shell find examples docs -type f | sort)
 pages := $(patsubst man/%.in,%,$(wildcard man/*.8.in))
 
@@ -113,8 +113,9 @@ check:
 	tests/run lint unit
 
 metadata:
+	rm -f lib/mailha/metadata/*.xml
 	for agent in $(agents); do \
-	    agents/$$agent meta-data > tests/unit/data/metadata/$$agent.xml || exit 1; done
+	    agents/$$agent meta-data > lib/mailha/metadata/$$agent.xml || exit 1; done
 	for agent in $(notdir $(wildcard fence/*)); do \
-	    fence/$$agent -o metadata > tests/unit/data/metadata/$$agent.xml || exit 1; done
+	    fence/$$agent -o metadata > lib/mailha/metadata/$$agent.xml || exit 1; done
 	$(PYTHON) -I man/generate --docs docs

@@ -28,7 +28,7 @@ setup(
     data_files=[("lib/ocf/resource.d/mailha", glob("agents/*")),
                 ("lib/systemd/system", glob("units/*")),
                 *tree("completions/*", "share/bash-completion"),
-                *tree("lib/mailha/**/*.py", "lib/ocf"),
+                *tree("lib/mailha/**/*.py", "lib/ocf"), *tree("lib/mailha/**/*.xml", "lib/ocf"),
                 *tree("examples/**", "share/doc/mailha"), *tree("docs/**", "share/doc/mailha"),
                 ("share/doc/mailha", glob("*.md")),
                 *((f"share/man/man{section}", glob(f"{PAGES}/*.{section}")) for section in "78")])

@@ -18,7 +18,10 @@ import importlib
 import os
 import sys
 import time
-from typing import Any
+
+TYPE_CHECKING = False       # to import typing would double the cost of meta-data
+if TYPE_CHECKING:
+    from typing import Any
 
 ELSEWHERE = {"config-sync": "mailha.sync.agent", "cyrus-storage": "mailha.cyrus.storage_agent",
              "fencing-guard": "mailha.cluster.guard", "site-mounts": "mailha.site.mounts_agent",
@@ -52,6 +55,10 @@ is more, up to the last. An upgrade takes longer than 8 s on a machine that is b
 
 LIBRARY = os.path.dirname(os.path.abspath(__file__))
 
+METADATA = f"{LIBRARY}/metadata"
+"""'make metadata' writes NAME.xml here for each agent. Pacemaker asks for the metadata before each
+start, and to load the agent for that would cost as much as most starts."""
+
 _BEGIN = time.monotonic()
 
 
@@ -68,6 +75,8 @@ def run(name: str) -> None:
     A node without memory or open files ends with 1 like any failure: "not installed" would keep the
     resource away from it.
     """
+    if sys.argv[1:] == ["meta-data"] and name not in FENCE_AGENTS and _print_metadata(name):
+        return
     # To look for garbage while modules are loaded costs 5 % of a monitor, and finds none.
     gc.set_threshold(100_000)
     failure = None
@@ -88,6 +97,16 @@ def run(name: str) -> None:
     if failure is not None:
         raise ImportError(f"{type(failure).__name__}: {failure}") from failure
     runner.main(agent)
+
+
+def _print_metadata(name: str) -> bool:
+    """Print the recorded metadata of an agent. Return False while there are none."""
+    try:
+        with open(f"{METADATA}/{name}.xml", "rb") as file:
+            document = file.read()
+        return 0 < len(document) == os.write(1, document)
+    except OSError:
+        return False
 
 
 def _is_shortage(failure: Exception | None) -> bool:

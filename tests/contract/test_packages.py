@@ -76,7 +76,7 @@ def wanted() -> Dict[str, int]:
     for folder in ("fence", "bin"):
         found.update({f"/usr/sbin/{path.name}": 0o755
                       for path in (CHECKOUT / folder).iterdir() if path.is_file()})
-    for path in (CHECKOUT / "lib/mailha").rglob("*.py"):
+    for path in (*(CHECKOUT / "lib/mailha").rglob("*.py"), *CHECKOUT.glob("lib/mailha/metadata/*")):
         found[f"{LIBRARY}/{path.relative_to(CHECKOUT / 'lib/mailha')}"] = 0o644
     found["/usr/share/bash-completion/completions/mailha"] = 0o644
     units = CHECKOUT / "units"

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import time
 
 import pytest
 
@@ -128,6 +129,19 @@ def test_the_answers_that_made_the_pair_change_nothing(lab):
     before = sh(lab, "alice", f"{MAIL}; {STATE}")
     assert set_up_unattended(lab).returncode == 0
     assert sh(lab, "alice", f"{MAIL}; {STATE}") == before
+
+
+def test_a_new_node_timeout_restarts_nothing_and_a_longer_stall_is_survived(lab):
+    before = sh(lab, "alice", f"{MAIL}; pidof corosync; corosync-cmapctl runtime.members.")
+    assert "no whole number of seconds from 1 to 20" in refused(lab, "node-timeout: 3000")
+    assert call_setup(lab, "alice", answers=["node-timeout: 20"]).returncode == 0
+    lab.pause("bob")
+    time.sleep(13)      # the stall; longer than any default
+    lab.thaw("bob")
+    assert "[open]" not in call_setup(lab, "alice", answers=["node-timeout: 20"]).stdout
+    assert call_setup(lab, "bob", answers=["node-timeout: 3"]).returncode == 0
+    assert "totem.token (u32) = 3000" in sh(lab, "alice", "corosync-cmapctl runtime.config.")
+    assert sh(lab, "alice", f"{MAIL}; pidof corosync; corosync-cmapctl runtime.members.") == before
 
 
 def test_a_stolen_pairing_key_gains_no_login(lab):

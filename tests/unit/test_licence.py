@@ -16,7 +16,7 @@ NOT_OURS_TO_SHAPE = ("LICENSE", "debian/changelog", "debian/copyright", "debian/
                      "docs/cockpit.png")
 """Files whose form others have laid down, without a place for the line."""
 
-RECORDED = "tests/unit/data/"
+RECORDED = ("tests/unit/data/", "lib/mailha/metadata/")
 """What programs have printed, word by word."""
 
 IGNORED = [line.rstrip("/") for line in (CHECKOUT / ".gitignore").read_text().splitlines()

@@ -3,7 +3,7 @@
 
 Names, defaults and types of parameters and actions are promises: a configuration that was written
 for the release before has to go on working. So the metadata of every agent lie in the repository,
-and a change of them is part of the change that is reviewed.
+and a change of them is part of the change that is reviewed. Resource agents print these files.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from mailha.agent import metadata as agent_metadata
 from mailha.fencing import metadata
 
 CHECKOUT = Path(__file__).resolve().parents[2]
-RECORDED = CHECKOUT / "tests" / "unit" / "data" / "metadata"
+RECORDED = CHECKOUT / "lib" / "mailha" / "metadata"
 
 OCF_AGENTS = sorted(path.name for path in (CHECKOUT / "agents").iterdir() if path.is_file())
 FENCE_AGENTS = sorted(path.name for path in (CHECKOUT / "fence").iterdir() if path.is_file())

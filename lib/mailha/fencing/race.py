@@ -14,7 +14,7 @@ import math
 from mailha import errors
 from mailha.cluster import cib, pacemaker
 from mailha.fencing.failures import FencingFailed, TimeUp
-from mailha.fencing.transition import SPACING, Power
+from mailha.fencing.transition import Power
 from mailha.node.machine import Machine
 
 QUESTION = 3.0
@@ -22,6 +22,9 @@ QUESTION = 3.0
 
 PAUSE = 1.0
 """Seconds between two readings of a node that has power."""
+
+CONFIRM = 0.1
+"""Seconds until a reading as off is repeated. It ends the wait, and is not the proof."""
 
 
 def wait(power: Power, machine: Machine, target: str, seconds: float) -> None:
@@ -57,7 +60,7 @@ def wait(power: Power, machine: Machine, target: str, seconds: float) -> None:
             return
         else:
             session_off = power.session
-        pause(max(0.0, min(PAUSE if is_on else SPACING, end - clock())))
+        pause(max(0.0, min(PAUSE if is_on else CONFIRM, end - clock())))
 
 
 def is_rival(machine: Machine, target: str) -> bool:

@@ -94,7 +94,7 @@ def pause(waited: float) -> float:
     Each look calls systemctl and walks over /proc, on a node that is busy as it is: so the longer
     it takes, the less often.
     """
-    return min(1.0, max(0.1, waited / 10))
+    return min(1.0, max(0.03, waited / 15))
 
 
 def whole(seen: list[Health]) -> bool:

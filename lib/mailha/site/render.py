@@ -471,6 +471,9 @@ def _sync(patch: Patch, site: Site) -> None:
     # Without "critical", an infinite score would let it pull the group to the other node.
     patch.colocate(site.sync, group, "100" if patch.old else "INFINITY")
     patch.order(group, site.sync)
+    if site.mta:
+        # Else its start and stop take their time while no mail is accepted.
+        patch.order(site.mta.name, site.sync, "Optional")
 
 
 def _ping(patch: Patch, group: str, gateway: str) -> None:

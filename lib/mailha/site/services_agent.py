@@ -20,7 +20,7 @@ from mailha.node.cgroups import usual
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 from mailha.node.systemd import Unit
-from mailha.services import contents, records, updating
+from mailha.services import contents, evidence, records, updating
 from mailha.services.contents import MAILSERVER, MTA, PARTS, SERVICES, Contents, SiteUnit
 from mailha.services.lasting import Lasting
 from mailha.services.service import SYSTEMD, Group, Service
@@ -46,8 +46,6 @@ KILL_AFTER = 90.0
 DOWN_DIRECTORY = "/run/mailha/site-down"
 """One file for each unit that is down: since when."""
 
-PAUSE = 0.2
-
 
 def start(call: Call, machine: Machine) -> None:
     """Start the units of one part, and wait until they listen.
@@ -64,7 +62,7 @@ def start(call: Call, machine: Machine) -> None:
             call.log.warning(f"the accounts may be out of date: {error}")
     units = _wanted(machine, site, part)
     # Generators, such as that of PostgreSQL, read files that config-sync may have changed.
-    if guarding.install(machine, site) or part == SERVICES:
+    if guarding.install(machine, site) or part == SERVICES and units:
         machine.systemd.reload(timeout=call.left() / 4)
     records.write(machine, Group(call.resource, SYSTEMD, [
         Service(name, name) for name in [unit.name for unit in units] or [f"{part}.none"]]))
@@ -82,7 +80,7 @@ def start(call: Call, machine: Machine) -> None:
 def _wait(call: Call, machine: Machine, units: Sequence[SiteUnit], seconds: float
           ) -> dict[str, str]:
     """Wait until each unit is up or has given up; return why not, by unit."""
-    deadline = machine.clock.monotonic() + seconds
+    begin = machine.clock.monotonic()
     given_up: dict[str, str] = {}
     waiting = list(units)
     while waiting:
@@ -99,10 +97,11 @@ def _wait(call: Call, machine: Machine, units: Sequence[SiteUnit], seconds: floa
             elif unit.listens and state.active == "active" \
                     and sockets.isdisjoint(map(_socket, unit.listens)):
                 late[unit.name] = f"does not listen on {unit.listens[0]}"
-        if machine.clock.monotonic() >= deadline:
+        waited = machine.clock.monotonic() - begin
+        if waited >= seconds:
             return {**given_up, **late}
         waiting = [unit for unit in waiting if unit.name in late]
-        machine.clock.sleep(PAUSE if waiting else 0)
+        machine.clock.sleep(evidence.pause(waited) if waiting else 0)
     return given_up
 
 
@@ -110,7 +109,8 @@ def stop(call: Call, machine: Machine) -> None:
     """Stop the units of one part and all other units of their packages; kill what is left."""
     patterns = _to_stop(call, machine)
     records.remove_or_warn(call, machine)
-    kill_at = machine.clock.monotonic() + min(KILL_AFTER, call.left() * 0.75)
+    begin = machine.clock.monotonic()
+    kill_at = begin + min(KILL_AFTER, call.left() * 0.75)
     is_ordered = False
     while running := _running(call, machine, patterns):
         if call.left() < 1:
@@ -127,7 +127,7 @@ def stop(call: Call, machine: Machine) -> None:
             _order(call, machine, "stop", running,
                    *(["--job-mode=ignore-dependencies"] if is_blocked else []))
             is_ordered = True
-        machine.clock.sleep(PAUSE)
+        machine.clock.sleep(evidence.pause(machine.clock.monotonic() - begin))
     for name in patterns:
         _down(call, machine, name).end()
 
