@@ -54,7 +54,7 @@ def log_in(connect: Connect, login: str, password: str, patience: float = ANSWER
     client = _Imap(lambda timeout: connect(patience))
     if "STARTTLS" in client.capabilities:
         # The laboratory's certificates are made by itself.
-        context = ssl.create_default_context()
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
         client.starttls(context)
@@ -120,7 +120,7 @@ def by_imap(connect: Connect, users: Sequence[Tuple[str, str]]) -> Set[str]:
 
     users, errors: as of by_pop3().
     """
-    found: Set[Optional[str]] = set()
+    found: Set[str] = set()
     try:
         for login, password in users:
             client = log_in(connect, login, password)
@@ -128,12 +128,17 @@ def by_imap(connect: Connect, users: Sequence[Tuple[str, str]]) -> Set[str]:
             if answer != "OK":
                 raise Refused(f"{login} cannot open the inbox: {counted}")
             if int(counted[0] or 0):
-                for part in client.fetch("1:*", "(RFC822)")[1]:
-                    found.add(whole_letter(_lines(part)))
+                found |= fetch(client, "1:*")
             client.logout()
     except imaplib.IMAP4.error as error:
         raise Refused(str(error)) from error
-    return {message_id for message_id in found if message_id}
+    return found
+
+
+def fetch(client: imaplib.IMAP4, numbers: str) -> Set[str]:
+    """Return the Message-IDs of those messages in the open mailbox that can be read whole."""
+    return {message_id for part in client.fetch(numbers, "(RFC822)")[1]
+            if (message_id := whole_letter(_lines(part)))}
 
 
 def _lines(part: Union[bytes, Tuple[bytes, bytes], None]) -> Sequence[bytes]:

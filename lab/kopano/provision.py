@@ -82,22 +82,28 @@ def install(disk_root: Path, version: str = DEFAULT) -> None:
         disk.directory(directory, mode=0o750, owner=(KOPANO_ID, KOPANO_ID))
 
 
-def prepare_shared(execute: Execute, node: str, *, version: str = DEFAULT,
-                   mysql_device: str = "/dev/san-mysql", kopano_device: str = "/dev/san-kopano",
-                   network: str = "198.51.100.0/255.255.255.0", timeout: float = 120) -> None:
-    """Fill the two shared disks, from ``node``, and leave them unmounted.
+def prepare_shared(execute: Execute, node: str, *, timeout: float = 120, **options: str) -> None:
+    """Run ``shared_script(**options)`` on a node.
 
     execute: called as ``execute(node, argv, input=bytes, timeout=seconds)``; whatever it raises for
     a command that fails is raised from here.
+    """
+    execute(node, ["/bin/sh", "-eu"], input=shared_script(**options).encode(), timeout=timeout)
+
+
+def shared_script(*, version: str = DEFAULT, mysql_device: str = "/dev/san-mysql",
+                  kopano_device: str = "/dev/san-kopano",
+                  network: str = "198.51.100.0/255.255.255.0") -> str:
+    """Return a script that fills the two shared disks, and leaves them unmounted.
+
     A device without a file system gets ext4. On the first one MariaDB is initialised, with the
     database kopano as of release ``version``, the five mail users of ``USERS``, and a database user
     who may come from ``network`` and owns that database only. Disks that are prepared already are
     left as they are.
     """
-    script = _SHARED_SCRIPT.format(
+    return _SHARED_SCRIPT.format(
         mysql_device=mysql_device, kopano_device=kopano_device, owner=KOPANO_ID,
         statements=";\n".join(_bootstrap(Release(version), network)) + ";")
-    execute(node, ["/bin/sh", "-eu"], input=script.encode("utf-8"), timeout=timeout)
 
 
 _SHARED_SCRIPT = """

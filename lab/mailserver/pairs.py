@@ -5,8 +5,9 @@ from __future__ import annotations
 
 import re
 from pathlib import Path
+from typing import Any, Mapping, Sequence
 
-from twonode.lab import Lab
+from twonode.lab import Lab, Provision
 from twonode.layer import Recipe
 from twonode.plan import BMC_OPERATOR, BMC_PASSWORD
 
@@ -25,18 +26,23 @@ reset.bob: no
 """
 
 
-def machines(name: str, archive: Recipe, mebibytes: int) -> Lab:
-    """Return a laboratory that is not up yet. mebibytes: of the shared disk."""
-    return Lab(name, disks={"mail": mebibytes}, layers=(archive,), provision=[_without_cluster])
+def machines(name: str, archive: Recipe, mebibytes: int, *, disks: Mapping[str, int] = {},
+             provision: Sequence[Provision] = (), **options: Any) -> Lab:
+    """Return a laboratory that is not up yet. mebibytes: of the mail disk; the rest as of Lab."""
+    return Lab(name, disks={"mail": mebibytes, **disks}, layers=(archive,),
+               provision=[_without_cluster, *provision], **options)
 
 
-def build(lab: Lab, site: str) -> None:
-    """Build a site on alice, and let SETUP there log in on bob. The laboratory is booting."""
+def build(lab: Lab, site: str, answers: Sequence[str] = ()) -> None:
+    """Build a site on alice, and let SETUP there log in on bob. The laboratory is booting.
+
+    answers: further lines for the file of SETUP.
+    """
     for node in lab.plan.nodes:
         sh(lab, node, "until systemctl start basic.target; do sleep 1; done; ssh-keygen -A; "
            "systemctl enable --now ssh")
     sh(lab, "alice", site)
-    lab.copy_in("alice", "/root/answers", _ANSWERS.encode(), 0o600)
+    lab.copy_in("alice", "/root/answers", "\n".join([_ANSWERS, *answers, ""]).encode(), 0o600)
     sh(lab, "bob", re.findall(r"mailha setup --join '.*'", sh(lab, "alice", SETUP, check=False))[0])
 
 

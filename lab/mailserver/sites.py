@@ -49,8 +49,21 @@ FOR_WITNESSED_TOWN = Recipe("witnessed", (
 
 INSTALL = "DEBIAN_FRONTEND=noninteractive apt-get --quiet=2 --yes install >/dev/null"
 
+_POSTFIX = "echo 'postfix postfix/main_mailer_type select Internet Site' | debconf-set-selections"
+
+_RSPAMD_OFFLINE = """\
+# The laboratory has no DNS and no Internet, for which Rspamd would wait.
+echo 'filters = "chartable"; dns { timeout = 0.1s; retransmits = 1; }' \\
+    >/etc/rspamd/local.d/options.inc
+for module in rbl asn spf dmarc arc phishing multimap whitelist mime_types mid rspamd_update; do
+    echo 'enabled = false;' >/etc/rspamd/local.d/$module.conf
+done
+echo 'count = 1;' >/etc/rspamd/local.d/worker-normal.inc
+echo 'disable_hyperscan = true;' >>/etc/rspamd/local.d/options.inc
+"""
+
 TOWN = f"""
-echo 'postfix postfix/main_mailer_type select Internet Site' | debconf-set-selections
+{_POSTFIX}
 {INSTALL} cron postfix dovecot-imapd dovecot-lmtpd dovecot-sieve opendkim redis-server postsrsd
 useradd --uid 5000 --user-group --shell /usr/sbin/nologin vmail
 install -d -o vmail -g vmail /var/vmail /mnt/second /var/sieve /var/lib/dovecot/shared
@@ -156,7 +169,7 @@ FOR_FIRM = Recipe("firm", ("sudo", "postfix", "dovecot-imapd", "dovecot-lmtpd", 
                            "postgrey"), before=_ARCHIVE, after=_AS_INSTALLED)
 
 FIRM = f"""
-echo 'postfix postfix/main_mailer_type select Internet Site' | debconf-set-selections
+{_POSTFIX}
 {INSTALL} postfix dovecot-imapd dovecot-lmtpd rspamd postgrey
 useradd --uid 5000 --user-group --shell /usr/sbin/nologin vmail
 install -d -o vmail -g vmail /var/vmail
@@ -186,14 +199,7 @@ service lmtp {{
 }}
 END
 
-# The laboratory has no DNS and no Internet, for which Rspamd would wait.
-echo 'filters = "chartable"; dns {{ timeout = 0.1s; retransmits = 1; }}' \\
-    >/etc/rspamd/local.d/options.inc
-for module in rbl asn spf dmarc arc phishing multimap whitelist mime_types mid rspamd_update; do
-    echo 'enabled = false;' >/etc/rspamd/local.d/$module.conf
-done
-echo 'count = 1;' >/etc/rspamd/local.d/worker-normal.inc
-echo 'disable_hyperscan = true;' >>/etc/rspamd/local.d/options.inc
+{_RSPAMD_OFFLINE}
 echo 'POSTGREY_OPTS="--inet=127.0.0.1:10023 --delay=60"' >/etc/default/postgrey
 
 postconf -e myhostname=mail.firm.example mydestination=localhost inet_protocols=ipv4 \\
@@ -211,7 +217,7 @@ FOR_OFFICE = Recipe("office", (
     "redis-server", "slapd", "restic"), before=_ARCHIVE, after=_AS_INSTALLED)
 
 OFFICE = f"""
-echo 'postfix postfix/main_mailer_type select Internet Site' | debconf-set-selections
+{_POSTFIX}
 echo 'slapd slapd/domain string office.example' | debconf-set-selections
 {INSTALL} {" ".join(FOR_OFFICE.packages)}
 useradd --uid 5000 --user-group --shell /usr/sbin/nologin vmail
@@ -246,3 +252,66 @@ runuser -u postgres -- psql -qc "$contacts" calendar
 redis-cli set contact Carla
 """
 """Postfix and Dovecot next to four kinds of databases, with restic for the backup."""
+
+_VIRTUAL_USERS = """
+useradd --uid 5000 --user-group --shell /usr/sbin/nologin vmail
+install -d -o vmail -g vmail /var/vmail
+cat >/etc/dovecot/local.conf <<'END'
+mail_location = maildir:~/Maildir
+service lmtp {
+  unix_listener /var/spool/postfix/private/dovecot-lmtp {
+    user = postfix
+  }
+}
+END
+postconf -e myhostname=mail.shop.example mydestination=localhost inet_protocols=ipv4 \\
+    virtual_mailbox_domains=shop.example virtual_transport=lmtp:unix:private/dovecot-lmtp
+"""
+
+SHOP = f"""
+{_POSTFIX}
+{INSTALL} postfix dovecot-imapd dovecot-lmtpd
+{_VIRTUAL_USERS}
+echo 'anna@shop.example:{{PLAIN}}{PASSWORD}:5000:5000::/var/vmail/anna::' >/etc/dovecot/users
+echo 'anna@shop.example x' >/etc/postfix/mailboxes
+sed -i 's/^!include auth-system/#&/; s/^#\\(!include auth-passwdfile\\)/\\1/' \\
+    /etc/dovecot/conf.d/10-auth.conf
+postconf -e virtual_mailbox_maps=texthash:/etc/postfix/mailboxes
+systemctl restart dovecot postfix@-
+"""
+"""Postfix and Dovecot with one virtual user, and nothing else. The archives of the town have it."""
+
+FOR_PROVIDER = Recipe("provider", (
+    "sudo", "cron", "postfix", "postfix-mysql", "dovecot-imapd", "dovecot-lmtpd", "dovecot-mysql",
+    "rspamd", "redis-server", "libapache2-mod-php", "roundcube-core", "roundcube-mysql"),
+    before=_ARCHIVE, after=_AS_INSTALLED)
+
+PROVIDER = f"""
+mariadb-install-db --user=mysql >/dev/null
+SYSTEMCTL_SKIP_SYSV=1 systemctl enable --quiet --now mariadb apache2
+{_POSTFIX}
+{INSTALL} {" ".join(FOR_PROVIDER.packages)}
+{_VIRTUAL_USERS}
+mariadb <<'END'
+CREATE DATABASE accounts; USE accounts;
+CREATE TABLE users (name varchar(100) PRIMARY KEY, password text);
+INSERT INTO users VALUES ('anna@shop.example', '{{PLAIN}}{PASSWORD}');
+GRANT SELECT ON accounts.* TO reader@'127.0.0.1' IDENTIFIED BY '{PASSWORD}';
+END
+sed -i 's/^!include auth-system/#&/; s/^#\\(!include auth-sql\\)/\\1/' \\
+    /etc/dovecot/conf.d/10-auth.conf
+cat >/etc/dovecot/dovecot-sql.conf.ext <<'END'
+driver = mysql
+connect = host=127.0.0.1 dbname=accounts user=reader password={PASSWORD}
+password_query = SELECT password FROM users WHERE name = '%u'
+user_query = SELECT 5000 uid, 5000 gid, '/var/vmail/%n' home FROM users WHERE name = '%u'
+iterate_query = SELECT name user FROM users
+END
+printf '%s\\n' 'hosts = 127.0.0.1' 'dbname = accounts' 'user = reader' 'password = {PASSWORD}' \\
+    "query = SELECT 1 FROM users WHERE name = '%s'" >/etc/postfix/users.cf
+{_RSPAMD_OFFLINE}
+postconf -e virtual_mailbox_maps=mysql:/etc/postfix/users.cf smtpd_milters=inet:127.0.0.1:11332
+sed -i 's|^# *\\(Alias /roundcube\\)|\\1|' /etc/roundcube/apache.conf
+systemctl restart rspamd dovecot postfix@- apache2
+"""
+"""Postfix and Dovecot with their users in MariaDB, Rspamd, Redis, and Roundcube behind Apache."""

@@ -6,8 +6,6 @@ Setup is called on the one that has no mail yet.
 
 from __future__ import annotations
 
-import re
-import shutil
 import time
 
 import pytest
@@ -18,60 +16,20 @@ from alert_relay import AlertRelay
 from bare_machines import (answer, answer_until_restart, booted, drill, let_in, log_in,
                            machines)
 from conftest import SUITE
-from kopano import provision
-from kopano.layout import SERVICES
+from kopano import single
 from kopano.provision import USERS
 from mailserver.recipe import POSTFIX
-from twonode import layer
 from waiting import wait_for
 
 pytestmark = pytest.mark.matrix     # test_setup_cyrus shows the setup, and the drill
-
-UNITS = " ".join(f"kopano-{name}" for name in SERVICES)
-
-# As Kopano's manual has it.
-MAIN_CF = """\
-compatibility_level = 3.6
-myhostname = mail.example.com
-mydestination =
-virtual_mailbox_domains = example.com
-virtual_mailbox_maps = texthash:/etc/postfix/mailboxes
-virtual_transport = lmtp:127.0.0.1:2003
-"""
-
-# What the packages and an administrator leave on a machine alone.
-INSTALLED = f"""
-for name in mysql kopano; do
-    mount /dev/san-$name /mnt; cp -a /mnt/. /var/lib/$name/; rmdir /var/lib/$name/lost+found
-    umount /mnt
-done
-# The image has no links for init scripts, without which "enable" gives up.
-export SYSTEMCTL_SKIP_SYSV=1
-systemctl enable --now mariadb {UNITS} postfix
-"""
 
 
 @pytest.fixture(scope="module")
 def lab(image):
     """Two machines, and a database with users on bob."""
-    def install(node, disk):
-        (disk / "etc/postfix").mkdir(parents=True)
-        for name in ("passwd", "group", "shadow", "gshadow"):       # with Postfix's users
-            shutil.copy2(postfix / "etc" / name, disk / "etc" / name)
-        provision.provision(node, disk, image=image, kopano_ip="*", mysql_ip="127.0.0.1")
-        for path in (disk / "etc/kopano").glob("*.cfg"):
-            text = path.read_text()
-            path.write_text(re.sub(r"^(server_listen = \*:236).*", r"\1", text, flags=re.M))
-        (disk / "etc/postfix/main.cf").write_text(MAIN_CF)
-        (disk / "etc/postfix/master.cf").write_text(
-            (postfix / "usr/share/postfix/master.cf.dist").read_text())
-        (disk / "etc/postfix/mailboxes").write_text("".join(f"{each.email} x\n" for each in USERS))
-
-    postfix = layer.ensure(SUITE, POSTFIX, print)
-    disks = {"mail": 512, "more": 64, "mysql": 512, "kopano": 64}
-    with machines("k", install, disks=disks, layers=(POSTFIX,)) as made:
-        provision.prepare_shared(made.execute, "bob", network="127.0.0.1")
-        made.execute("bob", ["sh", "-eux"], input=INSTALLED, timeout=120)
+    with machines("k", single.provisioner(SUITE), disks={"mail": 512, "more": 64, **single.DISKS},
+                  layers=(POSTFIX,)) as made:
+        made.execute("bob", ["sh", "-eux"], input=single.SCRIPT, timeout=240)
         let_in(made)
         yield made
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What decides whether bench/monitor and bench/fence say "targets met"."""
+"""What decides whether the benchmarks say "targets met"."""
 
 from __future__ import annotations
 
@@ -11,6 +11,8 @@ import pytest
 ROOT = Path(__file__).resolve().parents[2]
 sys.path[:0] = [str(ROOT / "bench"), str(ROOT / "lab")]
 
+from failover.record import Happening  # noqa: E402
+from failovertime import clients, report, rounds, sites  # noqa: E402
 from fencecost import contestants, networks, promises  # noqa: E402
 from fencecost import figures as fence  # noqa: E402
 from fencecost.contestants import OURS, PEER, Contest  # noqa: E402
@@ -81,3 +83,29 @@ def test_no_password_stands_in_an_agents_argv_or_environment():
     for request in (each.request for each in contestants.ALL
                     if isinstance(each.program, contestants.Agent)):
         assert contestants.PASSWORD not in " ".join([*request.argv, *request.environment.values()])
+
+
+def test_a_message_from_before_the_outage_does_not_end_it():
+    seen = clients.Clients(None, None)
+    seen.accepted = {"a": 0.0, "b": 1.0, "c": 8.0, "d": 8.1}
+    seen.logins, seen.seen = [0.5, 1.5, 5.5, 6.0], {"a": 0.5, "b": 7.0, "d": 10.0}
+    assert seen.figures() == {"SMTP": 7.0, "IMAP": 4.0, "new message": 9.0}
+
+
+def test_the_phases_of_a_failover_add_up_to_the_outage():
+    happenings = [Happening(when, kind, subject, "bob", "") for when, kind, subject in (
+        (104, "lost", "alice"), (105, "fenced", "alice"), (105.5, "started", "guard"),
+        (106, "started", "disk"), (130, "stopped", "fence_bob"))]
+    assert rounds.phases(happenings, "disk", clients.Gap(100, 109)) == {
+        "notice": 4, "fence": 1, "mount": 1, "start": 3}
+
+
+@pytest.mark.parametrize("seconds, lost, met", [(5.5, 0, True), (5.6, 0, False), (1.0, 1, False)])
+def test_a_slow_failover_or_a_lost_message_misses_the_target(seconds, lost, met):
+    def runs(seconds, lost=0):
+        return [rounds.Run(dict.fromkeys(clients.FIGURES, seconds), {}, lost, [])]
+
+    assert all(report.verdicts(sites.SITES["dovecot"], {
+        ("power cut", "mailha setup"): runs(seconds, lost), ("power cut", "by hand"): runs(10.0),
+        ("switchover", "mailha setup"): runs(4.0), ("switchover", "by hand"): runs(8.0, 5),
+    }).values()) is met

@@ -1,0 +1,64 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The options and the exit code of bench/failover."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+
+from failover.mailboxes import Refused
+from failovertime import report, rounds
+from failovertime.pairs import ByHand, BySetup, NotMeasured
+from failovertime.sites import SITES, Site
+from sidebyside import command, machine
+from twonode.lab import LabError
+
+DESCRIPTION = """\
+Measure the seconds without mail after a fault, in a pair made by 'mailha setup' and in the same
+site built by hand. Both pairs run at the same time, and have their faults by turns. Each site takes
+10 to 20 minutes. The exit code is 0 if all targets are met, 1 if not, and 2 if nothing could be
+measured."""
+
+
+def measure(site: Site, options: argparse.Namespace) -> bool:
+    """Print the figures of one site; return whether it meets its targets."""
+    pairs = [BySetup(f"fs{os.getpid()}", site, options.token),
+             ByHand(f"fh{os.getpid()}", site, options.token)]
+    with ThreadPoolExecutor() as pool:
+        try:
+            command.say(f"{site.title}: building both pairs")
+            for building in [pool.submit(pair.build) for pair in pairs]:
+                building.result()
+            results = rounds.measure(pairs, options.runs)
+        finally:
+            for pair in pairs:
+                pair.lab.down()
+    verdicts = report.verdicts(site, results)
+    print(f"\n{site.title}; token {options.token} s; medians in seconds", report.table(results),
+          *([report.timelines(results)] if options.timeline else []),
+          "\n".join(f"{'met   ' if is_met else 'MISSED'} {line}"
+                    for line, is_met in verdicts.items()), sep="\n\n", flush=True)
+    return all(verdicts.values())
+
+
+def run(options: argparse.Namespace) -> int:
+    """Measure the chosen sites; return the exit code."""
+    print(machine.describe(), flush=True)
+    return 0 if all([measure(SITES[name], options) for name in options.site or SITES]) else 1
+
+
+def main() -> int:
+    """Do what the command line asks for."""
+    parser = argparse.ArgumentParser(prog="failover", description=DESCRIPTION)
+    parser.add_argument("--site", action="append", choices=SITES,
+                        help="measure only this site; may be repeated")
+    parser.add_argument("--runs", type=command.at_least(1), default=3, metavar="N",
+                        help="how often each fault happens in each pair (default 3)")
+    parser.add_argument("--token", type=command.at_least(1), default=3, metavar="SECONDS",
+                        help="Corosync's token in both pairs (default 3)")
+    parser.add_argument("--timeline", action="store_true",
+                        help="also show when each resource has stopped and started")
+    return command.perform(parser, None, "the laboratory", (
+        NotMeasured, Refused, LabError, subprocess.SubprocessError, OSError), run)

@@ -1,0 +1,203 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A site on two machines: as `mailha setup` makes it, and as tutorials build it by hand."""
+
+from __future__ import annotations
+
+import abc
+import re
+import subprocess
+import time
+from pathlib import Path
+from typing import Callable, TypeVar
+
+from failover import configuration
+from failover.cluster import parse
+from failovertime.sites import Site
+from mailserver import pairs
+from mailserver.pairs import ADDRESS, SETUP, sh
+from twonode.lab import Lab, LabError
+from twonode.plan import BMC_USER
+
+Result = TypeVar("Result")
+
+NODES, WITNESS = ("alice", "bob"), "carol"
+
+PATIENCE = 600.0
+
+FIRMWARE = 12.0
+"""Seconds until a fenced node boots. It must not take the CPU from the failover."""
+
+MEBIBYTES = 1024
+
+
+class NotMeasured(Exception):
+    """Something did not happen, or not as in a failover."""
+
+
+def wait_for(what: str, condition: Callable[[], Result]) -> Result:
+    """Return the first true result of a function. Raises NotMeasured."""
+    deadline = time.monotonic() + PATIENCE
+    while not (result := condition()):
+        if time.monotonic() > deadline:
+            raise NotMeasured(f"no {what} after {PATIENCE:.0f} s")
+        time.sleep(1)
+    return result
+
+
+def other(node: str) -> str:
+    """Return the other node."""
+    return NODES[1 - NODES.index(node)]
+
+
+class Pair(abc.ABC):
+    """Two nodes with a shared disk and BMCs. token: of Corosync, in seconds.
+
+    disk, address: the names of these resources.
+    """
+
+    title: str
+    disk: str
+    address: str
+    lab: Lab
+
+    def __init__(self, site: Site, token: int) -> None:
+        self.site = site
+        self.token = token
+
+    def build(self) -> None:
+        """Boot the machines, install the site, and make the cluster."""
+        self._make_cluster()
+        # Each node sees the load of all four, and Pacemaker would run one action at a time.
+        sh(self.lab, NODES[0], "crm_attribute --name load-threshold --update 1000%")
+
+    @abc.abstractmethod
+    def _make_cluster(self) -> None:
+        """Do what differs between the pairs."""
+
+    @abc.abstractmethod
+    def switch_over(self, active: str) -> None:
+        """Move the mail to the other node, as its administrator would."""
+
+    def ask(self, node: str, script: str) -> str:
+        """Return the output of a script; "" if the node is down."""
+        try:
+            return self.lab.execute(node, ["sh", "-c", script], timeout=PATIENCE,
+                                    check=False).stdout
+        except (LabError, subprocess.SubprocessError):
+            return ""
+
+    def wait_until_idle(self) -> str:
+        """Return the active node, as soon as both are online and all resources run."""
+        return wait_for(f"idle cluster ({self.title})", self._active)
+
+    def coordinator(self) -> str:
+        """Return Pacemaker's DC. Its death costs an election."""
+        return self.ask(NODES[0], "crmadmin --dc_lookup").split()[-1]
+
+    def _active(self) -> str:
+        if any(self.lab.online(node) != set(NODES) for node in NODES):
+            return ""
+        state = parse(self.ask(NODES[0], "crm_resource --wait >&2; crm_mon -1 --output-as=xml"))
+        if not state or not all(state.active.values()) or self.site.has_watchdog and not all(
+                re.search(r"Total votes: +3|2Node", self.ask(node, "corosync-quorumtool -s"))
+                for node in NODES):
+            return ""
+        return state.only_place(self.address) or ""
+
+
+class BySetup(Pair):
+    """The site is installed on alice, and `mailha setup` does the rest."""
+
+    title = "mailha setup"
+
+    def __init__(self, name: str, site: Site, token: int) -> None:
+        super().__init__(site, token)
+        self.lab = pairs.machines(
+            name, site.archive, MEBIBYTES, disks=site.disks, provision=site.provision,
+            post_seconds=FIRMWARE, watchdogs=NODES if site.has_watchdog else (),
+            witness=WITNESS if site.has_watchdog else "")
+
+    def _make_cluster(self) -> None:
+        """Call setup until it has finished: the test of alice's watchdog interrupts it."""
+        lab, answers = self.lab, [f"node-timeout: {self.token}"]
+        if self.site.has_watchdog:
+            answers += ["watchdog: witness", f"witness: {WITNESS}", "reset.alice: yes",
+                        "reset.bob: yes"]
+        lab.up(wait=False)
+        pairs.build(lab, self.site.script, answers)
+        if self.site.has_watchdog:
+            sh(lab, WITNESS, re.findall(r"mailha witness .*'",
+                                        sh(lab, "alice", SETUP, check=False))[0])
+            begin = time.time()
+            self.ask("alice", SETUP)
+            wait_for("reset of alice", lambda: any(
+                entry.who == "watchdog" for entry in lab.chassis_log("alice", begin)))
+            wait_for("boot of alice", lambda: self.ask(
+                "alice", "systemctl is-system-running").strip() in ("running", "degraded"))
+        sh(lab, "alice", SETUP)
+        self.disk, self.address = (
+            re.findall(rf"(\S+)\s+\(ocf:+heartbeat:{agent}\)", sh(lab, "alice", "crm_mon -1r"))[0]
+            for agent in ("Filesystem", "IPaddr2"))
+
+    def switch_over(self, active: str) -> None:
+        """Call `mailha switchover`, which refuses until config-sync has seen a new standby."""
+        wait_for("switchover", lambda: self.ask(
+            active, "mailha switchover --yes >&2 </dev/null && echo done"))
+
+
+class ByHand(Pair):
+    """Filesystem on plain ext4, IPaddr2, systemd resources in one group, and fence_ipmilan.
+
+    It has no fencing delay, although a pair needs one. So it is as fast as such a cluster can be.
+    """
+
+    title = "by hand"
+    disk, address = "disk", "address"
+
+    def __init__(self, name: str, site: Site, token: int) -> None:
+        super().__init__(site, token)
+        self.lab = Lab(name, disks={"mail": MEBIBYTES, **site.disks}, layers=(site.archive,),
+                       post_seconds=FIRMWARE,
+                       provision=[configuration.install_secret, self._set_token, *site.provision])
+
+    def _set_token(self, node: str, disk: Path) -> None:
+        path = disk / "etc/corosync/corosync.conf"
+        path.write_text(re.sub(r"token: \d+", f"token: {self.token * 1000}", path.read_text()))
+
+    def _make_cluster(self) -> None:
+        """Install the site on both nodes, link its data to the shared disk, and load the group."""
+        lab, units = self.lab, " ".join(self.site.units)
+        lab.up()
+        for node in NODES:
+            sh(lab, node, self.site.script)
+            sh(lab, node, f"""
+                SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet --now postfix {units}
+                mkdir /srv/mail; mount /dev/san-mail /srv/mail
+                for path in {' '.join(self.site.directories)}; do
+                    [ -e /srv/mail$path ] || cp -a --parents $path /srv/mail
+                    mv $path $path.old; ln -s /srv/mail$path $path
+                done
+                umount /srv/mail; sync""")
+        lab.execute("alice", ["crm", "--force", "configure", "load", "update", "-"],
+                    input=self._configuration(), timeout=PATIENCE)
+
+    def _configuration(self) -> str:
+        names = {unit: unit.rstrip("@-") for unit in self.site.units}
+        return "\n".join([
+            "property stonith-enabled=true", "rsc_defaults resource-stickiness=100",
+            "primitive disk ocf:heartbeat:Filesystem params device=/dev/san-mail "
+            "directory=/srv/mail fstype=ext4 op monitor interval=20s",
+            f"primitive address ocf:heartbeat:IPaddr2 params ip={ADDRESS} cidr_netmask=24 "
+            "op monitor interval=10s",
+            *(f"primitive {name} systemd:{unit} op monitor interval=30s timeout=100s "
+              "op start timeout=100s op stop timeout=100s" for unit, name in names.items()),
+            f"group mail disk address {' '.join(names.values())}",
+            *(f"primitive fence_{node} stonith:fence_ipmilan params lanplus=1 cipher=3 "
+              f"ip={self.lab.plan.bmc_address(node)} username={BMC_USER} "
+              f"password_script=/etc/mailha/bmc-password pcmk_host_list={node}\n"
+              f"location fence_{node}_elsewhere fence_{node} -inf: {node}" for node in NODES), ""])
+
+    def switch_over(self, active: str) -> None:
+        """Call crm_resource, and remove its constraint when the group has moved."""
+        sh(self.lab, active, f"crm_resource --move -r mail --node {other(active)}; "
+                             "crm_resource --wait; crm_resource --clear -r mail")

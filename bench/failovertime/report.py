@@ -1,0 +1,55 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The tables of one site, and whether it meets its targets."""
+
+from __future__ import annotations
+
+import math
+import statistics
+from typing import Iterable, Mapping, Sequence
+
+from failovertime.clients import FIGURES, SMTP
+from failovertime.pairs import ByHand, BySetup
+from failovertime.rounds import LONGEST, PHASES, Run
+from failovertime.sites import Site
+from sidebyside.table import render
+
+Results = Mapping[tuple[str, str], Sequence[Run]]
+
+
+def table(results: Results) -> str:
+    """Return the medians of each figure and phase."""
+    return render(("fault", "pair", *FIGURES, *PHASES, "lost", "SMTP, each run"), [
+        (fault, pair, *(_median(run.figures[name] for run in runs) for name in FIGURES),
+         *(_median(run.phases[name] for run in runs if name in run.phases) for name in PHASES),
+         str(sum(run.lost for run in runs)),
+         " ".join(_median([run.figures[SMTP]]) for run in runs))
+        for (fault, pair), runs in results.items()], texts=2)
+
+
+def timelines(results: Results) -> str:
+    """Return what Pacemaker did in the median run of each fault and pair."""
+    return "\n\n".join(
+        "\n".join([f"{fault}, {pair}; seconds since the last accepted message:",
+                   *sorted(runs, key=lambda run: run.figures[SMTP])[len(runs) // 2].timeline])
+        for (fault, pair), runs in results.items())
+
+
+def verdicts(site: Site, results: Results) -> dict[str, bool]:
+    """Return each target with its measurement as a line, and whether it is met."""
+    lost = sum(run.lost for (_, pair), runs in results.items() for run in runs
+               if pair == BySetup.title)
+    met = {f"acknowledged messages that mailha has lost: {lost}": not lost}
+    for (fault, figure), limit in site.targets.items():
+        ours, theirs = (statistics.median(run.figures[figure] for run in results[fault, title])
+                        for title in (BySetup.title, ByHand.title))
+        met[f"{fault}, {figure}: {ours / theirs:.2f} of the time by hand, target {limit:g}"] = \
+            ours / theirs <= limit
+    return met
+
+
+def _median(values: Iterable[float]) -> str:
+    listed = list(values)
+    if not listed:
+        return ""
+    median = statistics.median(listed)
+    return f">{LONGEST:.0f}" if math.isinf(median) else f"{median:.1f}"

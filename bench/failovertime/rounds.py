@@ -1,0 +1,107 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""One fault in one pair, and all faults of a site in both pairs by turns."""
+
+from __future__ import annotations
+
+import math
+import time
+from dataclasses import dataclass
+from typing import Sequence
+
+from failover import record
+from failover.record import Happening
+from failovertime.clients import FIGURES, Clients, Gap
+from failovertime.pairs import NODES, NotMeasured, Pair, other, wait_for
+from failovertime.sites import PULLED_PLUG, SWITCHOVER
+from sidebyside import command
+from sidebyside.order import rotated
+
+PHASES = ("notice", "fence", "stop", "mount", "start")
+"""The parts of the time without SMTP. The last one ends with the first accepted message."""
+
+_ENDED_BY = {"lost": "notice", "fenced": "fence", "stopped": "stop", "started": "mount"}
+
+LONGEST = 150.0
+"""Seconds after which an outage counts as one that does not end by itself."""
+
+LONGEST_DELIVERY = 30.0
+"""Seconds for the delivery of what is still in the queue at the end."""
+
+
+@dataclass
+class Run:
+    """One fault. figures, phases: seconds by name. lost: acknowledged messages."""
+
+    figures: dict[str, float]
+    phases: dict[str, float]
+    lost: int
+    timeline: list[str]
+
+
+def measure(pairs: Sequence[Pair], runs: int) -> dict[tuple[str, str], list[Run]]:
+    """Return the runs by fault and title of the pair. The other pair is idle during each."""
+    results: dict[tuple[str, str], list[Run]] = {}
+    for fault in pairs[0].site.faults:
+        for number in range(runs):
+            for pair in rotated(pairs, number):
+                earlier = results.setdefault((fault, pair.title), [])
+                if earlier and not earlier[-1].phases:
+                    continue        # it has not taken over, and will not the next time
+                for idle in pairs:
+                    idle.wait_until_idle()
+                earlier.append(play(pair, fault))
+                command.say(f"{fault}, {pair.title}: " + ", ".join(
+                    f"{name} {seconds:.1f} s" for name, seconds in earlier[-1].figures.items()))
+    return results
+
+
+def play(pair: Pair, fault: str) -> Run:
+    """Measure one fault. A node that dies is the DC, which is the slower case."""
+    lab, active = pair.lab, pair.wait_until_idle()
+    if fault != SWITCHOVER and pair.coordinator() != active:
+        pair.switch_over(active)
+        active = pair.wait_until_idle()
+    clients = Clients(lab, pair.site.account)
+    with clients.running():
+        wait_for("delivered messages", lambda: len(clients.seen) > 5)
+        begin = time.time()
+        if fault == SWITCHOVER:
+            pair.switch_over(active)
+        else:
+            (lab.pull_plug if fault == PULLED_PLUG else lab.poweroff)(active)
+        later = time.time()
+        while not clients.delivered_since(later) and time.time() < begin + LONGEST:
+            time.sleep(0.5)
+    happenings = record.since(lab, NODES, begin, other(active))
+    if fault == PULLED_PLUG:
+        lab.plug_in(active)
+        lab.poweron(active)
+    if not clients.delivered_since(later):
+        return Run(dict.fromkeys(FIGURES, math.inf), {}, _lost(pair, clients), [])
+    gap = clients.smtp_gap()
+    return Run(clients.figures(), phases(happenings, pair.disk, gap), _lost(pair, clients),
+               [f"{happening.when - gap.begin:6.2f} {happening.text}" for happening in happenings])
+
+
+def phases(happenings: Sequence[Happening], disk: str, gap: Gap) -> dict[str, float]:
+    """Return the seconds of each phase of a gap. disk: the resource. Raises NotMeasured."""
+    ends = {}
+    for happening in reversed(happenings):
+        if happening.kind in ("lost", "fenced") or happening.subject == disk:
+            ends[_ENDED_BY.get(happening.kind)] = happening.when
+    if "mount" not in ends or "fence" not in ends and "stop" not in ends:
+        raise NotMeasured(f"the logs show no move of '{disk}'")
+    ends["start"] = gap.end
+    names = [name for name in PHASES if name in ends]
+    moments = [gap.begin, *(ends[name] for name in names)]
+    return {name: end - begin for name, begin, end in zip(names, moments, moments[1:])}
+
+
+def _lost(pair: Pair, clients: Clients) -> int:
+    """Return how many acknowledged messages cannot be read, after the queue has been flushed."""
+    active = pair.wait_until_idle()
+    deadline = time.monotonic() + LONGEST_DELIVERY
+    while (missing := clients.accepted.keys() - clients.inbox()) and time.monotonic() < deadline:
+        pair.ask(active, "postqueue -f")
+        time.sleep(2)
+    return len(missing)

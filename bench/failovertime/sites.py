@@ -1,0 +1,73 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The sites that are measured. Each is installed by a script on a running machine."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field, replace
+from typing import Mapping, NamedTuple, Sequence
+
+from kopano import single
+from kopano.provision import USERS
+from mailserver import sites
+from mailserver.recipe import POSTFIX
+from twonode.lab import Provision
+from twonode.layer import Recipe
+
+POWER_CUT, PULLED_PLUG, SWITCHOVER = "power cut", "pulled plug", "switchover"
+
+
+class Account(NamedTuple):
+    """The user who gets the messages."""
+
+    address: str
+    login: str
+    password: str
+
+
+@dataclass(frozen=True)
+class Site:
+    """A mail site on one machine.
+
+    directories, units: what the pair built by hand moves to the shared disk, and starts in this
+    order. targets: by fault and figure, the largest ratio of mailha's seconds to those by hand.
+    """
+
+    title: str
+    archive: Recipe
+    script: str
+    account: Account
+    directories: Sequence[str]
+    units: Sequence[str]
+    targets: Mapping[tuple[str, str], float]
+    faults: Sequence[str] = (SWITCHOVER, POWER_CUT)
+    provision: Sequence[Provision] = ()
+    disks: Mapping[str, int] = field(default_factory=dict)
+    has_watchdog: bool = False
+
+
+_NO_SLOWER = {(fault, figure): 1.0 for fault in (POWER_CUT, SWITCHOVER)
+              for figure in ("SMTP", "IMAP", "new message")}
+
+_ANNA = Account("anna@shop.example", "anna@shop.example", sites.PASSWORD)
+
+_DOVECOT = Site(
+    "Dovecot, Postfix", sites.FOR_WITNESSED_TOWN, sites.SHOP, _ANNA,
+    ("/var/vmail", "/var/spool/postfix"), ("dovecot", "postfix@-"),
+    {(POWER_CUT, "SMTP"): 0.55, (SWITCHOVER, "SMTP"): 0.5, (SWITCHOVER, "IMAP"): 1.0})
+
+SITES = {
+    "dovecot": _DOVECOT,
+    "watchdog": replace(_DOVECOT, title="Dovecot, Postfix; watchdog", targets={},
+                        faults=(PULLED_PLUG,), has_watchdog=True),
+    "full": Site(
+        "full site", sites.FOR_PROVIDER, sites.PROVIDER, _ANNA,
+        ("/var/vmail", "/var/spool/postfix", "/var/lib/mysql", "/var/lib/redis", "/var/lib/rspamd"),
+        ("mariadb", "redis-server", "rspamd", "dovecot", "postfix@-", "apache2"), _NO_SLOWER),
+    "kopano": Site(
+        "Kopano (stand-in)", POSTFIX, single.SCRIPT,
+        Account(USERS[0].email, USERS[0].login, USERS[0].password),
+        ("/var/lib/kopano", "/var/lib/mysql", "/var/spool/postfix"),
+        ("mariadb", "kopano-server", "kopano-dagent", "kopano-gateway", "postfix@-",
+         "kopano-spooler", "kopano-ical", "kopano-monitor"), _NO_SLOWER,
+        provision=[single.provisioner("bookworm")], disks=single.DISKS),
+}
