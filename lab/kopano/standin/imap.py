@@ -6,6 +6,7 @@ Nothing is ever deleted, whatever a client is told."""
 from __future__ import annotations
 
 import base64
+import contextlib
 import re
 import shlex
 import socket
@@ -94,6 +95,8 @@ class Dialogue:
             return self._append(tag, arguments, self._session)
         elif command == "LIST":
             say('* LIST (\\HasNoChildren) "/" "INBOX"', f"{tag} OK LIST completed")
+        elif command == "FETCH" and "(RFC822)" in arguments:
+            self._fetch(tag, arguments[0], self._session)
         elif command in ("SEARCH", "FETCH"):
             self._read(tag, command, arguments, self._session)
         elif command in ("STORE", "EXPUNGE"):
@@ -144,6 +147,21 @@ class Dialogue:
         else:
             self._conversation.say(f"{tag} OK APPEND completed")
         return True
+
+    def _fetch(self, tag: str, wanted: str, session: Session) -> None:
+        """Send one whole message, or all of them for "1:*"."""
+        try:
+            for number, item in enumerate(session.items(), 1):
+                if wanted not in (str(number), "1:*"):
+                    continue
+                with contextlib.suppress(ServerRefused):        # its file is lost
+                    text = session.fetch(item.number).decode("utf-8", "replace")
+                    self._conversation.say(
+                        f"* {number} FETCH (RFC822 {{{len(text.encode())}}}\r\n{text})")
+        except (ServerRefused, ServerUnreachable):
+            self._conversation.say(f"{tag} NO FETCH error reading folder")
+        else:
+            self._conversation.say(f"{tag} OK FETCH completed")
 
     def _read(self, tag: str, command: str, arguments: List[str], session: Session) -> None:
         """Search for a subject, or tell that of one message."""
