@@ -72,7 +72,7 @@ def test_a_reset_by_sbd_and_the_wait_for_the_watchdog_are_explained(sandbox: San
     assert "because bob or its Corosync stalled" in said
     assert "bob reset itself at 12:28:50, because Corosync did not answer sbd" in said
     assert "alice counted bob as off: the time of its watchdog was over" in said
-    assert "alice did not reach the witness from 12:23:10 to 12:23:36" in said
+    assert "alice did not reach the witness from 12:23:10 to at least 12:23:36" in said
 
 
 def test_two_faults_within_a_second_are_two_incidents(sandbox: Sandbox) -> None:

@@ -95,7 +95,8 @@ def test_a_witness_that_is_away_sends_one_alert_and_only_a_switchover_is_allowed
         for command in ("maintenance", "on", "--yes"), ("drill",), ("drill", "--watchdog"):
             assert "the witness is away, so" in words(mailha(pair, pair.standby, *command))
         assert mailha(pair, pair.active, "switchover", "--yes").returncode == 0
-        assert "did not reach the witness" in words(mailha(pair, pair.active, "why", "--all"))
+        said = words(mailha(pair, pair.active, "why", "--all"))
+        assert "did not reach the witness" in said and "was moved by a switchover" in said
         run_timer()
         pair.repair()
         wait_for("the all-clear", lambda: run_timer() and relay.messages[1:], timeout=400)

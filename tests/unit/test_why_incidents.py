@@ -6,6 +6,7 @@ from __future__ import annotations
 import pytest
 from why_records import BEGIN, cib, logs, operation, series
 
+from mailha.why import words
 from mailha.why.causes import Cause, Step
 from mailha.why.changes import changes
 from mailha.why.incidents import WINDOW, Finder
@@ -46,3 +47,12 @@ def test_since_explains_only_that_time_and_reports_progress(flapping):
         flapping, BEGIN + 11900)
     assert [each.began - BEGIN for each in incidents] == [11940, 12000]
     assert progress == [(done, 17) for done in range(1, 18)]
+
+
+def test_a_lost_node_with_a_watchdog_needs_no_takeover():
+    options = '<crm_config><cluster_property_set id="o"><nvpair id="a" name="have-watchdog" ' \
+        'value="true"/><nvpair id="b" name="stonith-watchdog-timeout" value="20s"/>' \
+        "</cluster_property_set></crm_config><nodes>"
+    [now] = series(cib(0, 1, states=("online", "lost")).replace(b"<nodes>", options.encode()))
+    [said] = [item.text for item in words.left(now, [], None) if "bob" in item.text]
+    assert "when the time of its watchdog is over" in said

@@ -155,6 +155,11 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
         if options.move:
             failover.release(machine, group)
         machine.clock.sleep(AFTERWARDS)
+    except KeyboardInterrupt:
+        raise KeyboardInterrupt(
+            f"The drill had begun, and is not taken back: {what}, if that has not happened yet. "
+            f"'mailha status' shows the outcome. The drill's messages stay in the inbox of {name}."
+        ) from None
     finally:
         fault.close()
         for sender in senders:

@@ -5,16 +5,16 @@ from __future__ import annotations
 
 from mailha.cli.questions import Questions
 from mailha.cli.terminal import Terminal
-from mailha.steps.node_timeout import PHYSICAL, VIRTUAL, trouble
+from mailha.steps.node_timeout import LONGEST, PHYSICAL, VIRTUAL, trouble
 
 ANSWER = "node-timeout"
 
-QUESTION = "node timeout in seconds"
+QUESTION = f"node timeout in seconds, 1 to {LONGEST}"
 
 PRICE = "A node that is silent for the node timeout is switched off. So a failover takes that " \
-    "long, and about 4 s more; databases and filters add their own start. With a short timeout, " \
-    f"a node that only stalls is switched off, too. {PHYSICAL} s suit real machines. A busy host " \
-    f"stops a virtual machine for seconds, so give those {VIRTUAL} s."
+    "long and about 4 s more, or 35 s more by a watchdog. Databases and filters add their own " \
+    "start. With a short timeout, a node that only stalls is switched off, too. Real machines " \
+    f"need {PHYSICAL} s. A busy host stops a virtual machine for seconds, so give it {VIRTUAL} s."
 
 
 def choose(terminal: Terminal, questions: Questions, default: int, *, settled: bool) -> int:

@@ -74,7 +74,7 @@ def ask(machine: Machine, timeout: float) -> Ballot:
 def repair(corosync: str) -> str:
     """Return what to do about a witness that is away. corosync: the text of corosync.conf."""
     host = quorum.settings(corosync)[0].get("quorum.device.net.host", "the witness")
-    return f"start corosync-qnetd on {host}, and corosync-qdevice on each node; " \
+    return f"switch {host} on; start corosync-qnetd there, and corosync-qdevice on each node; " \
         "'corosync-qdevice-tool -s' shows the connection"
 
 

@@ -58,7 +58,7 @@ class Absence(NamedTuple):
     @property
     def text(self) -> str:
         """The same as a sentence."""
-        end = f"to {clock(self.ended)}" if self.ended > self.began else "on"
+        end = f"to at least {clock(self.ended)}" if self.ended > self.began else "on"
         return f"{self.node} did not reach the witness from {clock(self.began)} {end}."
 
 

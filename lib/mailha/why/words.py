@@ -10,6 +10,7 @@ import time
 from typing import Iterator, NamedTuple, Sequence
 
 from mailha.cluster.cib import INFINITY, boolean
+from mailha.cluster.devices import has_watchdog
 from mailha.cluster.mail_pair import is_mail_pair
 from mailha.cluster.status import COMING, DEAF, LEFT, LOST, ONLINE, fail_counts, membership
 from mailha.errors import listed
@@ -152,6 +153,10 @@ def _setting(change: Change, recorded: Recorded) -> str:
         ("primitive[", "group[", "clone[", "master[", "bundle[", "node["))), "")
     owner = {each.identifier: each.name for each in recorded.cib.nodes()}.get(owner, owner)
     name, value = one.get("name", ""), one.get("value", "")
+    if identifier.startswith("cli-prefer-") and now and "node" not in one \
+            and is_mail_pair(recorded.cib):
+        # Its node is in a rule with a lifetime, as the commands of mailha write it.
+        return f"{one.get('rsc') or identifier} was moved by a switchover"
     if identifier.startswith(("cli-prefer-", "cli-ban-")):
         verb = "allowed to run anywhere again" if not now else \
             f"{'moved to' if 'prefer' in identifier else 'banned from'} {one.get('node', 'a node')}"
@@ -318,7 +323,11 @@ def left(now: Recorded, fencings: Sequence[Fencing], last: Incident | None) -> I
                        f"an administrator moved it ({name})",
                        shlex.join(["crm_resource", "--clear", "-r", resource]))
     for node, state in now.states.items():
-        if membership(state) == LOST and node not in off:
+        if membership(state) == LOST and node not in off and has_watchdog(now.cib, node):
+            yield Left(node, f"{node} is lost. Wait a minute: it counts as off when the time of "
+                       "its watchdog is over. This shows how far that is",
+                       "mailha status" if is_pair else "crm_mon -1")
+        elif membership(state) == LOST and node not in off:
             yield Left(node, f"{node} is lost, and no record says that it was switched off. While "
                        "'crm_mon -1' shows it as UNCLEAN, nothing that ran there starts elsewhere: "
                        "go and see that it has no power. Only then",
