@@ -69,7 +69,7 @@ def test_a_node_timeout_replaces_the_one_before_it_and_nothing_else():
     text = node_timeout.with_timeout(plain, 4)
     assert text == node_timeout.with_timeout(node_timeout.with_timeout(earlier, 7), 4)
     assert "    token: 4000\n    consensus: 600\n" in text
-    assert re.findall(r"linknumber: (\d)\s+knet_ping_interval: 200\s+knet_ping_timeout: 2000",
+    assert re.findall(r"linknumber: (\d)\s+knet_ping_interval: 200\s+knet_ping_timeout: 666",
                       text) == ["0", "1"]
     assert set(plain.splitlines()) < set(text.splitlines())
     assert boot.detection(text) == 4.6

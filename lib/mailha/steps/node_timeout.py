@@ -26,8 +26,10 @@ LONGEST = 20
 """Seconds. The halves of a split notice it up to a fifth of the token apart. The fencing delay of
 8 s and the watchdog's reserve of 5 s must cover that."""
 
-CONSENSUS, PING_INTERVAL = 600, 200
-"""Milliseconds."""
+CONSENSUS, PING_INTERVAL, PING_TIMEOUT = 600, 200, 500
+"""Milliseconds. The ping timeout is a sixth of the token, and at least this. For some seconds after
+a link was down, knet waits up to ten times as long. With the default, half of the token, it would
+not leave a link that flaps before the node is lost."""
 
 RELOAD = 30.0
 
@@ -71,7 +73,7 @@ def with_timeout(text: str, seconds: int) -> str:
         if not number.search(body):
             body += f"    interface {{\n        linknumber: {link}\n    }}\n"
         body = number.sub(rf"\g<0>\1knet_ping_interval: {PING_INTERVAL}\n"
-                          rf"\1knet_ping_timeout: {token // 2}\n", body)
+                          rf"\1knet_ping_timeout: {max(PING_TIMEOUT, token // 6)}\n", body)
     return f"{before}{first}    {_COMMENT}\n    token: {token}\n    consensus: {CONSENSUS}\n" \
         f"{body}{last}{after}"
 
