@@ -118,26 +118,35 @@ class BySetup(Pair):
             witness=WITNESS if site.has_watchdog else "")
 
     def _make_cluster(self) -> None:
-        """Call setup until it has finished: the test of alice's watchdog interrupts it."""
+        """Call setup until it has finished: the tests of BMC and watchdog restart alice."""
         lab, answers = self.lab, [f"node-timeout: {self.token}"]
         if self.site.has_watchdog:
             answers += ["watchdog: witness", f"witness: {WITNESS}", "reset.alice: yes",
                         "reset.bob: yes"]
         lab.up(wait=False)
         pairs.build(lab, self.site.script, answers)
-        if self.site.has_watchdog:
-            sh(lab, WITNESS, re.findall(r"mailha witness .*'",
-                                        sh(lab, "alice", SETUP, check=False))[0])
-            begin = time.time()
-            self.ask("alice", SETUP)
-            wait_for("reset of alice", lambda: any(
-                entry.who == "watchdog" for entry in lab.chassis_log("alice", begin)))
+        while not self._call_setup():
             wait_for("boot of alice", lambda: self.ask(
                 "alice", "systemctl is-system-running").strip() in ("running", "degraded"))
-        sh(lab, "alice", SETUP)
         self.disk, self.address = (
             re.findall(rf"(\S+)\s+\(ocf:+heartbeat:{agent}\)", sh(lab, "alice", "crm_mon -1r"))[0]
             for agent in ("Filesystem", "IPaddr2"))
+
+    def _call_setup(self) -> bool:
+        """Return whether setup has finished. Raises NotMeasured if another call would not help."""
+        begin = time.time()
+        said = self.ask("alice", f"{SETUP} 2>&1; echo exit $?")
+        if line := re.search(r"mailha witness .*'", said):
+            sh(self.lab, WITNESS, line.group())
+        elif said.endswith("exit 0\n") and "runs in the cluster" in said:
+            return True
+        elif said.endswith("exit 1\n"):
+            raise NotMeasured(f"setup has failed: {said}")
+        else:
+            wait_for("restart of alice", lambda: any(
+                (entry.who, entry.what) == ("power", "on")
+                for entry in self.lab.chassis_log("alice", begin)))
+        return False
 
     def switch_over(self, active: str) -> None:
         """Call `mailha switchover`, which refuses until config-sync has seen a new standby."""
