@@ -50,8 +50,9 @@ def measure(pairs: Sequence[Pair], runs: int) -> dict[tuple[str, str], list[Run]
                 for idle in pairs:
                     idle.wait_until_idle()
                 earlier.append(play(pair, fault))
-                command.say(f"{fault}, {pair.title}: " + ", ".join(
-                    f"{name} {seconds:.1f} s" for name, seconds in earlier[-1].figures.items()))
+                command.say(f"{fault}, {pair.title}: " + (", ".join(
+                    f"{name} {seconds:.1f} s" for name, seconds in earlier[-1].figures.items())
+                    if earlier[-1].phases else "no failover"))
     return results
 
 

@@ -12,7 +12,7 @@ ANSWER = "node-timeout"
 QUESTION = f"node timeout in seconds, 1 to {LONGEST}"
 
 PRICE = "A node that is silent for the node timeout is switched off. So a failover takes that " \
-    "long and about 4 s more, or 35 s more by a watchdog. Databases and filters add their own " \
+    "long and about 4 s more, or 32 s more by a watchdog. Databases and filters add their own " \
     "start. With a short timeout, a node that only stalls is switched off, too. Real machines " \
     f"need {PHYSICAL} s. A busy host stops a virtual machine for seconds, so give it {VIRTUAL} s."
 

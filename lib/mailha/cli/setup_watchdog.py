@@ -116,7 +116,7 @@ class WatchdogQuestions:
             require_usable(node)
         self._terminal.say(f"The price: a node that loses the other node and {PRICE[kind]} resets "
                            "itself, also with healthy mail. A failover by the watchdog takes about "
-                           "40 s.")
+                           "30 s longer than one by a BMC.")
         if virtual := next(filter(corosync.is_virtual, self._nodes), None):
             self._terminal.warn(PAUSE.format(virtual.name, "causes a split brain of DRBD"
                                              if self._site.mirror else "destroys mail"))
