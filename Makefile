@@ -37,8 +37,8 @@ pages := $(patsubst man/%.in,%,$(wildcard man/*.8.in))
 
 # What "mailha prove" and "mailha why" need, for a package of their own.
 PROVEDIR = $(PREFIX)/share/pacemaker-prove
-proving := $(shell cd lib && find mailha/__init__.py mailha/errors.py mailha/cli/__init__.py \
-    mailha/cli/main.py mailha/cli/prove.py mailha/cli/terminal.py mailha/cli/why.py mailha/agent \
+proving := $(shell cd lib && find mailha/__init__.py mailha/common mailha/console mailha/cli/__init__.py \
+    mailha/cli/main.py mailha/cli/prove.py mailha/cli/why.py mailha/agent \
     mailha/cluster mailha/node mailha/prove mailha/why mailha/fencing/__init__.py \
     mailha/fencing/deadline.py mailha/fencing/failures.py mailha/fencing/secrets.py \
     mailha/sync/__init__.py mailha/sync/peers.py mailha/sync/protocol.py mailha/sync/ssh.py \

@@ -6,13 +6,13 @@ from __future__ import annotations
 from dataclasses import replace
 from types import SimpleNamespace
 
-from mailha.mariadb.product import PRODUCT as MARIADB
 from mailha.node.commands import Finished
 from mailha.node.files import Files
 from mailha.node.machine import Clock
-from mailha.postfix.product import PRODUCT as POSTFIX
-from mailha.product import Volume
-from mailha.products import MAIL_SERVERS
+from mailha.products.catalog import MAIL_SERVERS
+from mailha.products.mariadb.product import PRODUCT as MARIADB
+from mailha.products.postfix.product import PRODUCT as POSTFIX
+from mailha.products.product import Volume
 from mailha.services.contents import JOBS, MAILSERVER, MTA, SERVICES, Contents, SiteUnit
 from mailha.site import render, survey
 from mailha.site.devices import BMC_PASSWORD, FencingDevice

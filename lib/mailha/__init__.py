@@ -22,7 +22,7 @@ steps       what can be done to a node, each with done() and apply(); the runner
 operations  setup, the move of a site, its extension: a list of steps each
 cli         the tool mailha: one module a command
 
-mailha.loading knows in which module each agent is declared.
+mailha.agent.loading knows in which module each agent is declared.
 
 Of the many timeouts, users rely on a dozen. The word "Promise" stands beside each of them:
 grep -rn Promise: lib

@@ -7,10 +7,10 @@ from typing import Dict, Iterable, List, Sequence, Tuple
 
 from manpages import markdown, page
 
-from mailha import loading
+from mailha.agent import loading
 from mailha.agent.declaration import Agent
 from mailha.fencing.declaration import FenceAgent, FenceOption
-from mailha.products import MAIL_SERVERS
+from mailha.products.catalog import MAIL_SERVERS
 
 HEAD = """\
 <!-- SPDX-License-Identifier: GPL-2.0-or-later -->

@@ -7,7 +7,7 @@ from typing import List, Union
 
 from manpages import roff
 
-from mailha import loading
+from mailha.agent import loading
 from mailha.agent.declaration import OWN_TIMEOUTS, Agent, Parameter
 from mailha.fencing.declaration import ACTIONS, FenceAgent, FenceOption
 from mailha.fencing.metadata import form

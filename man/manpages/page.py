@@ -11,7 +11,7 @@ from manpages import generated, roff
 
 import mailha
 from mailha.agent.declaration import Agent
-from mailha.products import MAIL_SERVERS, PRODUCTS
+from mailha.products.catalog import MAIL_SERVERS, PRODUCTS
 
 MAN = Path(__file__).resolve().parents[1]
 CHECKOUT = MAN.parent

@@ -19,7 +19,7 @@ from typing import Any, Callable, Mapping
 
 import pytest
 
-from mailha import errors
+from mailha.common import errors
 from mailha.sync import control, link, peers, replica, sending
 from mailha.sync.peers import Peer
 from mailha.sync.settings import SyncSettings

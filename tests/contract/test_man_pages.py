@@ -17,7 +17,7 @@ from typing import Dict, Iterator, List, Tuple
 
 import pytest
 import runbooks
-from mailha.products import MAIL_SERVERS
+from mailha.products.catalog import MAIL_SERVERS
 from twonode import image
 from twonode.bare import BareSandbox
 
@@ -79,7 +79,7 @@ def test_a_page_gives_no_warning_and_no_line_of_prose_is_too_long(
 
 @pytest.mark.parametrize("agent", OCF_AGENTS)
 def test_a_page_names_every_parameter_that_the_agent_declares(pages: Path, agent: str) -> None:
-    from mailha import loading
+    from mailha.agent import loading
     declared = loading.declaration(agent)
     text = (pages / f"ocf_mailha_{agent}.7").read_text()
     for parameter in declared.parameters:

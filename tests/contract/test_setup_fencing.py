@@ -18,10 +18,10 @@ LIMIT = 90.0
 DRIVER = """
 import dataclasses, json, sys
 sys.path.insert(0, "/usr/lib/ocf/lib")
-from mailha.cli.questions import Questions, parse
-from mailha.cli.setup_fencing import FencingQuestions
-from mailha.cli.terminal import Terminal
+from mailha.console.questions import Questions, parse
+from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
+from mailha.setup.fencing_questions import FencingQuestions
 from mailha.site.node import SiteNode
 machine = Machine()
 hosts = [SiteNode(machine, name) for name in ("alice", "bob")]

@@ -15,7 +15,8 @@ from typing import Iterator
 import pytest
 from sync_pair_of_nodes import Nodes, SyncNode
 
-from mailha import __version__, errors
+from mailha import __version__
+from mailha.common import errors
 from mailha.sync import link, peers, protocol, replica, reporting
 from mailha.sync.generation import SyncState
 from mailha.sync.peers import Peer

@@ -22,7 +22,7 @@ from whole_sites import power_cut, sh, site, wait_for_pair
 
 from mailha.check.finding import Finding
 from mailha.flow.result import Outcome
-from mailha.site import watching
+from mailha.site import watch_settings
 from mailha.status import report as model
 
 pytestmark = pytest.mark.matrix
@@ -59,7 +59,8 @@ def pair(lab):
     assert set_up_unattended(lab).returncode == 0
     with AlertRelay(lab) as relay:
         for node in lab.plan.nodes:
-            lab.copy_in(node, watching.FILE, SETTINGS.format(relay=relay.address).encode(), 0o600)
+            lab.copy_in(node, watch_settings.FILE, SETTINGS.format(relay=relay.address).encode(),
+                        0o600)
         wait_for("a healthy pair", lambda: probe(lab)["state"] == "ok")
         yield lab
 

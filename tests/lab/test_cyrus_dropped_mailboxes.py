@@ -36,9 +36,9 @@ printf 'user.{user}\t0 default {user}\tlrs\t\n' | {bin}/cyr_dbtool -n /mail/conf
 EXAMINE = f"""
 import sys
 sys.path.insert(0, "/usr/lib/ocf/lib")
-from mailha import errors
-from mailha.cyrus import reading, upgrade
+from mailha.common import errors
 from mailha.node.machine import Machine
+from mailha.products.cyrus import reading, upgrade
 upgrade.MOST_NAMES = 100
 machine = Machine()
 try:

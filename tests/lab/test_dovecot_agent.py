@@ -11,7 +11,7 @@ from dovecot_node import IDLE, Node
 from mailserver.dovecot import DIRECTORY, FOR_POSTFIX, USERS
 from waiting import wait_for
 
-from mailha.site import programs
+from mailha.products import programs
 
 pytestmark = pytest.mark.releases
 

@@ -25,10 +25,10 @@ from waiting import wait_for
 PRELUDE = """
 import json, os, socket, sys, time
 sys.path.insert(0, "/usr/lib/ocf/lib")
-from mailha import errors
-from mailha.kopano import configuration, installed
-from mailha.mariadb import database, durability
+from mailha.common import errors
 from mailha.node.machine import Machine
+from mailha.products.kopano import configuration, installed
+from mailha.products.mariadb import database, durability
 machine = Machine()
 version = installed.installed_version(machine, 10)
 

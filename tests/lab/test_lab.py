@@ -386,7 +386,7 @@ def test_a_running_node_is_upgraded_by_dpkg_and_the_library_is_compiled(lab: Lab
         assert "errors" in sources and sources == compiled
         fresh = lab.execute(node, ["python3", "-c", (
             "import sys; sys.path.insert(0, '/usr/lib/ocf/lib'); sys.dont_write_bytecode = True\n"
-            "import os, mailha.errors as e\n"
+            "import os, mailha.common.errors as e\n"
             "print(int.from_bytes(open(e.__cached__, 'rb').read()[8:12], 'little')"
             " == int(os.stat(e.__file__).st_mtime))")], timeout=20)
         assert fresh.stdout == "True\n"

@@ -31,7 +31,7 @@ mount --make-rshared /
 
 IMPORTS = f"""
 from mailha.node.machine import Machine
-from mailha.postfix import listeners, queue
+from mailha.products.postfix import listeners, queue
 from mailha.services import greetings
 from mailha.services.service import Service
 machine, places = Machine(), ("{SHARED}", "{OWN}", 60)
@@ -110,7 +110,7 @@ mkdir -p {SHARED}/deferred/A {SHARED}/deferred/B
 cd {SHARED}/deferred; touch A/A1 A/A2 B/B1 B/B2; chown -R postfix .
 """
 
-ADOPT = "from mailha.postfix import ownership\nownership.adopt(places[0], {})"
+ADOPT = "from mailha.products.postfix import ownership\nownership.adopt(places[0], {})"
 
 POWER_CUT = """
 import os

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from mailha.site import programs
+from mailha.products import programs
 from twonode.bare import BareSandbox
 from waiting import wait_for
 

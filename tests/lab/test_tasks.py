@@ -18,7 +18,7 @@ from mirrored import Traffic, active, other, task
 from waiting import wait_for
 from whole_sites import sh, succeeds, wait_for_pair, words
 
-pytestmark = pytest.mark.matrix     # test_cluster_changeover shows Pacemaker's own commands
+pytestmark = pytest.mark.matrix     # test_cluster_switchover shows Pacemaker's own commands
 
 USER = "anna@town.example"
 

@@ -23,7 +23,7 @@ from fake_machine import FakeMachine, FakeUnit, Program, Running, Script
 
 from mailha.agent import run
 from mailha.agent.declaration import Call
-from mailha.bluemind import agent, profile
+from mailha.products.bluemind import agent, profile
 from mailha.services import records
 
 RESOURCE = "bluemind_services"

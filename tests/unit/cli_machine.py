@@ -9,8 +9,8 @@ from typing import Dict, List, NamedTuple, Optional
 from fake_machine import FakeMachine, FakeUnit, Ran
 
 from mailha.cli.main import perform
-from mailha.cli.terminal import Terminal
 from mailha.cluster.cib import QUERY
+from mailha.console.terminal import Terminal
 from mailha.node.commands import ChildFailed, Finished
 
 SERVICES = ("server", "spooler", "dagent", "monitor", "gateway", "ical")

@@ -19,7 +19,7 @@ from configurations import Pacemaker
 from fake_machine import FakeMachine, FakeUnit, Program, Running, Script
 
 from mailha.agent import run
-from mailha.cyrus import agent
+from mailha.products.cyrus import agent
 from mailha.services import records
 
 BIN = "/usr/lib/cyrus/bin"

@@ -12,8 +12,8 @@ from typing import Any, List
 from cyrus_instance import BIN
 from fake_machine import FakeMachine, Ran
 
-from mailha.cyrus import index
 from mailha.node.commands import Finished
+from mailha.products.cyrus import index
 
 HEADER = (b'\xa1\x02\x8b\rCyrus mailbox header\n"The best thing about this system was that it had '
           b'lots of goals."\n\t--Jim Morris on Andrew\n\twlf7i5z9\n\nben\tlrs\t\n')

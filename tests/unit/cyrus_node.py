@@ -18,9 +18,9 @@ from storage_tree import NoChildren
 from mailha.agent import run
 from mailha.agent.declaration import Call
 from mailha.agent.run import perform
-from mailha.cyrus import probe_file
-from mailha.cyrus.storage_agent import AGENT
 from mailha.node.machine import Machine
+from mailha.products.cyrus import probe_file
+from mailha.products.cyrus.storage_agent import AGENT
 
 IMAPD_CONF = """\
 # Cyrus as Debian configures it, on two disks of the cluster

@@ -31,7 +31,7 @@ from fake_programs import (FakeCgroups, FakeConnection, FakeProcesses, FakeSocke
                            Running, Script)
 from fake_systemd import FakeSystemd, FakeUnit
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node import files as node_files
 from mailha.node.commands import ChildFailed, ChildMissing, ChildTimedOut, Finished
 

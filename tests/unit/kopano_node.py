@@ -25,9 +25,9 @@ from kopano_machine import ADDRESS, GREETINGS, NAMES, RESOURCE, program, unit
 
 from mailha.agent import run
 from mailha.agent.declaration import Call
-from mailha.kopano import agent
 from mailha.node.commands import Finished
 from mailha.node.processes import Process
+from mailha.products.kopano import agent
 from mailha.services import records
 
 VERSION = "8.7.25.0-0+123.1"

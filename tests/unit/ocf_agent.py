@@ -7,10 +7,10 @@ from typing import Any, Callable, Dict, Iterable, List, Mapping, NamedTuple, Opt
 
 import pytest
 
-from mailha import errors
 from mailha.agent.declaration import Action, Agent, Call, Parameter
 from mailha.agent.run import perform
 from mailha.agent.values import Boolean, Choice, Integer, Path, Words
+from mailha.common import errors
 from mailha.node.machine import Machine
 
 PARAMETERS = (

@@ -17,10 +17,10 @@ import os
 from pathlib import Path
 from typing import Any, Callable, Dict, List, Optional, Sequence
 
-from mailha.cyrus import verdict
-from mailha.cyrus.rules import BLOCK, StorageRule, StoragePath
-from mailha.cyrus.verdict import Survey, Verdict
 from mailha.node.machine import Machine
+from mailha.products.cyrus import storage_check
+from mailha.products.cyrus.storage_check import Survey, Verdict
+from mailha.products.cyrus.storage_rules import BLOCK, StoragePath, StorageRule
 
 
 class NoChildren:
@@ -34,7 +34,7 @@ class NoChildren:
 def examine(tree: StorageTree, path: str = "/var/spool/cyrus", *, rule: StorageRule = BLOCK,
             survey: Optional[Survey] = None, **more: Any) -> Verdict:
     """Examine a path, under the strictest rule if none is named."""
-    return verdict.examine(survey or Survey(tree.machine), StoragePath(path, rule), **more)
+    return storage_check.examine(survey or Survey(tree.machine), StoragePath(path, rule), **more)
 
 
 def escaped(text: str) -> str:

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from mailha import loading
+from mailha.agent import loading
 from mailha.agent.declaration import OWN_TIMEOUTS, Agent, Call
 
 NAMES = sorted(path.name for path in (Path(__file__).resolve().parents[2] / "agents").iterdir()

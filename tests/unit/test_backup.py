@@ -14,8 +14,8 @@ from lxml import etree
 from test_check import CYRUS, GUARD, IP, MAIL, disk, found, group, primitive, situation, status
 
 import sample_sites
-from mailha import errors
 from mailha.cluster import cib
+from mailha.common import errors
 from mailha.node.commands import Finished
 from mailha.node.machine import Machine
 from mailha.operations import backup as operation

@@ -11,7 +11,7 @@ from bluemind_node import ADDRESS, VERSIONS, Node
 from configurations import DATA
 from fake_machine import FakeUnit, Program
 
-from mailha.bluemind import profile
+from mailha.products.bluemind import profile
 
 Make = Callable[..., Node]
 BM = "/etc/bm/"

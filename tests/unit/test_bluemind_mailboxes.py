@@ -10,9 +10,9 @@ from cyrus_instance import MASTER
 from cyrus_mailboxes import Mailboxes
 from fake_machine import FakeUnit, Program
 
-from mailha.bluemind.product import PRODUCT
 from mailha.cluster import cib
-from mailha.product import MailboxState
+from mailha.products.bluemind.product import PRODUCT
+from mailha.products.product import MailboxState
 
 MENDING = f"mailha-mailboxes@{RESOURCE}.service"
 

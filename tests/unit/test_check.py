@@ -11,14 +11,14 @@ import pytest
 from configurations import configuration, device, properties
 from fake_machine import FakeMachine
 
-from mailha import errors
 from mailha.check import addresses, disks, fencing, nodes, services
 from mailha.check.cluster import Situation
 from mailha.check.logins import Logins
 from mailha.check.node import Disk, Facts, Passwords, UnitFacts, collect, parse
 from mailha.cluster import cib, stonith
 from mailha.cluster.pacemaker import Status
-from mailha.cyrus.product import CyrusProduct
+from mailha.common import errors
+from mailha.products.cyrus.product import CyrusProduct
 
 BMC = '<nvpair id="{0}-{1}" name="{1}" value="{2}"/>'
 DELAY = BMC.format("st-alice", "pcmk_delay_base", "5s")

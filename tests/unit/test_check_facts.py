@@ -11,11 +11,11 @@ import pytest
 from fake_machine import FakeMachine, FakeUnit, Program, Script
 
 from mailha.check import block_lists, certificates, logins
-from mailha.cyrus.imapd import SASLAUTHD
-from mailha.cyrus.product import PRODUCT as CYRUS
-from mailha.cyrus.saslauthd import UNIT
-from mailha.kopano.product import PRODUCT as KOPANO
 from mailha.node.machine import Machine
+from mailha.products.cyrus.imapd import SASLAUTHD
+from mailha.products.cyrus.product import PRODUCT as CYRUS
+from mailha.products.cyrus.saslauthd import UNIT
+from mailha.products.kopano.product import PRODUCT as KOPANO
 
 MAIN_CF = """smtpd_recipient_restrictions = permit_mynetworks, reject_rbl_client {}, permit
 postscreen_dnsbl_sites = {}

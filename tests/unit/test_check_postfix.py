@@ -8,7 +8,7 @@ from configurations import configuration
 from fake_machine import FakeMachine, FakeUnit, Program, Script
 from test_check import CYRUS, GUARD, IP, MAIL, disk, facts, found, group, primitive, situation
 
-from mailha.check import neighbours, postfix
+from mailha.check import companions, postfix
 from mailha.cluster import cib
 
 UNITS = ("postfix.service", "postfix@-.service")
@@ -18,7 +18,7 @@ def beside(address="0.0.0.0", units=UNITS, resources=MAIL):
     """Return the neighbours of a node whose Postfix listens at an address; "" for none."""
     made = FakeMachine()
     running = units if address else ()
-    made.children.answer(neighbours.LIST_ACTIVE, stdout="\n".join(
+    made.children.answer(companions.LIST_ACTIVE, stdout="\n".join(
         f"{name} loaded active running" for name in running).encode())
     for name in running:
         made.systemd.add(name, FakeUnit(properties={"enabled": "enabled"}))
@@ -27,7 +27,7 @@ def beside(address="0.0.0.0", units=UNITS, resources=MAIL):
             f"/system.slice/system-postfix.slice/{units[-1]}"
         made.processes.run(Program("/usr/lib/postfix/sbin/master",
                                    listens={(address, 25): Script()}), cgroup=path)
-    return neighbours.collect(made, cib.parse(configuration(resources=resources)))
+    return companions.collect(made, cib.parse(configuration(resources=resources)))
 
 
 def said(home, other, resources=MAIL, settled=()):
@@ -57,8 +57,8 @@ def test_a_postfix_for_the_letters_of_cron_is_left_alone(address):
 
 def test_a_postfix_that_is_to_stay_is_left_alone():
     made = FakeMachine()
-    made.files.put(neighbours.STAYS, b"# on one node\npostfix.service\n")
-    seen = said(beside(), beside(""), settled=neighbours.settled(made))
+    made.files.put(companions.STAYS, b"# on one node\npostfix.service\n")
+    seen = said(beside(), beside(""), settled=companions.settled(made))
     assert "postfix" not in seen and "neighbour" not in seen
 
 

@@ -15,13 +15,13 @@ from test_cli_check import answer_for_bob, node, played  # noqa: F401
 from test_cli_status import ALL_CLEAR, Pair
 from test_cli_tasks import alone  # noqa: F401
 
-from mailha import errors
 from mailha.check import reboot, sbd
 from mailha.check import watchdog as rules
 from mailha.check.node import parse
 from mailha.check.sbd import SbdFacts
 from mailha.cluster import boot, pacemaker, stonith, watchdog, witness
 from mailha.cluster.cib import QUERY
+from mailha.common import errors
 
 WITNESSED = watchdog.quorum_section("203.0.113.9", "/var/lib/cyrus") \
     + COROSYNC[COROSYNC.index("nodelist"):]

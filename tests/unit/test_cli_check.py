@@ -21,7 +21,7 @@ from mailha.node import documents, space
 from mailha.node.commands import Children, ChildTimedOut, Finished
 from mailha.prove import proof
 from mailha.prove.proof import Proof, ProofFinding
-from mailha.site import watching
+from mailha.site import watch_settings
 from mailha.site.node import KEY
 from mailha.sync import peers, ssh
 from mailha.sync.peers import Peer
@@ -68,7 +68,7 @@ def node(monkeypatch, played):
     made.files.put("/etc/systemd/system/cyrus-imapd.service.d/needs-mount.conf",
                    b"[Unit]\nAssertPathIsMountPoint=/var/lib/cyrus\n")
     made.systemd.add("cyrus-imapd.service", FakeUnit(active="active"))
-    made.files.put(watching.LINK, b"")
+    made.files.put(watch_settings.LINK, b"")
     probed(made, Outcome(MESSAGE, "probe@example.com", "ok", "a test message arrives"))
     answer_for_bob(made)
     return made
@@ -130,7 +130,7 @@ def test_one_failed_probe_is_no_outage_and_no_all_clear(node):
 
 
 def test_a_pair_without_the_timer_keeps_its_exit_code_and_is_not_called_safe(node):
-    node.files.remove(watching.LINK)
+    node.files.remove(watch_settings.LINK)
     node.files.remove(result.FILE)
     said = call(node, "check")
     assert said.code == 0 and "No danger" not in said.out

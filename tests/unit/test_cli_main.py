@@ -21,7 +21,7 @@ from hypothesis import strategies as st
 import mailha
 from mailha.cli import accept_version
 from mailha.cli.main import COMMANDS, GROUPS, parser, perform
-from mailha.cli.terminal import Terminal
+from mailha.console.terminal import Terminal
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 PROGRAM = CHECKOUT / "bin/mailha"

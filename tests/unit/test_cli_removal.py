@@ -7,7 +7,7 @@ import pytest
 from cli_machine import activate, call, guarded, kopano, node
 
 from mailha.cli import removal
-from mailha.site import watching
+from mailha.site import watch_settings
 
 FENCE = '<primitive id="fence_bob" class="stonith" type="fence_ipmi"/>'
 OTHER = '<primitive id="fence_bob" class="stonith" type="fence_ipmilan"/>'
@@ -68,7 +68,8 @@ def test_a_cluster_that_fences_with_our_agents_keeps_the_package() -> None:
 @pytest.mark.parametrize("code, words", [(0, "is disabled"), (1, "warning: cannot disable")])
 def test_the_timer_is_disabled_before_its_command_goes(code: int, words: str) -> None:
     where = node()
-    where.files.put(watching.LINK, b"")
-    where.children.answer(["systemctl", "disable", "--quiet", "--now", watching.TIMER], code=code)
+    where.files.put(watch_settings.LINK, b"")
+    where.children.answer(["systemctl", "disable", "--quiet", "--now", watch_settings.TIMER],
+                          code=code)
     said = call(where, "removal")
     assert said.code == 0 and words in said.out + said.err

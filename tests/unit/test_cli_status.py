@@ -11,14 +11,14 @@ from cli_machine import call, widest
 from fake_machine import FakeUnit
 from test_cli_check import REFUSED, answer_for_bob, fill, node, played, probed  # noqa: F401
 
-from mailha import errors
 from mailha.alerts import delivery, records
 from mailha.cluster import pacemaker
 from mailha.cluster.cib import QUERY
+from mailha.common import errors
 from mailha.flow import probe
 from mailha.flow.result import MESSAGE, SMTP, Outcome
 from mailha.operations import watch
-from mailha.site import watching
+from mailha.site import watch_settings
 
 ARRIVES = Outcome(MESSAGE, "probe@example.com", "ok", "a test message arrives")
 
@@ -32,7 +32,7 @@ class Pair:
         self.machine, self.sent, self.tests, self.refusal = machine, [], [ARRIVES], ""
         self.since = machine.clock.wall() - 3600
         self.bob_has = {}
-        machine.files.put(watching.FILE, SETTINGS)
+        machine.files.put(watch_settings.FILE, SETTINGS)
         self._bob = json.loads(answer_for_bob(machine, addresses=[]))
         machine.children.answer(records.ATTRIBUTE)
         monkeypatch.setattr(probe, "run", lambda *_, **__: probed(machine, *self.tests))
@@ -268,7 +268,8 @@ def test_a_finding_about_the_standby_does_not_end_because_the_standby_reboots(pa
 
 
 def test_an_ignored_finding_sends_nothing(pair):
-    pair.machine.files.put(watching.FILE, SETTINGS + b"ignore: version-differs, watch-differs\n")
+    pair.machine.files.put(watch_settings.FILE, SETTINGS
+                           + b"ignore: version-differs, watch-differs\n")
     pair.bob_has = {"versions": {"Cyrus": "3.8"}}
     assert not pair.minutes(13) and pair.status().code == 0
 
@@ -322,22 +323,22 @@ def test_a_boot_does_not_repeat_an_alert_nor_forget_the_all_clear(pair):
 
 
 def test_a_misspelt_setting_is_reported_and_stops_no_alert(pair):
-    pair.machine.files.put(watching.FILE, SETTINGS + b"test-mailbx: a@example.com\n")
+    pair.machine.files.put(watch_settings.FILE, SETTINGS + b"test-mailbx: a@example.com\n")
     [subject] = pair.minutes(3)
     assert "'test-mailbx'" in subject and "'test-mailbox' is the nearest" in pair.status().out
 
 
 def test_one_line_without_a_colon_switched_all_alerts_off(pair):
-    pair.machine.files.put(watching.FILE, b"ignore never-fired\n" + SETTINGS)
+    pair.machine.files.put(watch_settings.FILE, b"ignore never-fired\n" + SETTINGS)
     [subject] = pair.minutes(3)
-    assert subject == f"line 1 of {watching.FILE} is not 'name: value', and is ignored"
-    pair.machine.files.put(watching.FILE, SETTINGS)
+    assert subject == f"line 1 of {watch_settings.FILE} is not 'name: value', and is ignored"
+    pair.machine.files.put(watch_settings.FILE, SETTINGS)
     assert pair.status().code == 0
 
 
 def test_a_relay_on_the_floating_address_is_reported(pair):
     pair.machine.sockets.addresses.add("192.0.2.50")
-    pair.machine.files.put(watching.FILE, SETTINGS + b"alert-relay: 192.0.2.50\n")
+    pair.machine.files.put(watch_settings.FILE, SETTINGS + b"alert-relay: 192.0.2.50\n")
     assert "alert-relay is this cluster" in pair.status().out
 
 
@@ -350,7 +351,8 @@ def test_findings_with_one_remedy_show_it_once(pair):
 
 def test_the_timer_writes_the_metrics(pair):
     pair.machine.files.make_directory("/metrics")
-    pair.machine.files.put(watching.FILE, SETTINGS + b"prometheus-file: /metrics/mailha.prom\n")
+    pair.machine.files.put(watch_settings.FILE, SETTINGS
+                           + b"prometheus-file: /metrics/mailha.prom\n")
     pair.minutes(1)
     assert b"\nmailha_mail_down 0" in pair.machine.files.read("/metrics/mailha.prom")
     assert "\nmailha_mail_down 0" in pair.status("--prometheus").out

@@ -9,8 +9,8 @@ from fake_machine import FakeMachine
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mailha import errors
 from mailha.cluster import cib, disks, stonith
+from mailha.common import errors
 
 SMALL = b'<configuration><nodes><node id="1" uname="alice"/></nodes></configuration>'
 

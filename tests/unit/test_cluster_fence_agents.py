@@ -5,9 +5,9 @@ from __future__ import annotations
 
 import pytest
 
+from mailha.agent.loading import FENCE_AGENTS
 from mailha.cluster.fence_agents import (BY_HAND, CONTROLLER, MANAGER, NEEDS_LIFE, POWER, PRETENDS,
                                          STORAGE, WATCHDOG, method_of)
-from mailha.loading import FENCE_AGENTS
 
 
 @pytest.mark.parametrize("agent", FENCE_AGENTS)

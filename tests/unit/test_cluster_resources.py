@@ -6,9 +6,9 @@ from __future__ import annotations
 import pytest
 from cli_machine import FILESYSTEM, configuration, kopano
 
-from mailha import errors
 from mailha.cluster import cib
 from mailha.cluster.cib import Resource
+from mailha.common import errors
 
 UNIQUE = ('<clone id="cl"><meta_attributes id="m"><nvpair id="u" name="globally-unique" '
           'value="true"/></meta_attributes>{}</clone>')

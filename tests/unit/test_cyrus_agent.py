@@ -14,9 +14,9 @@ from cyrus_instance import BIN, MASTER, VERSION, Node, prepare
 from fake_machine import Program, Script
 from fake_programs import KILL
 
-from mailha.cyrus import cyrusconf, monitor, profile
 from mailha.node.cgroups import usual
 from mailha.node.packages import Version
+from mailha.products.cyrus import cyrusconf, monitor, profile
 from mailha.services import records, release
 
 
@@ -267,7 +267,7 @@ def test_a_full_disk_of_the_instance_is_said_before_its_master_is_started(
     def full(*arguments: object) -> None:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
-    monkeypatch.setattr("mailha.cyrus.mailserver._make", full)
+    monkeypatch.setattr("mailha.products.cyrus.mailserver._make", full)
     node.refuses(1, "cannot make the directories", "No space left")
 
 
@@ -519,7 +519,7 @@ def test_a_clone_of_two_is_wrong_everywhere(node: Node) -> None:
     ("proc_path: /run/cyrus/proc\n", "proc_path"), ("lmtpsocket: /run/cyrus/lmtp\n", "lmtpsocket")])
 def test_a_path_that_the_other_instance_on_this_node_has_is_refused(
         node: Node, line: str, words: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("mailha.cyrus.mailserver._make", lambda *arguments: None)
+    monkeypatch.setattr("mailha.products.cyrus.mailserver._make", lambda *arguments: None)
     for its in (node.one, node.two):
         its.imapd_text += line
         node.write(its)
@@ -534,7 +534,7 @@ def test_a_path_that_the_other_instance_on_this_node_has_is_refused(
 def test_a_path_that_has_not_the_name_of_the_instance_is_warned_of_in_time(
         node: Node, path: str, warned: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     """When the buddy has to take over, it is too late to hear of it."""
-    monkeypatch.setattr("mailha.cyrus.mailserver._make", lambda *arguments: None)
+    monkeypatch.setattr("mailha.products.cyrus.mailserver._make", lambda *arguments: None)
     node.one.imapd_text += f"proc_path: {path}\n"
     node.write(node.one)
     answer = node.start()
@@ -554,7 +554,7 @@ COMMON = "/run/mailha/lock-of-all/cyrus"
 def test_an_instance_that_is_just_being_started_counts_as_one_that_runs(
         node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     """Two that share a path by mistake may be started in the same second."""
-    monkeypatch.setattr("mailha.cyrus.mailserver._make", lambda *arguments: None)
+    monkeypatch.setattr("mailha.products.cyrus.mailserver._make", lambda *arguments: None)
     for its in (node.one, node.two):
         its.imapd_text += "proc_path: /run/cyrus/proc\n"
         node.write(its)

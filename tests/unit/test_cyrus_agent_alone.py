@@ -6,8 +6,8 @@ from __future__ import annotations
 import pytest
 from cyrus_instance import Node, prepare
 
-from mailha.cyrus.product import PRODUCT
-from mailha.product import ManagedResource
+from mailha.products.cyrus.product import PRODUCT
+from mailha.products.product import ManagedResource
 from mailha.services import guards
 
 

@@ -10,9 +10,9 @@ import pytest
 from failover.product import EXAMPLES
 from failover.products import buddies
 
-from mailha.cyrus import checks, cyrusconf, imapd
-from mailha.cyrus.checks import Claim
-from mailha.site import programs
+from mailha.products import programs
+from mailha.products.cyrus import conflicts, cyrusconf, imapd
+from mailha.products.cyrus.conflicts import Claim
 
 FOLDER = EXAMPLES / "cyrus-buddies"
 ROOT = "/usr/local/cyrus-server1"
@@ -28,7 +28,7 @@ def text(name: str) -> str:
 def findings(imapd_conf: str, cyrus_conf: str, root: str, address: str) -> List[str]:
     """Return what would keep an instance with these files from starting."""
     entries, warnings = cyrusconf.parse(cyrus_conf.encode(), f"{root}/etc/cyrus.conf")
-    found = [str(each) for each in checks.findings(
+    found = [str(each) for each in conflicts.findings(
         entries, cyrusconf.places(entries, PORTS), path=f"{root}/etc/cyrus.conf",
         configuration=f"{root}/etc/imapd.conf", address=address)]
     configuration = imapd.read(lambda path: imapd_conf.encode(), f"{root}/etc/imapd.conf")
@@ -39,7 +39,7 @@ def claimed(imapd_conf: str, cyrus_conf: str) -> List[Claim]:
     """Return what an instance with these files has for itself."""
     entries, _ = cyrusconf.parse(cyrus_conf.encode(), "cyrus.conf")
     configuration = imapd.read(lambda path: imapd_conf.encode(), "imapd.conf")
-    return checks.claims(configuration, cyrusconf.places(entries, PORTS))
+    return conflicts.claims(configuration, cyrusconf.places(entries, PORTS))
 
 
 def test_a_start_has_nothing_against_the_files_of_the_example() -> None:
@@ -55,14 +55,14 @@ def test_imap_pop3_lmtp_and_sieve_are_asked_for_their_greetings() -> None:
 
 def test_what_lasts_lies_in_the_tree_and_the_rest_in_a_directory_of_its_own() -> None:
     own = claimed(text("nodes/imapd.conf"), text("nodes/cyrus.conf"))
-    assert [each.path for each in checks.outside(own, ROOT)] == [
+    assert [each.path for each in conflicts.outside(own, ROOT)] == [
         "/run/cyrus-server1/proc", "/run/cyrus-server1/lock"]
 
 
 def test_the_files_for_the_second_instance_share_nothing_with_the_first() -> None:
     files = [[text(f"nodes/{name}").replace("server1", server) for name in
               ("imapd.conf", "cyrus.conf")] for server in ("server1", "server2")]
-    assert checks.conflict(claimed(*files[0]), claimed(*files[1]), "server2") is None
+    assert conflicts.conflict(claimed(*files[0]), claimed(*files[1]), "server2") is None
 
 
 @pytest.mark.parametrize("server", buddies.SERVERS, ids=lambda server: server.name)

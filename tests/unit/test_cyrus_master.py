@@ -9,8 +9,8 @@ import pytest
 from cyrus_node import CyrusNode
 from fake_machine import FakeMachine
 
-from mailha import errors
-from mailha.cyrus import master
+from mailha.common import errors
+from mailha.products.cyrus import master
 
 QUERY = ("-q", "--qf", "installed %{VERSION}-%{RELEASE}\\n")
 

@@ -9,8 +9,8 @@ from cyrus_instance import BIN, USER, Node, prepare
 
 from mailha.check import settings
 from mailha.cluster import cib
-from mailha.cyrus.product import PRODUCT
 from mailha.node.commands import Finished
+from mailha.products.cyrus.product import PRODUCT
 
 
 @pytest.fixture(params=["alone", "one of several"])

@@ -7,8 +7,8 @@ import pytest
 from cyrus_instance import Alone, Node, prepare
 from fake_machine import FakeUnit, Program, Script
 
-from mailha.cyrus.imapd import SASLAUTHD
-from mailha.cyrus.saslauthd import UNIT
+from mailha.products.cyrus.imapd import SASLAUTHD
+from mailha.products.cyrus.saslauthd import UNIT
 
 
 @pytest.fixture

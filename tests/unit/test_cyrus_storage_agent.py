@@ -13,12 +13,12 @@ from typing import Any
 import pytest
 from cyrus_node import IMAPD_CONF, PARTITIONS, SPLIT_CONF, CyrusNode
 
-from mailha import errors
-from mailha.cyrus import probe_file, reading
-from mailha.cyrus.probe_file import DiskFailed
-from mailha.cyrus.storage_agent import AGENT
+from mailha.common import errors
 from mailha.node.paths import DiskSilent
-from mailha.services import hanging
+from mailha.products.cyrus import config_reader, probe_file
+from mailha.products.cyrus.probe_file import DiskFailed
+from mailha.products.cyrus.storage_agent import AGENT
+from mailha.services import disk_hang
 
 
 @pytest.fixture
@@ -351,7 +351,7 @@ def test_a_configuration_that_does_not_answer_is_no_fault_of_what_runs(
     def hang(*arguments: object) -> bytes:
         raise DiskSilent("'/etc/imapd.conf' did not answer within 12 s")
 
-    monkeypatch.setattr(reading, "read_imapd", hang)
+    monkeypatch.setattr(config_reader, "read_imapd", hang)
     said = node.monitor(level=10)
     assert said.code == 0 and "did not answer within 12 s" in said.warnings[0]
 
@@ -697,7 +697,7 @@ def test_a_disk_that_does_not_answer_fails_inside_the_budget(
     monkeypatch.setattr(probe_file, "try_out", hang)
     assert node.monitor(level=10).code == 190, "a snapshot of a minute restarted the mail"
     assert node.monitor().code == 190
-    monkeypatch.setattr(hanging, "DISK_TIMEOUT", 0.0)
+    monkeypatch.setattr(disk_hang, "DISK_TIMEOUT", 0.0)
     assert node.monitor(level=10).code == 1
     assert node.start().code == 1
     assert all(25 < seconds <= 30 for seconds in waited), "a busy disk is not dead"

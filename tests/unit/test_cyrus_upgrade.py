@@ -12,9 +12,9 @@ from cyrus_mailboxes import HEADER, Mailboxes, write
 
 from mailha.check import mailboxes as findings
 from mailha.cluster import cib
-from mailha.cyrus import index, upgrade
-from mailha.cyrus.product import PRODUCT
 from mailha.node.packages import Version
+from mailha.products.cyrus import index, upgrade
+from mailha.products.cyrus.product import PRODUCT
 from mailha.services import release
 
 OLD = ("user.anna\t%(A %(anna lrs) I uw9sb9 P default V 17 C 1 F 1 M 17)\n"

@@ -6,13 +6,13 @@ from __future__ import annotations
 import pytest
 from fake_machine import FakeMachine
 
-from mailha import errors
 from mailha.cluster import cib
-from mailha.dovecot import doveconf, places
-from mailha.dovecot.doveconf import Certificate, Settings
-from mailha.dovecot.examination import dangers
-from mailha.dovecot.mailserver import disk_of
+from mailha.common import errors
 from mailha.node.sockets import ANYWHERE
+from mailha.products.dovecot import doveconf, places
+from mailha.products.dovecot.doveconf import Certificate, Settings
+from mailha.products.dovecot.mailserver import disk_of
+from mailha.products.dovecot.validation import dangers
 from mailha.services.service import Listening
 
 # As printed for the same site by 2.3.19.1 and 2.4.1, without what nobody asks for.

@@ -18,14 +18,14 @@ from kopano.standin import imap
 from kopano.standin.lines import Conversation
 from kopano.standin.link import Item, ServerRefused
 
-from mailha import errors
 from mailha.cli import drill
 from mailha.cluster import cib
-from mailha.drill import failover, letters, mail, report, visit
+from mailha.common import errors
+from mailha.drill import failover, final_check, mail, probe_messages, report
 from mailha.drill.failover import Event
+from mailha.drill.final_check import Visit
 from mailha.drill.mail import DrillAccount, DrillMailbox, DrillSender, Imap
 from mailha.drill.reasons import Reasons
-from mailha.drill.visit import Visit
 
 
 def parameters(**values):
@@ -190,8 +190,8 @@ def account(server, name="anna", password="secret", **more):
 
 
 def missing(server, taken):
-    return letters.missing(FakeMachine(), DrillMailbox(account(server)), taken,
-                           Reasons(FakeMachine().clock, print), 10)
+    return probe_messages.missing(FakeMachine(), DrillMailbox(account(server)), taken,
+                                  Reasons(FakeMachine().clock, print), 10)
 
 
 def test_each_acknowledged_message_is_looked_for_and_an_outage_is_noticed(server, monkeypatch):
@@ -233,22 +233,23 @@ def test_letters_go_to_the_first_address_that_leads_to_the_mailbox(server, postf
     postfix["anna@old.example"] = ["550 5.1.1 unknown"]
     postfix["anna@town.example"] = ["451 4.7.1 Greylisted, come back later", "250 ok"]
     machine.children.answer(["postconf"], stdout=b"hash:/etc/domains\nold.example, town.example\n")
-    candidates = machine.call(letters.addresses, "anna")
+    candidates = machine.call(probe_messages.addresses, "anna")
     arrived = DrillMailbox(account(server))
-    found = machine.call(letters.choose, arrived, candidates,
+    found = machine.call(probe_messages.choose, arrived, candidates,
                          lambda senders: told.extend(each.refusal for each in senders), 900)
     assert found.way.account.letters_to == "anna@town.example"
     assert told[:2] == ["550 5.1.1 unknown", "451 4.7.1 Greylisted, come back later"]
     assert b"From: <anna@town.example>" in server[1].messages.pop()
     # What has arrived is removed, and no loss.
     reasons = Reasons(machine.clock, print)
-    assert machine.call(letters.missing, arrived, [found.taken[0][0]], reasons, 10) == 0
+    assert machine.call(probe_messages.missing, arrived, [found.taken[0][0]], reasons, 10) == 0
 
 
 def test_without_a_way_into_the_mailbox_the_reason_is_told(server, postfix):
     postfix["anna@town.example"] = ["554 5.7.1 Relay access denied"]
     with pytest.raises(errors.Failed, match="anna@town.example: 554 5.7.1 Relay access denied"):
-        FakeMachine().call(letters.choose, DrillMailbox(account(server)), ["anna@town.example"],
+        FakeMachine().call(probe_messages.choose, DrillMailbox(account(server)),
+                           ["anna@town.example"],
                            print, 900)
 
 
@@ -258,7 +259,7 @@ def test_a_letter_that_waits_in_the_queue_is_missed_and_its_reason_told(server):
 {"sender": "x@y.example", "recipients": [{"address": "a", "delay_reason": "another"}]}
 {"sender": "MAILER-DAEMON", "recipients": [{"address": "a", "delay_reason": "Permission denied"}]}
 """)
-    assert machine.call(letters.missing, DrillMailbox(account(server)), ["smtp-1"],
+    assert machine.call(probe_messages.missing, DrillMailbox(account(server)), ["smtp-1"],
                         Reasons(machine.clock, told.append), 40) == 1
     assert told == ["Accepted letters are not in the mailbox yet: Permission denied"]
 
@@ -278,7 +279,7 @@ def test_the_node_that_is_back_logs_in_and_sends_a_letter(server, postfix):
     postfix["anna@town.example"] = ["554 5.7.1 Relay access denied"]
     given = account(server, letters_to="anna@town.example")
     login, letter = [Visit(**each) for each in json.loads(
-        visit.answer(json.dumps(given._asdict())))]
+        final_check.answer(json.dumps(given._asdict())))]
     assert login.taken and not login.failed
     assert letter.failed and letter.refusal == "554 5.7.1 Relay access denied"
     assert not letter._replace(refusal="451 4.7.1 Greylisted").failed

@@ -9,8 +9,8 @@ import pytest
 from configurations import BOTH, configuration, device, properties
 from fake_machine import FakeMachine
 
-from mailha import errors
 from mailha.cluster import cib, pacemaker
+from mailha.common import errors
 from mailha.drill import watchdog
 from mailha.site import access
 from mailha.site.node import SiteNode

@@ -9,9 +9,9 @@ import pytest
 from cli_machine import call, node
 from scripted_node import ScriptedNode
 
-from mailha import errors
+from mailha.common import errors
 from mailha.operations import grow
-from mailha.product import Volume
+from mailha.products.product import Volume
 from mailha.site import disks
 
 M, G = 1 << 20, 1 << 30

@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 from kopano_machine import ADDRESS, NAMES, RESOURCE, unit
 from kopano_node import Node
 
-from mailha.kopano import agent, examination
-from mailha.kopano.profile import SERVICES, USUAL
+from mailha.products.kopano import agent, validation
+from mailha.products.kopano.profile import SERVICES, USUAL
 from mailha.services import data
 
 # Who calls, and what for
@@ -96,7 +96,7 @@ def test_all_findings_are_reported_at_once_and_the_gravest_first(node: Node) -> 
     node.machine.unmount(str(node.data))
     call = node.handler_call("validate-all")
     machine: Any = node.machine
-    found = [str(each) for each in examination.findings(call, machine)]
+    found = [str(each) for each in validation.findings(call, machine)]
     assert "kopano-gateway.service" in found[0]
     assert sum(ADDRESS in each for each in found) >= 2
     assert "no mount point" in found[-1]

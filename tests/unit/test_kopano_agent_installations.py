@@ -11,9 +11,9 @@ from fake_machine import FakeUnit, Program, Script
 from kopano_machine import ADDRESS, NAMES, unit
 from kopano_node import LMTP, NO_SESSION, Node
 
-from mailha.kopano.profile import SERVICES
 from mailha.node import paths
 from mailha.node.commands import Finished
+from mailha.products.kopano.profile import SERVICES
 from mailha.services import records
 
 IPV6 = "2001:db8::64"

@@ -15,9 +15,9 @@ import pytest
 from kopano_machine import ADDRESS, RESOURCE, unit
 from kopano_node import DATABASE, VERSION, Node
 
-from mailha import errors
-from mailha.kopano import agent
+from mailha.common import errors
 from mailha.node.packages import Version
+from mailha.products.kopano import agent
 from mailha.services import release
 from mailha.services.stop import SIGNALLED_DIRECTORY
 

@@ -14,7 +14,7 @@ import pytest
 from kopano_machine import NAMES, RESOURCE
 from kopano_node import Node
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.commands import ChildFailed
 from mailha.services import records, release
 

@@ -12,13 +12,13 @@ from fake_machine import FakeMachine
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mailha import errors
 from mailha.agent.values import Invalid
-from mailha.kopano import cfg, configuration
-from mailha.kopano.configuration import ServiceConfiguration
-from mailha.kopano.product import PRODUCT
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
+from mailha.products.kopano import cfg, configuration
+from mailha.products.kopano.configuration import ServiceConfiguration
+from mailha.products.kopano.product import PRODUCT
 
 DIRECTORY = "/etc/kopano"
 

@@ -14,10 +14,10 @@ from fake_machine import FakeMachine, Program, Ran, Script
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mailha import errors
-from mailha.kopano import files, logs
+from mailha.common import errors
 from mailha.node.commands import Finished
 from mailha.node.machine import Machine
+from mailha.products.kopano import files, logs
 from mailha.services import managers
 from mailha.services.service import Service
 

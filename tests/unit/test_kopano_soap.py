@@ -10,8 +10,8 @@ from fake_machine import FakeMachine, Program, Script
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mailha import errors
-from mailha.kopano import soap
+from mailha.common import errors
+from mailha.products.kopano import soap
 
 PIPE = "/var/run/kopano/server.sock"
 LOGON = ("<er>0</er><ulSessionId>6021357442109349888</ulSessionId><lpszVersion>0,8,7,25"

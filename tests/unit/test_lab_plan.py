@@ -366,7 +366,7 @@ def test_an_unknown_release_is_refused_with_those_that_are_known() -> None:
 @pytest.fixture
 def checkout(tmp_path: Path) -> Path:
     """Return a checkout with a few files of the suite, and with some that are none of it."""
-    for path, mode in (("agents/kopano", 0o700), ("lib/mailha/errors.py", 0o600),
+    for path, mode in (("agents/kopano", 0o700), ("lib/mailha/common/errors.py", 0o600),
                        ("lib/mailha/__pycache__/errors.pyc", 0o600), ("Makefile", 0o640),
                        ("tests/run", 0o755)):
         (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
@@ -379,7 +379,7 @@ def test_the_sources_of_the_package_are_root_s_and_nothing_else_is_in_them(check
     with tarfile.open(fileobj=io.BytesIO(package.sources(checkout, "mailha-1"))) as tar:
         found = {member.name: (member.mode, member.uid, member.uname) for member in tar}
     assert found == {"mailha-1/agents/kopano": (0o755, 0, "root"),
-                     "mailha-1/lib/mailha/errors.py": (0o644, 0, "root"),
+                     "mailha-1/lib/mailha/common/errors.py": (0o644, 0, "root"),
                      "mailha-1/Makefile": (0o644, 0, "root")}
 
 
@@ -392,7 +392,7 @@ def test_a_package_is_built_anew_for_every_change_of_its_sources_and_for_no_othe
     assert package.digest(checkout) == first
     (checkout / "Makefile").write_text("another")
     digests = {first, package.digest(checkout)}
-    (checkout / "lib/mailha/errors.py").chmod(0o755)
+    (checkout / "lib/mailha/common/errors.py").chmod(0o755)
     digests.add(package.digest(checkout))
     (checkout / "agents/kopano").rename(checkout / "agents/cyrus")
     digests.add(package.digest(checkout))

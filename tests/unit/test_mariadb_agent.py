@@ -12,7 +12,7 @@ from fake_machine import FakeMachine, FakeUnit, Program, Script
 from kopano_node import mysql_greeting, mysql_refusal
 
 from mailha.agent import run
-from mailha.mariadb import agent as mariadb
+from mailha.products.mariadb import agent as mariadb
 from mailha.services import data, updating
 
 SOCKET = "/run/mysqld/mysqld.sock"

@@ -11,9 +11,9 @@ from fake_machine import FakeMachine, Program, Script
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mailha.mariadb import database
-from mailha.mariadb.database import Database
 from mailha.node.commands import Finished
+from mailha.products.mariadb import database
+from mailha.products.mariadb.database import Database
 
 TCP = Database("192.0.2.2", 3306, "", "kopano", "kopano")
 LOCAL = Database("localhost", 3306, "", "kopano", "kopano")

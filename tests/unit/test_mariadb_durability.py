@@ -6,9 +6,9 @@ from __future__ import annotations
 import pytest
 from fake_machine import FakeMachine
 
-from mailha import errors
-from mailha.mariadb import durability
-from mailha.mariadb.product import PRODUCT
+from mailha.common import errors
+from mailha.products.mariadb import durability
+from mailha.products.mariadb.product import PRODUCT
 
 CONF = "/etc/mysql/mariadb.conf.d"
 

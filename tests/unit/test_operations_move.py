@@ -11,13 +11,13 @@ from fake_machine import FakeMachine
 from scripted_node import ScriptedNode, interrupted_at_each_command
 
 import sample_sites
-from mailha import errors
+from mailha.common import errors
 from mailha.node import commands
 from mailha.node.machine import Machine
 from mailha.operations import move
 from mailha.site.model import Pair
 from mailha.site.node import SiteNode, Unreachable
-from mailha.steps import cluster, data, watching
+from mailha.steps import cluster, data, watch_timer
 
 PLAN = move.Plan(sample_sites.site("cyrus"), "192.0.2.12", "192.0.2.11", "AAAA", [])
 
@@ -69,8 +69,8 @@ def test_the_timer_starts_on_both_nodes_when_the_cluster_runs_the_site():
     steps = move.steps(pair, PLAN)
     kinds = [type(step) for step in steps]
     assert kinds.index(data.Commit) < kinds.index(cluster.WaitForSite) \
-        < kinds.index(watching.StartTimer)
-    for step in steps[kinds.index(watching.StartTimer):]:
+        < kinds.index(watch_timer.StartTimer)
+    for step in steps[kinds.index(watch_timer.StartTimer):]:
         step.apply()
     assert all("enable --quiet --now mailha-watch.timer" in node.log for node in pair.nodes)
     assert ["start mailha-watch.service" in node.log for node in pair.nodes] == [True, False]

@@ -10,15 +10,15 @@ import pytest
 from fake_machine import FakeMachine, FakeUnit
 
 import mailha
-from mailha import errors
-from mailha.bluemind.product import PRODUCT as BLUEMIND
-from mailha.cyrus.product import PRODUCT as CYRUS
-from mailha.dovecot.product import PRODUCT as DOVECOT
-from mailha.kopano.product import PRODUCT as KOPANO
-from mailha.mariadb.product import PRODUCT as MARIADB
-from mailha.product import Accounts, ManagedResource, Product, Volume
-from mailha.products import MAIL_SERVERS, PRODUCTS, independent
-from mailha.prove.knowledge import MAIL, matches
+from mailha.common import errors
+from mailha.products.bluemind.product import PRODUCT as BLUEMIND
+from mailha.products.catalog import MAIL_SERVERS, PRODUCTS, independent
+from mailha.products.cyrus.product import PRODUCT as CYRUS
+from mailha.products.dovecot.product import PRODUCT as DOVECOT
+from mailha.products.kopano.product import PRODUCT as KOPANO
+from mailha.products.mariadb.product import PRODUCT as MARIADB
+from mailha.products.product import Accounts, ManagedResource, Product, Volume
+from mailha.prove.agent_traits import MAIL, matches
 from mailha.sync.profiles import PROFILES
 
 LIBRARY = Path(mailha.__file__).parent
@@ -33,12 +33,13 @@ def machine() -> FakeMachine:
 
 
 def test_every_product_is_in_the_list() -> None:
-    assert sorted(path.parent.name for path in LIBRARY.glob("*/product.py")) \
-        == sorted(each.agent.name for each in PRODUCTS), "lib/mailha/products.py has the list"
+    assert sorted(path.parent.name for path in LIBRARY.glob("products/*/product.py")) \
+        == sorted(each.agent.name
+                  for each in PRODUCTS), "lib/mailha/products/catalog.py has the list"
     for each in MAIL_SERVERS:
         name = each.agent.name
-        assert name in PROFILES, f"write lib/mailha/{name}/config_sync.py with a PROFILE"
-        assert matches(name, MAIL), f"add {name} to MAIL in lib/mailha/prove/knowledge.py"
+        assert name in PROFILES, f"write products/{name}/config_sync.py with a PROFILE"
+        assert matches(name, MAIL), f"add {name} to MAIL in lib/mailha/prove/agent_traits.py"
 
 
 @pytest.mark.parametrize("product", PRODUCTS, ids=lambda product: str(product.name))

@@ -7,7 +7,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from mailha import errors
+from mailha.common import errors
 from mailha.prove import crmsh, pcs, shell
 
 

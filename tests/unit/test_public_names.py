@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from mailha import loading
+from mailha.agent import loading
 from mailha.agent import metadata as agent_metadata
 from mailha.fencing import metadata
 

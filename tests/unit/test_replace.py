@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from mailha import errors
+from mailha.common import errors
 from mailha.site.model import Pair, backing_disks
 from mailha.steps import drbd, replacement
 

@@ -14,8 +14,8 @@ from typing import List, Set
 import pytest
 import runbooks
 
-from mailha.product import Product
-from mailha.products import MAIL_SERVERS
+from mailha.products.catalog import MAIL_SERVERS
+from mailha.products.product import Product
 
 TESTS = Path(__file__).resolve().parents[1]
 EXAMPLES = TESTS.parent / "examples"

@@ -9,7 +9,7 @@ from typing import Any, Dict
 import pytest
 from kopano_machine import RESOURCE, group, machine, service, unit
 
-from mailha import errors
+from mailha.common import errors
 from mailha.services import guards, records
 
 SERVER = "kopano-server.service"

@@ -10,7 +10,7 @@ import pytest
 from fake_machine import FakeMachine
 from kopano_machine import NAMES, RESOURCE, Log, group, machine, program, unit
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.sockets import TcpListener
 from mailha.services import evidence, monitor, records
 from mailha.services.mailserver import MailServer

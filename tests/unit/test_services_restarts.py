@@ -10,7 +10,7 @@ from bluemind_node import Node as BlueMind
 from kopano_machine import ADDRESS, NAMES
 from kopano_node import LMTP, Node
 
-from mailha.bluemind.profile import SERVICES
+from mailha.products.bluemind.profile import SERVICES
 from mailha.services import guards
 
 LEAVES = [name for name in NAMES if name != "server"]

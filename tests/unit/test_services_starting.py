@@ -9,7 +9,7 @@ import pytest
 from fake_machine import FakeMachine
 from kopano_machine import NAMES, Log, group, machine, program, unit
 
-from mailha import errors
+from mailha.common import errors
 from mailha.services import evidence
 from mailha.services.managers import manager_of
 from mailha.services.service import Group

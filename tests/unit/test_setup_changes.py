@@ -11,8 +11,8 @@ import pytest
 from scripted_node import ScriptedNode
 
 import sample_sites
-from mailha import errors
 from mailha.cluster import cib
+from mailha.common import errors
 from mailha.node.files import Files
 from mailha.operations import dissolve
 from mailha.services.contents import Contents

@@ -10,8 +10,9 @@ import subprocess
 import pytest
 from fake_machine import FakeMachine
 
-from mailha import errors
-from mailha.cli import questions, setup_disks, terminal
+from mailha.common import errors
+from mailha.console import questions, terminal
+from mailha.setup import disk_questions
 from mailha.steps import blocks, disk
 
 
@@ -67,8 +68,8 @@ class Bare:
 def test_without_a_disk_setup_says_what_to_do_and_ends(monkeypatch, capsys):
     monkeypatch.setattr("sys.stdin", io.StringIO("\n"))
     machine = FakeMachine()
-    disks = setup_disks.Disks(terminal.standard(), questions.Questions(machine, None),
-                              [Bare("alice"), Bare("bob")], [None], "")
+    disks = disk_questions.Disks(terminal.standard(), questions.Questions(machine, None),
+                                 [Bare("alice"), Bare("bob")], [None], "")
     with pytest.raises(errors.Failed, match="nothing was changed.*free space in a volume group"):
         disks.choose(Bare("alice"), "cyrus", ["/var/spool/cyrus"], [], settled=False)
     assert "no free disk, partition or volume group on alice and bob" in " ".join(
@@ -96,8 +97,8 @@ class WithSan(Bare):
 def test_a_disk_with_data_takes_a_second_answer(monkeypatch, answers, typed, trouble):
     monkeypatch.setattr("sys.stdin", io.StringIO(typed))
     hosts = [WithSan("alice"), WithSan("bob")]
-    disks = setup_disks.Disks(terminal.standard(), questions.Questions(FakeMachine(), answers),
-                              hosts, [None], "")
+    disks = disk_questions.Disks(terminal.standard(), questions.Questions(FakeMachine(), answers),
+                                 hosts, [None], "")
 
     def choose():
         return disks.choose(hosts[0], "cyrus", ["/var/lib/cyrus"], [], settled=False)

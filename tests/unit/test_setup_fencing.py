@@ -12,16 +12,17 @@ import pytest
 from fake_machine import FakeMachine
 
 import sample_sites
-from mailha import errors
-from mailha.cli import questions, setup
-from mailha.cli.setup_fencing import FencingQuestions
-from mailha.cli.terminal import Terminal
-from mailha.cluster.fence_agents import (CONTROLLER, KEY, SETUP_OFFERS, SetupOffer,
-                                         method_of, setup_offer)
+from mailha.cli import setup
+from mailha.cluster.fence_agents import (CONTROLLER, KEY, SETUP_OFFERS, SetupOffer, method_of,
+                                         setup_offer)
+from mailha.common import errors
+from mailha.console import questions
+from mailha.console.terminal import Terminal
 from mailha.fencing.failures import missing_library
 from mailha.fencing.ipmi import WRONG_PROOF, Login
 from mailha.node.machine import Machine
 from mailha.operations.setup import fencing_steps
+from mailha.setup.fencing_questions import FencingQuestions
 from mailha.site import devices, render
 from mailha.site.node import SiteNode
 from mailha.steps import bmc, fencing

@@ -14,8 +14,9 @@ from fake_machine import FakeMachine
 from test_steps_corosync import Said
 
 import mailha
-from mailha import errors
-from mailha.cli import questions, setup, terminal
+from mailha.cli import setup
+from mailha.common import errors
+from mailha.console import questions, terminal
 from mailha.operations import preflight
 from mailha.site.node import SiteNode
 
@@ -157,7 +158,7 @@ def test_questions_are_cut_between_words(monkeypatch, capsys):
 
 def test_help_names_each_answer_that_a_file_can_have():
     asked = re.findall(r'(?:_ask|questions)\.(?!ask_once)\w+\(\s*f?"([a-z-]+)', "".join(
-        path.read_text() for path in (LIBRARY / "cli").glob("setup*.py")))
+        path.read_text() for path in LIBRARY.glob("setup/*.py")))
     page = (LIBRARY.parents[1] / "man/sections/setup.in").read_text().replace("\\-", "-")
     assert len(asked) > 10
     for name in asked:

@@ -13,10 +13,11 @@ from scripted_node import ScriptedNode
 from test_site_inventory import Server
 
 import sample_sites
-from mailha import errors
-from mailha.cli import questions, setup_screen
-from mailha.cli.terminal import Terminal
+from mailha.common import errors
+from mailha.console import questions
+from mailha.console.terminal import Terminal
 from mailha.operations import preflight
+from mailha.setup import inventory_screen
 from mailha.site.inventory import Inventory
 from mailha.site.model import Pair
 from mailha.site.units import FoundUnit
@@ -54,8 +55,8 @@ def test_missing_packages_have_the_names_of_the_distribution(tool, packages):
 def test_selinux_and_containers_are_refused_without_a_yes(found, given, words):
     out = io.StringIO()
     with refused(words):
-        setup_screen.confirm_limits(Terminal(out, out), answers(given), ScriptedNode("bob"),
-                                    Inventory(**found))
+        inventory_screen.confirm_limits(Terminal(out, out), answers(given), ScriptedNode("bob"),
+                                        Inventory(**found))
     assert bool(out.getvalue()) == bool(found)
 
 
@@ -106,8 +107,8 @@ def test_a_network_mount_that_the_standby_lacks_is_refused(of_standby, stays, wo
 def exceptions(text):
     """Return what stays, what runs on both nodes and what also moves, by a file of answers."""
     units = [FoundUnit(f"{name}.service", package=name.lower()) for name in ("rspamd", "Backup")]
-    return tuple(setup_screen.ask(answers(text), ScriptedNode("bob", {"/gone": NO}),
-                                  Inventory(units), settled=False))
+    return tuple(inventory_screen.ask(answers(text), ScriptedNode("bob", {"/gone": NO}),
+                                      Inventory(units), settled=False))
 
 
 @pytest.mark.parametrize("text, stays, both, moves", [
@@ -140,4 +141,4 @@ def test_a_typo_in_an_exception_is_refused(text, words):
     ("apache2.service", "mail /var/lib/a b", False), ("apache2.service", "mail ../x/y", False),
     ("apache2.service", "both /var/lib/web", False), ("backup.timer", "mail /var/lib/x", False)])
 def test_an_earlier_answer_may_name_the_directory_of_a_service(name, answer, right):
-    assert (setup_screen.earlier_trouble(name, answer) == "") is right
+    assert (inventory_screen.earlier_trouble(name, answer) == "") is right

@@ -11,11 +11,12 @@ from fake_machine import FakeMachine
 from scripted_node import ScriptedNode
 
 import sample_sites
-from mailha import errors
-from mailha.cli import questions, setup_running
-from mailha.cli.setup_changes import ChangeQuestions
-from mailha.cli.terminal import Terminal
-from mailha.operations import afterwards
+from mailha.common import errors
+from mailha.console import questions
+from mailha.console.terminal import Terminal
+from mailha.operations import next_steps
+from mailha.setup import running_pair
+from mailha.setup.change_questions import ChangeQuestions
 from mailha.site import render
 from mailha.site.model import Pair
 
@@ -40,7 +41,7 @@ def compare(answers, recipient="admin@example.com", dry_run=False, settings=""):
                                 "one-node": "Backup.service", "postconf": OSError(),
                                 "watch.conf": settings})
     said = io.StringIO()
-    setup_running.compare_answers(Terminal(said, said), questions.Questions(
+    running_pair.compare_answers(Terminal(said, said), questions.Questions(
         FakeMachine(), questions.parse(answers)), node, dry_run=dry_run)
     return said.getvalue(), [
         element.get("value") for command in node.ran if "--modify" in command
@@ -87,7 +88,7 @@ def test_old_answers_do_not_bring_back_the_alert_that_a_relay_has_replaced():
 
 
 def test_the_command_for_a_new_user_never_has_an_empty_realm():
-    realm = afterwards.realm(FakeMachine())
+    realm = next_steps.realm(FakeMachine())
     pair = Pair(sample_sites.site("cyrus"), ScriptedNode("bob", {"realm": realm}),
                 ScriptedNode("alice"))
-    assert realm and f"'saslpasswd2 -u {realm} -c USER'" in dict(afterwards.advice(pair))["Users:"]
+    assert realm and f"'saslpasswd2 -u {realm} -c USER'" in dict(next_steps.advice(pair))["Users:"]

@@ -14,16 +14,17 @@ from scripted_node import ScriptedNode
 from test_setup_changes import configuration
 
 import sample_sites
-from mailha import errors
-from mailha.cli import questions, setup_watchdog
-from mailha.cli.setup_fencing import FencingQuestions
-from mailha.cli.terminal import Terminal
 from mailha.cluster import devices, quorum
 from mailha.cluster.cib import property_values
 from mailha.cluster.watchdog import LINK, SbdSettings, quorum_section
+from mailha.common import errors
+from mailha.console import questions
+from mailha.console.terminal import Terminal
 from mailha.operations import change, roles, watchdog
 from mailha.operations.watchdog import Watchdog
 from mailha.services.contents import Contents
+from mailha.setup import watchdog_questions
+from mailha.setup.fencing_questions import FencingQuestions
 from mailha.site import model, render
 from mailha.site.model import Pair
 from mailha.steps import corosync, witness
@@ -48,7 +49,7 @@ def asked(text, site=None, agreed=(), **says):
     machine = FakeMachine()
     machine.files.directories.add("/var/lib/mailha")
     given = questions.Questions(machine, text and questions.parse(text), agreed)
-    return setup_watchdog.WatchdogQuestions(
+    return watchdog_questions.WatchdogQuestions(
         machine, Terminal(sys.stdout, sys.stderr), given,
         [node("alice", **says), node("bob", **says)], site or sample_sites.site(), is_new=True)
 
@@ -104,9 +105,9 @@ def test_refusals(answers, says, refusal):
 
 def test_a_file_without_these_answers_asks_no_node():
     alice = node("alice")
-    assert not setup_watchdog.differs({"address": "192.0.2.1"}, sample_sites.site(), alice)
+    assert not watchdog_questions.differs({"address": "192.0.2.1"}, sample_sites.site(), alice)
     assert not alice.ran
-    assert not setup_watchdog.differs({"watchdog": "none"}, sample_sites.site(), alice)
+    assert not watchdog_questions.differs({"watchdog": "none"}, sample_sites.site(), alice)
 
 
 @pytest.mark.parametrize("record, trouble", [

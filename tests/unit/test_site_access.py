@@ -9,8 +9,8 @@ import pytest
 from cli_machine import call
 from test_cli_check import node, played  # noqa: F401
 
-from mailha import errors
 from mailha.cluster import pacemaker
+from mailha.common import errors
 from mailha.site import access
 from mailha.sync.peers import AUTHORIZED_KEYS
 

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 from sync_node import SyncNode
 
-from mailha import errors
-from mailha.sync import accounts
+from mailha.common import errors
 from mailha.services.contents import Contents
+from mailha.sync import accounts
 
 CONTENTS = Contents(address="198.51.100.10", nodes=("alice", "bob"),
                     mounts={"/home": "/srv/disk/home"})

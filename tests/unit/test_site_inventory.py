@@ -15,7 +15,7 @@ from mailha.check import site as check
 from mailha.cluster import cib
 from mailha.node.machine import Machine
 from mailha.services import contents, records
-from mailha.site import guarding, inventory, packages, places, units
+from mailha.site import inventory, packages, places, unit_guards, units
 from mailha.site.packages import BASE, MACHINE, SITE, PackageDatabase
 from mailha.site.units import FoundUnit
 
@@ -228,7 +228,7 @@ def active(server, monkeypatch):
     server.put(contents.FILE, LISTED.to_json())
     server.put(records.path_of(LISTED.resource("services")))
     server.machine.sockets.addresses |= {"203.0.113.12", LISTED.address}
-    guarding.install(server.machine, LISTED)
+    unit_guards.install(server.machine, LISTED)
     return server
 
 

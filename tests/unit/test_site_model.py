@@ -11,8 +11,8 @@ from lxml import etree
 from test_check import CYRUS, GUARD, MAIL, disk, group
 
 import sample_sites
-from mailha import errors
 from mailha.cluster import cib
+from mailha.common import errors
 from mailha.services import contents
 from mailha.services.contents import Contents
 from mailha.site import model, render

@@ -9,7 +9,7 @@ import subprocess
 import pytest
 from fake_machine import FakeMachine
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node import commands
 from mailha.node.machine import Machine
 from mailha.site import devices, node, survey

@@ -15,7 +15,7 @@ from bluemind.releases import RELEASES
 from bluemind.standin import talks
 from kopano.standin import lmtp
 
-from mailha.bluemind import profile
+from mailha.products.bluemind import profile
 
 
 def answers(talk, *questions):

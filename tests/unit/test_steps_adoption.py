@@ -7,7 +7,7 @@ import pytest
 from scripted_node import ScriptedNode, interrupted_at_each_command
 
 import sample_sites
-from mailha import errors
+from mailha.common import errors
 from mailha.services import contents
 from mailha.site.model import Pair
 from mailha.steps import adoption, runner

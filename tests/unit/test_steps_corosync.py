@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 from fake_machine import FakeMachine
 
-from mailha import errors
 from mailha.cluster import boot
+from mailha.common import errors
 from mailha.site.node import SiteNode
 from mailha.steps import corosync, node_timeout
 

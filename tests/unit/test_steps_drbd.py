@@ -8,7 +8,7 @@ from ipaddress import IPv4Interface, IPv4Network
 
 import pytest
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.drbd import parse
 from mailha.site.model import backing_disks
 from mailha.steps import drbd

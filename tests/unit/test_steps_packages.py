@@ -9,7 +9,7 @@ from typing import Any, Callable
 
 import pytest
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.site.node import SiteNode
 from mailha.site.packages import BASE, MACHINE, SITE

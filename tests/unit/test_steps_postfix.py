@@ -12,11 +12,12 @@ from fake_machine import FakeMachine
 from scripted_node import ScriptedNode, interrupted_at_each_command
 from test_check import MAIL
 
-from mailha import errors
-from mailha.cli import questions, setup_running
-from mailha.cli.terminal import Terminal
 from mailha.cluster import cib
+from mailha.common import errors
+from mailha.console import questions
+from mailha.console.terminal import Terminal
 from mailha.services.contents import Contents
+from mailha.setup import running_pair
 from mailha.site import model
 from mailha.steps import cluster, runner
 from mailha.steps.postfix import TO_MAILDROP, AddPostfix, CopyQueueMounts
@@ -135,10 +136,10 @@ def test_an_interruption_does_not_leave_postfix_stopped_or_half_in_the_cluster()
 def test_postfix_moves_with_the_mail_only_after_a_yes(monkeypatch, typed, given, moves):
     """A file of answers from an earlier release does not say yes."""
     monkeypatch.setattr("sys.stdin", io.StringIO(typed))
-    monkeypatch.setattr(setup_running, "_has_postfix_outside", lambda pair: True)
+    monkeypatch.setattr(running_pair, "_has_postfix_outside", lambda pair: True)
     pair, out = running(), io.StringIO()
-    setup_running.update(Terminal(out, out), questions.Questions(FakeMachine(), given), pair,
-                         dry_run=False)
+    running_pair.update(Terminal(out, out), questions.Questions(FakeMachine(), given), pair,
+                        dry_run=False)
     assert is_loaded(pair) == moves
     assert ("The MX record must lead to 192.0.2.50" if moves else "/etc/mailha/one-node") \
         in " ".join(out.getvalue().split())

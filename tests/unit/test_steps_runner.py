@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from mailha import errors
+from mailha.common import errors
 from mailha.site.node import CommandFailed, Unreachable
 from mailha.steps import runner
 from mailha.steps.step import Step

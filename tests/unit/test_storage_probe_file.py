@@ -9,11 +9,11 @@ import signal
 
 import pytest
 
-from mailha import errors
-from mailha.cyrus import probe_file
-from mailha.cyrus.probe_file import DiskFailed
+from mailha.common import errors
 from mailha.node import paths
 from mailha.node.machine import Machine
+from mailha.products.cyrus import probe_file
+from mailha.products.cyrus.probe_file import DiskFailed
 
 
 def try_out(directory, mount_point="/", timeout=60):

@@ -11,7 +11,7 @@ from typing import Any, Iterator, Mapping
 
 import pytest
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.sockets import through_directory
 from mailha.sync import control

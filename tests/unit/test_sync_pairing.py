@@ -11,8 +11,8 @@ import pytest
 from cli_machine import call
 from fake_machine import FakeMachine
 
-from mailha import errors
 from mailha.cli import sync_pair
+from mailha.common import errors
 from mailha.sync import link, peers, protocol, ssh
 from mailha.sync.peers import AUTHORIZED_KEYS, KEY, KNOWN_HOSTS, Offer, Peer
 
@@ -156,7 +156,7 @@ class Login:
 
     def run(self, login: List[str], script: str, text: str = "") -> str:
         printed = self.printed
-        self._patch.setattr(sync_pair.typed, "load", lambda path: {"-": text.encode()}[path])
+        self._patch.setattr(sync_pair.text_files, "load", lambda path: {"-": text.encode()}[path])
         for command in script.split("; "):
             words = command.split()
             if words[0] == "echo":

@@ -12,12 +12,12 @@ import pytest
 from sync_node import RESOURCE, SyncNode, bring
 
 import mailha
-from mailha import errors
+from mailha.common import errors
 from mailha.node.commands import ChildFailed
 from mailha.sync import peers, protocol, receiving, ssh
 from mailha.sync.link import Order
-from mailha.sync.scanning import SyncEntry
 from mailha.sync.protocol import Refused
+from mailha.sync.scanning import SyncEntry
 from mailha.sync.selection import Selection
 
 HERE = f"{os.uname().nodename} has {mailha.__version__}"

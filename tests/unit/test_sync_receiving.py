@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from sync_node import RESOURCE, SyncNode, bring
 
-from mailha import errors
+from mailha.common import errors
 from mailha.sync import comparing, kept, receiving
 from mailha.sync.generation import SyncState
 from mailha.sync.hooks import Hooks, run_due

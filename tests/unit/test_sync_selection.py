@@ -10,10 +10,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as some
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.sync.hooks import SERVICES
-from mailha.sync.never import NEVER, Identity, NeverRule, full_name, gather
+from mailha.sync.node_identity import NEVER, Identity, NeverRule, full_name, gather
 from mailha.sync.profiles import PROFILES
 from mailha.sync.selection import Selection, select
 from mailha.sync.settings import SyncSettings

@@ -13,11 +13,10 @@ from typing import Any
 import pytest
 from sync_node import RESOURCE, SyncNode, bring
 
-from mailha import errors
-from mailha.sync import accounts
+from mailha.common import errors
 from mailha.services import contents
 from mailha.services.contents import Contents
-from mailha.sync import digests, hooks, receiving
+from mailha.sync import accounts, digests, hooks, receiving
 from mailha.sync.generation import SyncState
 from mailha.sync.scanning import EVERYTHING, Scanner
 from mailha.sync.selection import Selection, of_site, select

@@ -13,11 +13,11 @@ from test_check_watchdog import WITNESSED, vote
 from test_cli_check import CRM_MON, answer_for_bob, node, played  # noqa: F401
 from test_cli_tasks import MIRROR, newest
 
-from mailha import errors
 from mailha.check import services
 from mailha.check.finding import WARNING, Finding
 from mailha.cluster import pacemaker, stonith
 from mailha.cluster.cib import QUERY
+from mailha.common import errors
 from mailha.node.commands import Finished
 from mailha.operations import unit, update
 from mailha.site import access

@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 from why_records import BEGIN, cib, logs, operation, series
 
-from mailha.why import words
+from mailha.why import incident_text
 from mailha.why.causes import Cause, Step
 from mailha.why.changes import changes
 from mailha.why.incidents import WINDOW, Finder
@@ -54,5 +54,5 @@ def test_a_lost_node_with_a_watchdog_needs_no_takeover():
         'value="true"/><nvpair id="b" name="stonith-watchdog-timeout" value="20s"/>' \
         "</cluster_property_set></crm_config><nodes>"
     [now] = series(cib(0, 1, states=("online", "lost")).replace(b"<nodes>", options.encode()))
-    [said] = [item.text for item in words.left(now, [], None) if "bob" in item.text]
+    [said] = [item.text for item in incident_text.left(now, [], None) if "bob" in item.text]
     assert "when the time of its watchdog is over" in said

@@ -10,7 +10,7 @@ import tracemalloc
 import pytest
 from why_records import BEGIN, cib, operation, series
 
-from mailha import errors
+from mailha.common import errors
 from mailha.why import copies
 from mailha.why.fencings import fencings
 from mailha.why.inputs import clocks, in_order

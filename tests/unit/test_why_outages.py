@@ -8,7 +8,7 @@ import shlex
 import pytest
 from why_records import BEGIN, CLONE, MAIL, PROMOTABLE, cib, operation, series
 
-from mailha.why import words
+from mailha.why import incident_text
 from mailha.why.outages import UNRECORDED, Event, degraded_since, down, outages
 
 STARTED = operation("start", 0)
@@ -92,7 +92,7 @@ def test_restart_ends_nothing_that_started_after_it():
 
 def test_node_that_booted_alone_says_that_mail_is_down_and_what_it_waits_for():
     [now] = series(cib(10, 5, states=("online", "left"), quorum=False))
-    mail, quorum, _ = words.left(now, [], None)
+    mail, quorum, _ = incident_text.left(now, [], None)
     assert mail.text.startswith("mail was down")
     assert "Nothing starts on alice without quorum" in quorum.text
     assert "Only if you have seen that bob has no power" in quorum.text
@@ -107,7 +107,7 @@ FOREIGN = '<primitive id="mail" class="ocf" provider="heartbeat" type="pgsql"/>'
     FOREIGN + '<primitive id="guard" class="ocf" provider="mailha" type="fencing-guard"/>'])
 def test_lone_node_without_a_mail_server_gets_the_command_of_corosync(resources):
     [now] = series(cib(10, 5, states=("online", "left"), quorum=False, resources=resources))
-    assert "cancel_wait_for_all" in [*words.left(now, [], None)][1].command
+    assert "cancel_wait_for_all" in [*incident_text.left(now, [], None)][1].command
 
 
 NODE = "a;touch x"
@@ -129,6 +129,6 @@ def test_commands_fit_the_cluster_and_names_are_quoted(resources, look, confirm,
     text = text.replace("</resources>", '</resources><constraints><rsc_location id="cli-ban-x" '
                         f'rsc="{resource}" node="bob"/></constraints>')
     [now] = series(text.encode())
-    assert [shlex.split(each.command) for each in words.left(now, [], None)] == [
+    assert [shlex.split(each.command) for each in incident_text.left(now, [], None)] == [
         look, ["crm_resource", "--clear", "-r", resource], confirm,
         ["crm_resource", "--cleanup", "-r", resource, "-N", node], back]

@@ -11,7 +11,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.files import Files
 from mailha.node.machine import Clock
 from mailha.operations import witness

@@ -16,8 +16,8 @@ import signal
 from types import FrameType
 from typing import Callable
 
-from mailha import errors
 from mailha.agent import defect
+from mailha.common import errors
 
 SMALLEST_RESERVE = 2.0
 """Promise: an action ends these seconds before its timeout, or a tenth of it if that is more."""

@@ -14,17 +14,17 @@ in PARAMETERS of the module that declares the agent; its actions find the value 
 * OCF_CHECK_LEVEL where the operation has that attribute.
 
 And what we put there ourselves: MAILHA_BEGUN in a call that is made for the second time, see
-:mod:`mailha.loading`.
+:mod:`mailha.agent.loading`.
 """
 
 from __future__ import annotations
 
 from typing import Any, Callable, Iterable, Mapping, NamedTuple
 
-from mailha import errors, loading
-from mailha.agent import budget
+from mailha.agent import budget, loading
 from mailha.agent.output import Output
 from mailha.agent.values import Invalid, Type
+from mailha.common import errors
 from mailha.node.machine import Machine
 
 METADATA = "meta-data"

@@ -10,8 +10,8 @@ import errno
 import os
 from types import FrameType
 
-from mailha import errors
 from mailha.agent.output import Output
+from mailha.common import errors
 
 _LIBRARY = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 

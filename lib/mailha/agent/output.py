@@ -15,7 +15,7 @@ import socket
 import time
 from typing import Mapping
 
-from mailha import errors
+from mailha.common import errors
 
 MARK = "ocf-exit-reason:"
 

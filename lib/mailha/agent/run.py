@@ -13,12 +13,12 @@ import sys
 import time
 from typing import Iterator, Mapping, NoReturn, Sequence
 
-from mailha import errors
 from mailha.agent import budget, defect, metadata, output
 from mailha.agent.budget import Watchdog
 from mailha.agent.declaration import METADATA, VALIDATE, Agent, Call
 from mailha.agent.output import Output
 from mailha.agent.values import shown
+from mailha.common import errors
 from mailha.node.machine import Machine
 
 LOCAL_LEVEL = 10

@@ -12,7 +12,7 @@ from __future__ import annotations
 import socket
 from typing import Any
 
-from mailha import errors
+from mailha.common import errors
 
 LONGEST = 4096
 """Characters of a value; PATH_MAX, which is more than anything else needs."""

@@ -27,10 +27,10 @@ from email.message import EmailMessage
 from typing import Callable, NamedTuple
 
 import mailha
-from mailha import errors
+from mailha.common import errors
 from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
-from mailha.site.watching import FILE, WatchSettings
+from mailha.site.watch_settings import FILE, WatchSettings
 
 TIMEOUT = 30.0
 """Seconds for one path, from the DNS query to the last reply."""

@@ -23,7 +23,7 @@ from typing import Mapping
 
 from mailha.alerts.delivery import header
 from mailha.cluster import pacemaker
-from mailha.errors import DEGRADED, MailhaError, plain
+from mailha.common.errors import DEGRADED, MailhaError, plain
 from mailha.node.machine import Machine
 
 VARIABLE = "CRM_alert_"

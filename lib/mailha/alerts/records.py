@@ -13,13 +13,13 @@ import json
 import re
 from dataclasses import asdict, dataclass, field
 
-from mailha import errors
 from mailha.alerts.delivery import Alert
 from mailha.alerts.states import Ledger, Run
 from mailha.cluster import pacemaker
+from mailha.common import errors
 from mailha.node import documents
 from mailha.node.machine import Machine
-from mailha.site.watching import RUN_DIRECTORY, STATE_DIRECTORY
+from mailha.site.watch_settings import RUN_DIRECTORY, STATE_DIRECTORY
 
 FILE = f"{RUN_DIRECTORY}/alerts.json"
 LEDGER = f"{STATE_DIRECTORY}/ledger.json"

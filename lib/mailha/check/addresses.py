@@ -7,14 +7,14 @@ import re
 from concurrent.futures import ThreadPoolExecutor
 from typing import Iterator
 
-from mailha import errors
 from mailha.check import maintenance
 from mailha.check.cluster import Situation
+from mailha.check.companions import BY_SETUP
 from mailha.check.finding import CRITICAL, WARNING, Finding
-from mailha.check.neighbours import BY_SETUP
 from mailha.check.nodes import homes
 from mailha.cluster.cib import every
 from mailha.cluster.constraints import on_same_node
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
 

@@ -10,7 +10,7 @@ from typing import Iterable, Iterator, Mapping
 
 from mailha.check.block_lists import POSTFIX
 from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
-from mailha.errors import listed
+from mailha.common.errors import listed
 from mailha.node.machine import Machine
 
 WARN = 14 * 24 * 3600.0

@@ -14,7 +14,7 @@ from mailha.cluster import disks
 from mailha.cluster.cib import Resource, every
 from mailha.cluster.constraints import on_same_node, started_after
 from mailha.node import drbd
-from mailha.products import in_cluster, of_resource
+from mailha.products.catalog import in_cluster, of_resource
 
 GUARD = "ocf:mailha:fencing-guard"
 

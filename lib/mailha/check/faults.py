@@ -5,10 +5,10 @@ from __future__ import annotations
 
 from typing import Iterator
 
-from mailha import errors
 from mailha.check.cluster import Situation
 from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.cluster import quorum
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.prove import proof, reading, verdict
 

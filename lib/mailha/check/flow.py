@@ -12,7 +12,7 @@ from mailha.check.cluster import Situation
 from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.flow import result
 from mailha.flow.result import ProbeResult
-from mailha.site.watching import TIMER
+from mailha.site.watch_settings import TIMER
 
 MAIL_FLOW, NOT_PROBED, PROBE_OLD = "mail-flow", "not-probed", "probe-old"
 

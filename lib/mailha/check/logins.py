@@ -11,11 +11,11 @@ from dataclasses import dataclass, field
 from typing import Iterable, Iterator, Mapping
 
 from mailha.check.finding import NOTE, WARNING, Finding
-from mailha.cyrus import saslauthd
-from mailha.errors import listed
+from mailha.common.errors import listed
 from mailha.node.commands import ChildMissing
 from mailha.node.machine import Machine
-from mailha.product import Accounts
+from mailha.products.cyrus import saslauthd
+from mailha.products.product import Accounts
 
 TIMEOUT = 2.0
 """Seconds for a list of passwords."""

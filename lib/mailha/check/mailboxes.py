@@ -8,7 +8,7 @@ from typing import Iterable, Iterator, Mapping, Sequence
 from mailha.check.finding import CRITICAL, NOTE, Finding
 from mailha.cluster.cib import Cib
 from mailha.node.machine import Machine
-from mailha.product import MailboxState, Product
+from mailha.products.product import MailboxState, Product
 
 MOST_NAMES = 5
 """Mailboxes that a finding names."""

@@ -13,7 +13,7 @@ from typing import Iterator
 from mailha.check.cluster import Situation, is_on
 from mailha.check.finding import WARNING, Finding
 from mailha.cluster.cib import Cib, Resource, boolean, every, find, pairs
-from mailha.products import in_cluster
+from mailha.products.catalog import in_cluster
 
 MODE = "maintenance-mode"
 """The property with which Pacemaker leaves all resources alone."""

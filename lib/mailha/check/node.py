@@ -14,30 +14,30 @@ from dataclasses import asdict, dataclass, field
 from fnmatch import fnmatch
 from typing import Any, Callable, Iterable
 
-from mailha import errors
-from mailha.check import (block_lists, certificates, logins, mailboxes, neighbours, sbd, settings,
-                          site, watching)
+from mailha.check import (block_lists, certificates, companions, logins, mailboxes, sbd, settings,
+                          site, watch_settings)
+from mailha.check.companions import Neighbour
 from mailha.check.logins import Logins
-from mailha.check.neighbours import Neighbour
 from mailha.check.sbd import SbdFacts
 from mailha.check.site import SiteFacts
 from mailha.check.space import OWN_DIRECTORIES
-from mailha.check.watching import WatchFacts
+from mailha.check.watch_settings import WatchFacts
 from mailha.cluster import boot, disks, mirrors, stonith
 from mailha.cluster.cib import Cib, Resource, every
+from mailha.common import errors, text_files
 from mailha.flow import result
 from mailha.flow.result import ProbeResult
-from mailha.node import documents, drbd, mounts, space, systemd, typed
+from mailha.node import documents, drbd, mounts, space, systemd
 from mailha.node.commands import ChildMissing
 from mailha.node.disks import EXT4, name_of, text
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
 from mailha.node.space import Space
-from mailha.product import MailboxState, ManagedResource, Product
-from mailha.products import PRODUCTS, in_cluster
+from mailha.products.catalog import PRODUCTS, in_cluster
+from mailha.products.product import MailboxState, ManagedResource, Product
 from mailha.services import guards, records
 from mailha.site import addresses, service
-from mailha.site.watching import LINK
+from mailha.site.watch_settings import LINK
 from mailha.sync.cluster import addresses as floating_addresses
 
 FORMAT = 1
@@ -244,7 +244,7 @@ def _fill(facts: Facts, parts: Iterable[Callable[[], None]]) -> Facts:
 
 def _watch(machine: Machine, facts: Facts) -> None:
     """Find out whether the settings of the timer can work."""
-    facts.watch = watching.collect(machine)
+    facts.watch = watch_settings.collect(machine)
 
 
 def _sbd(machine: Machine, facts: Facts) -> None:
@@ -351,8 +351,8 @@ def _is_held(machine: Machine, unit: systemd.Unit, resource: str) -> bool:
 
 def _neighbours(machine: Machine, cib: Cib, facts: Facts) -> None:
     """Find out what else runs here, and what of it an administrator wants on one node alone."""
-    facts.one_node = neighbours.settled(machine)
-    facts.neighbours = neighbours.collect(machine, cib)
+    facts.one_node = companions.settled(machine)
+    facts.neighbours = companions.collect(machine, cib)
 
 
 def _site(machine: Machine, cib: Cib, facts: Facts) -> None:
@@ -420,7 +420,7 @@ def _files(machine: Machine, used: Iterable[Product], facts: Facts) -> None:
 def content_of(machine: Machine, path: str) -> str:
     """Return a file of this node, "" if there is none."""
     try:
-        return typed.decode(machine.files.read(path))
+        return text_files.decode(machine.files.read(path))
     except OSError:
         return ""
 

@@ -6,15 +6,15 @@ from __future__ import annotations
 import shlex
 from typing import Callable, Iterator, Mapping
 
-from mailha.bluemind.product import PRODUCT as BLUEMIND
-from mailha.check import (block_lists, certificates, flow, logins, neighbours, postfix, settings,
-                          site, space, watching)
+from mailha.check import (block_lists, certificates, companions, flow, logins, postfix, settings,
+                          site, space, watch_settings)
 from mailha.check.cluster import Situation
 from mailha.check.finding import NOTE, WARNING, Finding
 from mailha.check.node import UNKNOWN, Facts
 from mailha.cluster.cib import every
 from mailha.cluster.stonith import COROSYNC
-from mailha.products import MAIL_SERVERS, mail_servers
+from mailha.products.bluemind.product import PRODUCT as BLUEMIND
+from mailha.products.catalog import MAIL_SERVERS, mail_servers
 
 NOT_COMPARED = "not-compared"
 """The check that says that a node was not asked."""
@@ -40,9 +40,9 @@ def examine(found: Situation, moments: Mapping[str, float]) -> Iterator[Finding]
     for finding in postfix.examine(found.cib, beside, known, homes(found)):
         known.update(postfix.outside(beside[finding.node]))
         yield finding
-    yield from neighbours.examine(
+    yield from companions.examine(
         beside, known, homes(found),
-        neighbours.BY_SETUP if _is_set_up(found) else neighbours.BY_HAND)
+        companions.BY_SETUP if _is_set_up(found) else companions.BY_HAND)
     for node, moment in moments.items():
         apart = abs(found.facts[node].time - moment)
         if apart > CLOCKS_APART:
@@ -51,7 +51,7 @@ def examine(found: Situation, moments: Mapping[str, float]) -> Iterator[Finding]
                           "mail carries wrong times.", "synchronise both, with chrony for example")
     yield from settings.examine({node: each.dangers for node, each in found.facts.items()})
     yield from space.of_nodes({node: facts.own_space for node, facts in found.facts.items()})
-    yield from watching.examine({node: facts.watch for node, facts in found.facts.items()})
+    yield from watch_settings.examine({node: facts.watch for node, facts in found.facts.items()})
     if any(facts.has_timer for facts in found.facts.values()):
         yield from (flow.not_probed(node) for node, facts in found.facts.items()
                     if facts.has_timer is False and node not in homes(found))

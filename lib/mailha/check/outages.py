@@ -17,8 +17,8 @@ from mailha.cluster import constraints, mirrors, witness
 from mailha.cluster.cib import Resource, every
 from mailha.cluster.devices import has_watchdog
 from mailha.cluster.pacemaker import DEGRADED
-from mailha.errors import listed
-from mailha.products import in_cluster, mail_servers
+from mailha.common.errors import listed
+from mailha.products.catalog import in_cluster, mail_servers
 from mailha.site import backup
 
 HARD = ("2", "3", "4", "5")

@@ -10,12 +10,12 @@ from fnmatch import fnmatch
 from typing import Collection, Iterator, Mapping, NamedTuple
 
 from mailha.check import node
+from mailha.check.companions import BY_SETUP, Neighbour
 from mailha.check.finding import NOTE, WARNING, Finding
-from mailha.check.neighbours import BY_SETUP, Neighbour
 from mailha.cluster.cib import Cib, Resource, every
 from mailha.cluster.constraints import on_same_node
-from mailha.postfix.product import PRODUCT as POSTFIX
-from mailha.products import in_cluster, of_resource
+from mailha.products.catalog import in_cluster, of_resource
+from mailha.products.postfix.product import PRODUCT as POSTFIX
 
 ADDRESS = "ocf:heartbeat:IPaddr2"
 

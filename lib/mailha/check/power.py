@@ -10,13 +10,13 @@ from __future__ import annotations
 from concurrent.futures import ThreadPoolExecutor
 from typing import Iterator, NamedTuple, Sequence
 
-from mailha import errors
 from mailha.check.finding import CRITICAL, WARNING, Finding
 from mailha.cluster import pacemaker, power
 from mailha.cluster.cib import Cib
 from mailha.cluster.devices import Device, devices
 from mailha.cluster.fence_agents import PLUG
 from mailha.cluster.pacemaker import Status
+from mailha.common import errors
 from mailha.node.machine import Machine
 
 DOUBT = 8.0

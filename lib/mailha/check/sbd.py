@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from mailha.cluster import watchdog
 from mailha.cluster.watchdog import SbdSettings
-from mailha.node import typed
+from mailha.common import text_files
 from mailha.node.disks import text
 from mailha.node.machine import Machine
 
@@ -72,6 +72,6 @@ def is_running(machine: Machine) -> bool:
 def _read_header(machine: Machine, facts: SbdFacts) -> None:
     """Add the timeouts of the first disk. sbd refuses disks whose headers differ."""
     dump = machine.children.run(["sbd", "-d", facts.disks[0], "dump"], timeout=TIMEOUT).stdout
-    timeouts = dict(re.findall(r"Timeout \((\w+)\) *: (\d+)", typed.decode(dump)))
+    timeouts = dict(re.findall(r"Timeout \((\w+)\) *: (\d+)", text_files.decode(dump)))
     facts.timeout = int(timeouts.get("watchdog", facts.timeout))
     facts.message_wait = int(timeouts.get("msgwait", 0))

@@ -13,7 +13,7 @@ from mailha.check.cluster import Situation, broken_links, is_on
 from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.cluster.cib import Resource, every, property_values
 from mailha.cluster.pacemaker import DEGRADED, Failure
-from mailha.products import in_cluster, mail_servers
+from mailha.products.catalog import in_cluster, mail_servers
 from mailha.site.model import SYNC
 
 BOUNCES = "It has no mailboxes there, and returns all mail that reaches it."

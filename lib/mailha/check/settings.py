@@ -8,7 +8,7 @@ from typing import Iterable, Iterator, Mapping, Sequence
 from mailha.check.finding import WARNING, Finding
 from mailha.cluster.cib import Cib
 from mailha.node.machine import Machine
-from mailha.product import Product
+from mailha.products.product import Product
 
 
 def collect(machine: Machine, cib: Cib | None, used: Iterable[Product]) -> list[list[str]]:

@@ -12,16 +12,16 @@ import hashlib
 from dataclasses import dataclass, field
 from typing import Iterator, Mapping
 
+from mailha.check.companions import BY_SETUP
 from mailha.check.finding import NOTE, WARNING, Finding
-from mailha.check.neighbours import BY_SETUP
 from mailha.cluster.cib import Cib, every
-from mailha.errors import listed
+from mailha.common.errors import listed
 from mailha.node.machine import Machine
-from mailha.products import in_cluster
+from mailha.products.catalog import in_cluster
 from mailha.services import contents, records
 from mailha.services.contents import MOUNTS_AGENT, SERVICES
-from mailha.site import guarding, survey
-from mailha.sync import never
+from mailha.site import survey, unit_guards
+from mailha.sync import node_identity
 
 
 @dataclass
@@ -54,7 +54,7 @@ def collect(machine: Machine, cib: Cib, node: str) -> SiteFacts:
         return SiteFacts()
     site = contents.read(machine)
     facts = SiteFacts(hashlib.sha256(site.to_json().encode()).hexdigest()[:16],
-                      sorted(guarding.missing(machine, site)))
+                      sorted(unit_guards.missing(machine, site)))
     if not records.is_active(machine, site.resource(SERVICES)):
         return facts
     inventory = survey.take(machine, **survey.rule(site, cib, node)).inventory
@@ -71,7 +71,7 @@ def collect(machine: Machine, cib: Cib, node: str) -> SiteFacts:
                   if unit.load != "loaded"]
     facts.directories = inventory.directories
     facts.files = [path for path in inventory.files if path not in site.files]
-    own = never.gather(machine, site.floating).addresses
+    own = node_identity.gather(machine, site.floating).addresses
     facts.bound = [f"{unit.name} listens on {socket}" for unit in inventory.units
                    for socket in unit.listens if socket.rpartition(":")[0].strip("[]") in own]
     return facts

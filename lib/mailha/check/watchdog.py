@@ -11,21 +11,22 @@ from __future__ import annotations
 import math
 from typing import Iterator
 
-from mailha import errors
 from mailha.agent.values import Invalid, Seconds
 from mailha.check import maintenance, sbd
 from mailha.check.cluster import Situation
 from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.check.node import local_disks
 from mailha.check.sbd import SbdFacts
+from mailha.cluster import boot
 from mailha.cluster import cib as cibs
-from mailha.cluster import boot, disks, mirrors, quorum, watchdog, witness
+from mailha.cluster import disks, mirrors, quorum, watchdog, witness
 from mailha.cluster.cib import Cib, certain, every, property_values, renamed_property_values
 from mailha.cluster.devices import devices, has_watchdog, uses_watchdog
 from mailha.cluster.fence_agents import WATCHDOG
 from mailha.cluster.pacemaker import Failure
+from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.products import in_cluster, mail_servers
+from mailha.products.catalog import in_cluster, mail_servers
 
 AWAY, DISARMED = "witness-away", "watchdog-disarmed"
 

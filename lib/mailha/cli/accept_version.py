@@ -14,14 +14,14 @@ from __future__ import annotations
 import argparse
 import time
 
-from mailha import errors
 from mailha.cli import target
-from mailha.cli.terminal import Terminal
 from mailha.cluster.cib import every, without_instance
+from mailha.common import errors
+from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
-from mailha.product import ManagedResource
-from mailha.products import MAIL_SERVERS
+from mailha.products.catalog import MAIL_SERVERS
+from mailha.products.product import ManagedResource
 from mailha.services import data, release
 from mailha.services.release import Record
 

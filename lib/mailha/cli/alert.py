@@ -6,15 +6,16 @@ from __future__ import annotations
 import argparse
 import sys
 
-from mailha import errors
-from mailha.alerts import trial
-from mailha.alerts.trial import Trial
-from mailha.cli.terminal import Terminal
+from mailha.alerts import selftest
+from mailha.alerts.selftest import Trial
+from mailha.common import errors
+from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.site import watching
+from mailha.site import watch_settings
 
 DESCRIPTION = f"""\
-Test the path of alerts, which {watching.FILE} sets: an outside mail relay, a webhook, or both."""
+Test the path of alerts, which {watch_settings.FILE} sets: an outside mail relay,
+a webhook, or both."""
 
 TEST = """\
 Send a test alert from this node and from the other node, by each path. It prints one line for each
@@ -39,18 +40,18 @@ def needs_root(options: argparse.Namespace) -> bool:
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> int:
     """Send the test alerts, and return the exit code."""
     if options.for_peer:
-        terminal.line(trial.answer(machine, sys.stdin.read()))
+        terminal.line(selftest.answer(machine, sys.stdin.read()))
         return 0
-    works = _show(terminal, trial.own_name(), trial.run(machine), options.here)
+    works = _show(terminal, selftest.own_name(), selftest.run(machine), options.here)
     if options.here:
         return 0 if works else 1
-    others = trial.other_nodes(machine)
+    others = selftest.other_nodes(machine)
     if not others:
         raise errors.Failed("this node knows no other node", remedy="run 'mailha setup' first; "
                             "'mailha alert test --here' tests this node alone")
     for node in others:
         try:
-            result = trial.ask(machine, node)
+            result = selftest.ask(machine, node)
         except errors.Failed as error:
             terminal.line(f"{node}: NOT TESTED: {errors.plain(str(error))}")
             works = False
@@ -65,12 +66,13 @@ def _show(terminal: Terminal, node: str, result: Trial, here: bool) -> bool:
              *(f"FAILED: {failure}" for failure in result.failures),
              *(f"warning: {warning}" for warning in result.warnings)]
     if result.different:
-        lines.append(f"DIFFERENT from {trial.own_name()}: {', '.join(result.different)}; copy the "
-                     f"right {watching.FILE} to the other node")
+        lines.append(f"DIFFERENT from {selftest.own_name()}: {', '.join(result.different)}"
+                     "; copy the "
+                     f"right {watch_settings.FILE} to the other node")
     # Setup tests a node before it enables the timer.
     if result.sent and not result.has_timer and not here:
         lines.append("warning: no real alert is sent, because the timer is off; run 'systemctl "
-                     f"enable --now {watching.TIMER}' on {node}")
+                     f"enable --now {watch_settings.TIMER}' on {node}")
     for line in lines:
         terminal.line(errors.plain(f"{node}: {line}"))
     return not result.failures and not result.different

@@ -8,10 +8,11 @@ import os
 import shlex
 import shutil
 
-from mailha import errors
 from mailha.agent.values import Invalid
-from mailha.cli import main, questions, task
-from mailha.cli.terminal import Terminal
+from mailha.cli import main, task
+from mailha.common import errors
+from mailha.console import questions
+from mailha.console.terminal import Terminal
 from mailha.node.commands import ending
 from mailha.node.machine import Machine
 from mailha.operations import backup, roles

@@ -5,10 +5,10 @@ from __future__ import annotations
 
 import argparse
 
-from mailha.cli.terminal import Terminal
 from mailha.cluster import boot
 from mailha.cluster.stonith import COROSYNC
-from mailha.node import typed
+from mailha.common import text_files
+from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 
 DESCRIPTION = f"""\
@@ -31,7 +31,7 @@ def needs_root(options: argparse.Namespace) -> bool:
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Wait."""
     try:
-        corosync = typed.decode(machine.files.read(COROSYNC))
+        corosync = text_files.decode(machine.files.read(COROSYNC))
     except OSError:
         corosync = ""       # Corosync reports that itself
     seconds = boot.remaining(machine, corosync)

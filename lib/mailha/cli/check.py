@@ -8,14 +8,13 @@ import json
 from dataclasses import asdict
 from typing import Sequence
 
-from mailha import errors
-from mailha.check import examine, faults, node
-from mailha.check.examine import SafetyReport
+from mailha.check import faults, node, safety
 from mailha.check.finding import CRITICAL, LEVELS, NOTE, WARNING, Finding
 from mailha.check.node import Facts
-from mailha.cli.terminal import Terminal
+from mailha.check.safety import SafetyReport
+from mailha.common import errors, text_files
+from mailha.console.terminal import Terminal
 from mailha.flow.result import OK
-from mailha.node import typed
 from mailha.node.machine import Machine
 from mailha.operations import move
 from mailha.site.node import KEY
@@ -76,11 +75,11 @@ def needs_root(options: argparse.Namespace) -> bool:
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> int:
     """Print the answer and return the exit code. Raises errors.Failed if there is none."""
     if options.facts:
-        terminal.line(examine.own_facts(machine).to_json())
+        terminal.line(safety.own_facts(machine).to_json())
         return 0
     given = [_read(path) for path in options.given]
     try:
-        report = examine.examine(machine, given, login=not options.nagios)
+        report = safety.examine(machine, given, login=not options.nagios)
         if report.situation and not options.nagios:
             report.findings += faults.examine(
                 machine, report.situation, {finding.check for finding in report.findings}, FAULTS)
@@ -113,7 +112,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
 
 def _read(path: str) -> Facts:
     """Return what another node has said. Raises errors.Failed."""
-    return node.parse(typed.decode(typed.load(path, LARGEST_FACTS)))
+    return node.parse(text_files.decode(text_files.load(path, LARGEST_FACTS)))
 
 
 def _print(terminal: Terminal, report: SafetyReport, ignored: Sequence[str]) -> None:

@@ -6,11 +6,11 @@ from __future__ import annotations
 import argparse
 from typing import Sequence
 
-from mailha import errors
 from mailha.cli import main
-from mailha.cli.terminal import Terminal
 from mailha.cluster import quorum
 from mailha.cluster.stonith import COROSYNC
+from mailha.common import errors
+from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 
 DESCRIPTION = """\

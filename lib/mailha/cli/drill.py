@@ -11,19 +11,18 @@ import sys
 import time
 import uuid
 
-from mailha import errors
-from mailha.check import examine
+from mailha.check import safety
 from mailha.check.finding import CRITICAL, WARNING
-from mailha.cli import questions
-from mailha.cli.terminal import Negative, Terminal
 from mailha.cluster import cib, pacemaker, witness
-from mailha.drill import failover, letters, report, visit, watchdog
+from mailha.common import errors, text_files
+from mailha.console import questions
+from mailha.console.terminal import Negative, Terminal
+from mailha.drill import failover, final_check, probe_messages, report, watchdog
 from mailha.drill.failover import Event
 from mailha.drill.mail import DrillAccount, DrillMailbox, DrillSender, Imap, takes_letters
 from mailha.drill.reasons import Reasons
 from mailha.drill.report import DrillReport
 from mailha.flow.clients import REFUSED
-from mailha.node import typed
 from mailha.node.machine import Machine
 from mailha.site import history
 
@@ -77,7 +76,7 @@ def needs_root(options: argparse.Namespace) -> bool:
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Play it and print the timeline. Raises Negative if a message is lost."""
     if options.visit:
-        terminal.line(visit.answer(sys.stdin.read()))
+        terminal.line(final_check.answer(sys.stdin.read()))
         return
     try:
         configuration = cib.read(machine, failover.QUESTION)
@@ -107,7 +106,8 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
                  "databases.")
     name = options.account or questions.read(
         "account whose mailbox gets the messages, as it logs in: ", OTHERWISE)
-    password = typed.decode(os.fsencode(sys.stdin.readline()), "surrogateescape").rstrip("\n") \
+    password = text_files.decode(os.fsencode(sys.stdin.readline()),
+                                 "surrogateescape").rstrip("\n") \
         if options.yes else questions.secret("password: ", OTHERWISE)
     account = DrillAccount(group.address, options.port, name, password, uuid.uuid4().hex)
     candidates = _addresses(machine, terminal, options, account)
@@ -119,7 +119,8 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     mailbox = DrillMailbox(account)
     if candidates:
         try:
-            senders.append(letters.choose(machine, mailbox, candidates, reasons.tell_of, LONGEST))
+            senders.append(probe_messages.choose(machine, mailbox, candidates, reasons.tell_of,
+                                                 LONGEST))
             account = senders[1].way.account
         except errors.Failed as error:
             remedy = f"'postqueue -p' on {group.node} shows letters that wait; name another " \
@@ -172,11 +173,11 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     elif here == target:
         terminal.say(f"The mail is back. Waiting for {group.node}, from which the last letter and "
                      "the last login come. Ctrl-C ends this wait.")
-        last, refused = visit.wait(machine, group.node, account, LONGEST)
+        last, refused = final_check.wait(machine, group.node, account, LONGEST)
         taken += last
         if not last and not refused:
             terminal.warn(f"{group.node} has not come back: no letter and no login came from there")
-    lost = letters.missing(machine, mailbox, taken, reasons, LONGEST)
+    lost = probe_messages.missing(machine, mailbox, taken, reasons, LONGEST)
     found = failover.events(machine, group, begin)
     for sender, kind in zip(senders, ("message", "letter")):
         accepted = sender.outage(begin)[1]
@@ -200,13 +201,14 @@ def _addresses(machine: Machine, terminal: Terminal, options: argparse.Namespace
     if not takes_letters(account.server):
         terminal.say(f"No letters are sent: nothing answers at port 25 of {account.server}.")
         return []
-    found = [options.letter_to] if options.letter_to else letters.addresses(machine, account.name)
+    found = [options.letter_to] if options.letter_to else probe_messages.addresses(machine,
+                                                                                   account.name)
     if not found and not options.yes:
         found = [questions.read("address of this account, for letters: ", OTHERWISE)]
     if not found:
         terminal.warn("this drill is without letters: name the address of the account with "
                       "--letter-to")
-    elif not letters.is_address(found[0]):
+    elif not probe_messages.is_address(found[0]):
         raise errors.Failed(f"'{found[0]}' is no address for letters to '{account.name}'",
                             remedy="name one with --letter-to, or '' for a drill without letters")
     return found
@@ -229,7 +231,7 @@ def _require_ready(machine: Machine, terminal: Terminal, target: str) -> bool:
 
     Return whether the other nodes can be asked by SSH.
     """
-    checked = examine.examine(machine, [], login=True)
+    checked = safety.examine(machine, [], login=True)
     for each in checked.findings:
         if each.level == CRITICAL or each.check in NO_TAKEOVER:
             raise errors.Failed(f"the mail may not come back: {each.found}", remedy=each.remedy)

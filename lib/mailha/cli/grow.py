@@ -8,8 +8,8 @@ import contextlib
 
 from mailha.agent.values import Invalid
 from mailha.cli import task
-from mailha.cli.terminal import Terminal
 from mailha.cluster import pacemaker
+from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.operations import grow, unit
 from mailha.site import access, model

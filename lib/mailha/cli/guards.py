@@ -14,17 +14,17 @@ from __future__ import annotations
 import argparse
 import shlex
 
-from mailha import errors
 from mailha.agent.values import Invalid, Name, Words
 from mailha.cli import target
-from mailha.cli.terminal import Terminal
 from mailha.cluster import cib
 from mailha.cluster.cib import without_instance
+from mailha.common import errors
+from mailha.console.terminal import Terminal
 from mailha.node.files import FileLock
 from mailha.node.machine import Machine
 from mailha.node.systemd import SystemdUnavailable, Unit, UnitError
-from mailha.product import ManagedResource
-from mailha.products import PRODUCTS
+from mailha.products.catalog import PRODUCTS
+from mailha.products.product import ManagedResource
 from mailha.services import guards, records
 from mailha.services.service import SYSTEMD
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 
 import argparse
 
-from mailha import errors
-from mailha.cli.terminal import Terminal
+from mailha.common import errors
+from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.services import contents, guards, records
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 
 from typing import Callable
 
-from mailha import errors
-from mailha.cli.terminal import Terminal
+from mailha.common import errors
+from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.site.node import SiteNode, fingerprint, public_key
 

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import argparse
 
-from mailha import errors
 from mailha.cli import target
-from mailha.cli.terminal import Negative, Terminal
-from mailha.cyrus import closed, mailboxes, mending, upgrade
-from mailha.cyrus.group import NAME
-from mailha.cyrus.mailboxes import MailboxList
+from mailha.common import errors
+from mailha.console.terminal import Negative, Terminal
 from mailha.node.machine import Machine
+from mailha.products.cyrus import damaged_mailboxes, index_repair, mailboxes, upgrade
+from mailha.products.cyrus.group import NAME
+from mailha.products.cyrus.mailboxes import MailboxList
 from mailha.services import records
 
 DESCRIPTION = """\
@@ -59,10 +59,11 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
         mailboxes.wait_until_started(machine, service)
     known = MailboxList(machine, service, LONGEST)
     if options.forget:
-        for name in mending.forget_dropped(machine, options.resource, known):
+        for name in index_repair.forget_dropped(machine, options.resource, known):
             terminal.line(f"{name} was dropped by an upgrade, and is no longer reported")
     if options.mend:
-        left = list(mending.Mending(machine, options.resource, service, known, terminal.line).run())
+        left = list(index_repair.Mending(machine, options.resource, service, known,
+                                         terminal.line).run())
     else:
         left = _look(machine, terminal, known)
     if not left:
@@ -80,7 +81,7 @@ def _look(machine: Machine, terminal: Terminal, known: MailboxList) -> list[str]
     gone = upgrade.dropped(machine, known.imapd, listed)
     for name in gone:
         terminal.line(f"{known.external(name)}: {upgrade.DROPPED}")
-    found, _ = closed.look(machine, known.indexes(names), LONGEST)
+    found, _ = damaged_mailboxes.look(machine, known.indexes(names), LONGEST)
     for directory in found:
         mailbox = known.mailbox(directory, names)
         terminal.line(mailbox.name if mailbox else directory)
@@ -102,7 +103,7 @@ def _summary(left: list[str], options: argparse.Namespace) -> str:
 def _stay(machine: Machine, known: MailboxList) -> None:
     """Remove each copy of a mended mailbox when its time is over; return when there is none."""
     while True:
-        left = mending.remove_old(machine, known.partitions())
+        left = index_repair.remove_old(machine, known.partitions())
         if not left:
             return
         machine.clock.sleep(left + 1)

@@ -16,11 +16,11 @@ import sys
 from typing import Any, Mapping, NoReturn, Sequence
 
 import mailha
-from mailha import errors
 from mailha.agent import defect
 from mailha.agent.values import Invalid
-from mailha.cli import terminal
-from mailha.cli.terminal import Negative, Terminal
+from mailha.common import errors
+from mailha.console import terminal
+from mailha.console.terminal import Negative, Terminal
 from mailha.node.machine import Machine
 
 GROUPS = {

@@ -5,10 +5,10 @@ from __future__ import annotations
 
 import argparse
 
-from mailha import errors
 from mailha.cli import switchover, task
-from mailha.cli.terminal import Terminal
 from mailha.cluster import witness
+from mailha.common import errors
+from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.operations import replace, roles
 from mailha.status.gather import View

@@ -9,12 +9,11 @@ import shlex
 import signal
 
 import mailha
-from mailha import errors
 from mailha.agent.values import Invalid
-from mailha.cli.terminal import Negative, Progress, Terminal
 from mailha.cluster import quorum
 from mailha.cluster.quorum import Quorum
-from mailha.node import typed
+from mailha.common import errors, text_files
+from mailha.console.terminal import Negative, Progress, Terminal
 from mailha.node.machine import Machine
 from mailha.prove import faults, junit, proof, reading, verdict
 from mailha.prove.accepted import parse
@@ -190,12 +189,12 @@ def _quorum(options: argparse.Namespace) -> Quorum:
     if not path:
         return Quorum()
     try:
-        data = typed.load(path)
+        data = text_files.load(path)
     except errors.Failed:
         if options.corosync:
             raise
         return Quorum()
-    return quorum.parse(typed.decode(data))
+    return quorum.parse(text_files.decode(data))
 
 
 def _print(terminal: Terminal, report: Proof, version: str) -> None:

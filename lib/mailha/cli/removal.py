@@ -14,14 +14,14 @@ from __future__ import annotations
 
 import argparse
 
-from mailha import errors
+from mailha.agent.loading import FENCE_AGENTS
 from mailha.cli import guards
-from mailha.cli.terminal import Terminal
 from mailha.cluster import cib, devices, guard
-from mailha.loading import FENCE_AGENTS
+from mailha.common import errors
+from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.services import records
-from mailha.site import watching
+from mailha.site import watch_settings
 from mailha.sync import control, settings
 
 DESCRIPTION = """\
@@ -64,15 +64,16 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
 
 def _disable_timer(machine: Machine, terminal: Terminal) -> None:
     """Disable the timer, whose command goes with the package. A failure keeps no package."""
-    if not machine.files.exists(watching.LINK):
+    if not machine.files.exists(watch_settings.LINK):
         return
     try:
-        machine.children.run(["systemctl", "disable", "--quiet", "--now", watching.TIMER],
+        machine.children.run(["systemctl", "disable", "--quiet", "--now", watch_settings.TIMER],
                              timeout=SYSTEMCTL_TIMEOUT)
     except errors.Failed as error:
-        terminal.warn(f"cannot disable {watching.TIMER}: {error.reason}; delete {watching.LINK}")
+        terminal.warn(
+            f"cannot disable {watch_settings.TIMER}: {error.reason}; delete {watch_settings.LINK}")
     else:
-        terminal.say(f"{watching.TIMER} is disabled: this node sends no more alerts.")
+        terminal.say(f"{watch_settings.TIMER} is disabled: this node sends no more alerts.")
 
 
 def _running(machine: Machine) -> errors.MailhaError | None:

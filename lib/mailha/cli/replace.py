@@ -5,13 +5,15 @@ from __future__ import annotations
 
 import argparse
 
-from mailha import errors
-from mailha.cli import joining, questions, setup_running, task
-from mailha.cli.terminal import Terminal
+from mailha.cli import joining, task
+from mailha.common import errors
+from mailha.console import questions
+from mailha.console.terminal import Terminal
 from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.operations import preflight, replace, roles, unit
 from mailha.operations.replace import Replacement
+from mailha.setup import running_pair
 from mailha.site import access, model
 from mailha.site.node import SiteNode, introduce, local
 from mailha.status.gather import View
@@ -97,7 +99,7 @@ def _converse(machine: Machine, terminal: Terminal, options: argparse.Namespace,
     pair = new_pair.pair
     preflight.require_network_mounts(pair, new_pair.inventory, pair.site.contents.machine)
     planned.conflicts = replace.conflicts(new_pair)
-    changes = setup_running.standby_changes(pair, new_pair.inventory, planned.conflicts)
+    changes = running_pair.standby_changes(pair, new_pair.inventory, planned.conflicts)
     planned.bmc, planned.plug = options.bmc or planned.bmc, options.plug or planned.plug
     planned.fencing = replace.choose_fencing(pair, planned.bmc, planned.plug, confirm)
     planned.softdog = replace.choose_softdog(pair, confirm)

@@ -19,26 +19,28 @@ import sys
 from typing import Sequence
 
 import mailha
-from mailha import errors
-from mailha.check import examine, nodes
-from mailha.check.neighbours import BY_SETUP
-from mailha.cli import (joining, questions, setup_changes, setup_running, setup_screen, setup_undo,
-                        setup_timeout, setup_watchdog, setup_watching, task)
-from mailha.cli.questions import Questions
-from mailha.cli.setup_site import SiteQuestions
-from mailha.cli.terminal import Terminal
+from mailha.check import nodes, safety
+from mailha.check.companions import BY_SETUP
+from mailha.cli import joining, task
 from mailha.cluster.cib import CibUnreadable
+from mailha.common import errors
+from mailha.console import questions
+from mailha.console.questions import Questions
+from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.operations import (afterwards, change, dissolve, extend, move, preflight, setup, unit,
+from mailha.operations import (change, dissolve, extend, move, next_steps, preflight, setup, unit,
                                watchdog)
 from mailha.operations.undo import undo
-from mailha.products import mail_servers
+from mailha.products.catalog import mail_servers
+from mailha.setup import (alert_questions, change_questions, inventory_screen, running_pair,
+                          timeout_question, undo_pair, watchdog_questions)
+from mailha.setup.site_questions import SiteQuestions
 from mailha.site import access, model, render
 from mailha.site.devices import BMC_PASSWORD, PASSWORD
 from mailha.site.model import Pair
 from mailha.site.node import (BEFORE, DIRECTORY, KEY, LOG, CommandFailed, SiteNode, admit, answer,
                               introduce, leave, local, public_key)
-from mailha.steps import addresses, corosync, node_timeout, runner, watching
+from mailha.steps import addresses, corosync, node_timeout, runner, watch_timer
 from mailha.steps.configuration import AddressOwnMail
 from mailha.steps.corosync import CommonNetwork
 from mailha.steps.fencing import TryFencing
@@ -118,8 +120,8 @@ QUESTIONS = [name for line in re.findall(r"^  (\S+(?:, \S+)*)  ", ANSWERS, re.MU
              for name in line.split(", ")]
 """The names of all questions: what ANSWERS does not explain is refused."""
 
-AGREED = ("cluster", "load", "reset.NODE", "selinux", "containers", setup_running.CONVERT,
-          setup_running.POSTFIX, setup_watchdog.SOFTDOG)
+AGREED = ("cluster", "load", "reset.NODE", "selinux", "containers", running_pair.CONVERT,
+          running_pair.POSTFIX, watchdog_questions.SOFTDOG)
 """The questions whose answer is yes or no."""
 
 
@@ -171,8 +173,8 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
         terminal.say("The other machine may log in here until its setup is done. It has shown one "
                      "of these fingerprints, if it is this machine that it reaches:")
         terminal.line(found)
-    elif unit.running(machine) == setup_undo.ARGUMENTS and not options.dry_run:
-        setup_undo.follow(machine, terminal)
+    elif unit.running(machine) == undo_pair.ARGUMENTS and not options.dry_run:
+        undo_pair.follow(machine, terminal)
     else:
         try:
             if not task.is_resumed(machine, terminal, options):
@@ -248,13 +250,14 @@ def _require_right(asked: Questions) -> None:
     asked.require_known(QUESTIONS)
     for name in AGREED:
         asked.require_right(name, lambda _, text: questions.neither_yes_nor_no(text))
-    asked.require_right(f"{setup_screen.EARLIER}NAME", setup_screen.earlier_trouble)
-    asked.require_right(setup_watchdog.ANSWER,
-                        lambda _, text: text and setup_watchdog.kind_trouble(text))
-    asked.require_right(setup_timeout.ANSWER, lambda _, text: text and node_timeout.trouble(text))
-    asked.require_right("address", lambda _, text: text and setup_changes.trouble(text, 4))
-    asked.require_right("address6", lambda _, text: "" if text in ("", setup_changes.NONE)
-                        else setup_changes.trouble(text, 6))
+    asked.require_right(f"{inventory_screen.EARLIER}NAME", inventory_screen.earlier_trouble)
+    asked.require_right(watchdog_questions.ANSWER,
+                        lambda _, text: text and watchdog_questions.kind_trouble(text))
+    asked.require_right(timeout_question.ANSWER, lambda _, text: text
+                        and node_timeout.trouble(text))
+    asked.require_right("address", lambda _, text: text and change_questions.trouble(text, 4))
+    asked.require_right("address6", lambda _, text: "" if text in ("", change_questions.NONE)
+                        else change_questions.trouble(text, 6))
 
 
 class Setup:
@@ -272,7 +275,7 @@ class Setup:
         self._moving: SiteNode | None = None
         self._is_undoing = False
         self.logins = contextlib.ExitStack()
-        self._changes = setup_changes.ChangeQuestions(machine, terminal, questions)
+        self._changes = change_questions.ChangeQuestions(machine, terminal, questions)
 
     def run(self, *, ask_changes: bool = False) -> None:
         """Go from what is there to a cluster with the whole site. Raises errors.MailhaError."""
@@ -289,7 +292,7 @@ class Setup:
         is_only_change = changes.is_wanted and not self._ask.is_unattended
         has_work = not is_only_change and (
             not is_running or self._machine.files.exists(KEY) or self._has_work())
-        if not has_work and not changes.is_wanted and not setup_watching.is_wanted(
+        if not has_work and not changes.is_wanted and not alert_questions.is_wanted(
                 self._terminal, self._ask, self._here, self._can_log_in):
             return
         both = [self._here, self._partner() if changes.is_wanted
@@ -334,7 +337,7 @@ class Setup:
             raise errors.Failed("a setup of this pair is not finished",
                                 remedy="call 'mailha setup' first")
         self._is_undoing = True
-        setup_undo.run(self._machine, self._terminal, options, both, None if begun else _pair(both))
+        undo_pair.run(self._machine, self._terminal, options, both, None if begun else _pair(both))
 
     def _undo_unfinished(self) -> None:
         """Take back what was made before the mail has moved."""
@@ -379,7 +382,7 @@ class Setup:
                 raise
             return      # _has_work() says why
         self._ask.require_known(QUESTIONS, [name.partition(".")[0] for name in site.nodes])
-        setup_running.compare_answers(self._terminal, self._ask, self._here, dry_run=self._dry_run)
+        running_pair.compare_answers(self._terminal, self._ask, self._here, dry_run=self._dry_run)
         self._changes.take(site, self._here, ask=ask_changes)
 
     def _update(self, both: Sequence[SiteNode], *, has_work: bool, is_only_change: bool) -> None:
@@ -388,9 +391,10 @@ class Setup:
         # At a terminal, the unit of a change ends the login on the other node.
         if self._ask.is_unattended or not is_changed:
             if has_work:
-                setup_running.update(self._terminal, self._ask, _pair(both), dry_run=self._dry_run)
+                running_pair.update(self._terminal, self._ask, _pair(both), dry_run=self._dry_run)
             if not is_only_change:
-                setup_watching.update(self._terminal, self._ask, _pair(both), dry_run=self._dry_run)
+                alert_questions.update(self._terminal, self._ask, _pair(both),
+                                       dry_run=self._dry_run)
             if not self._dry_run and not change.read(self._machine):
                 leave(both)
         if is_changed:
@@ -399,7 +403,7 @@ class Setup:
     def _has_work(self) -> bool:
         """Return whether a running pair needs anything, as far as is seen without a login."""
         running = model.configuration(self._here)
-        title = setup_running.title(running)
+        title = running_pair.title(running)
         self._say(f"{title} is set up in this cluster. 'mailha check' says whether it is safe, "
                   "'mailha drill' proves it.")
         try:
@@ -408,8 +412,8 @@ class Setup:
             self._say(f"Setup changes nothing here: {error}.")
             return False
         if not self._ask.is_unattended:
-            self._say(setup_changes.HINT)
-        if not extend.is_whole(running, site) and setup_running.offer_conversion(
+            self._say(change_questions.HINT)
+        if not extend.is_whole(running, site) and running_pair.offer_conversion(
                 self._terminal, self._ask, site):
             return True
         # In a whole site both nodes have the same /etc/postfix, so this node stands for the pair.
@@ -417,8 +421,8 @@ class Setup:
             return True
         # Where the other node lets nobody in yet, it has not been compared.
         return any(finding.remedy == BY_SETUP or finding.check == nodes.NOT_COMPARED
-                   for finding in examine.examine(self._machine, [], login=True).findings) \
-            or setup_running.is_answered(self._ask, site)
+                   for finding in safety.examine(self._machine, [], login=True).findings) \
+            or running_pair.is_answered(self._ask, site)
 
     def _can_log_in(self) -> bool:
         """Return whether root can log in to the other node already, and finds this release."""
@@ -438,7 +442,7 @@ class Setup:
                                 remedy="give both an address in one")
         for node in both:
             corosync.require_no_resources(node)
-        if (address6 := self._ask.given("").get("address6", "")) not in ("", setup_changes.NONE):
+        if (address6 := self._ask.given("").get("address6", "")) not in ("", change_questions.NONE):
             addresses.require_free(both, address6)
             addresses.place(both, address6)
         mark = public_key(self._machine).split()[1]
@@ -453,8 +457,8 @@ class Setup:
             for node, paths in had.items() if self._dry_run else ():
                 node.run(f"rm -f {' '.join(paths)}")
         forming.append(node_timeout.SetNodeTimeout(both, asked.node_timeout))
-        changes = setup_running.standby_changes(pair, asked.inventory, asked.conflicts)
-        preparing = [*watching.files(pair, asked.watch_answers),
+        changes = running_pair.standby_changes(pair, asked.inventory, asked.conflicts)
+        preparing = [*watch_timer.files(pair, asked.watch_answers),
                      *setup.standby_steps(pair, asked.inventory, asked.conflicts), *forming]
         trying = setup.fencing_steps(self._machine, pair.site, both)
         formatting = setup.disk_steps(pair, both, mark, asked.disks.resource)
@@ -515,8 +519,9 @@ class Setup:
     def _switch_watchdog(self, pair: Pair, both: Sequence[SiteNode], planned: watchdog.Watchdog
                          ) -> None:
         """Test the watchdogs of a new pair and start sbd, or take back what a call has begun."""
-        setup_watchdog.WatchdogQuestions(self._machine, self._terminal, self._ask, both, pair.site,
-                                         is_new=True).reach_witness(planned)
+        watchdog_questions.WatchdogQuestions(self._machine, self._terminal, self._ask, both,
+                                             pair.site,
+                                             is_new=True).reach_witness(planned)
         for step in watchdog.new_pair_steps(self._machine, pair.site, both, planned):
             name = step.node.name
             remark = " (this machine: call 'mailha setup' again when it is back)" \
@@ -560,10 +565,10 @@ class Setup:
         self._say(f"{pair.site.title} runs in the cluster, on {pair.active.name}. The original "
                   f"directories on {original.name} are kept as *{BEFORE}; delete them when you "
                   "trust the cluster.")
-        setup_watching.apply_answers(self._terminal, self._ask, pair)
-        setup_watching.test_alerts(self._terminal, pair)
-        self._terminal.items(afterwards.advice(pair))
-        self._ask.forget(setup_screen.MACHINE)
+        alert_questions.apply_answers(self._terminal, self._ask, pair)
+        alert_questions.test_alerts(self._terminal, pair)
+        self._terminal.items(next_steps.advice(pair))
+        self._ask.forget(inventory_screen.MACHINE)
         original.run(f"rm -f {COMMITTED}")
         if self._ask.given("address6"):
             self._changes.take(pair.site, self._here, ask=False)

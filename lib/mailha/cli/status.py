@@ -6,8 +6,8 @@ from __future__ import annotations
 import argparse
 import json
 
-from mailha import errors
-from mailha.cli.terminal import Terminal
+from mailha.common import errors
+from mailha.console.terminal import Terminal
 from mailha.flow.result import CRITICAL, OK, UNKNOWN, WARNING
 from mailha.node.machine import Machine
 from mailha.status import prometheus, remote, report, text

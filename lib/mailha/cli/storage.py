@@ -14,20 +14,20 @@ import os
 import shlex
 from typing import Any
 
-from mailha import errors
 from mailha.agent.values import Invalid, Path
 from mailha.cli import target
-from mailha.cli.terminal import Negative, Terminal
 from mailha.cluster import cib
 from mailha.cluster.cib import Resource
-from mailha.cyrus import profile, reading, verdict
-from mailha.cyrus.imapd import Imapd
-from mailha.cyrus.rules import (ANY_LASTING, BLOCK, EPHEMERAL, LASTING, PRODUCTS, SPLIT, STRICT,
-                                WITH_STATE, Requirements)
-from mailha.cyrus.storage_agent import AGENT
-from mailha.cyrus.verdict import Survey, Verdict
+from mailha.common import errors
+from mailha.console.terminal import Negative, Terminal
 from mailha.node import mounts
 from mailha.node.machine import Machine
+from mailha.products.cyrus import config_reader, profile, storage_check
+from mailha.products.cyrus.imapd import Imapd
+from mailha.products.cyrus.storage_agent import AGENT
+from mailha.products.cyrus.storage_check import Survey, Verdict
+from mailha.products.cyrus.storage_rules import (ANY_LASTING, BLOCK, EPHEMERAL, LASTING, PRODUCTS,
+                                                 SPLIT, STRICT, WITH_STATE, Requirements)
 from mailha.sync.peers import node_name
 
 DESCRIPTION = """\
@@ -122,12 +122,12 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     requirements = _requirements(machine, options)
     try:
         survey = Survey(machine, timeout=DISK_TIMEOUT)
-        imapd = reading.read_imapd(machine, requirements.configuration, DISK_TIMEOUT,
-                                   requirements.partitions, survey.own_table)
+        imapd = config_reader.read_imapd(machine, requirements.configuration, DISK_TIMEOUT,
+                                         requirements.partitions, survey.own_table)
         targets = requirements.targets(imapd)
         requirements.refuse_unknown_paths(targets)
-        verdicts = verdict.examine_all(survey, requirements, targets)
-        verdict.look_for(machine, verdicts, DISK_TIMEOUT)
+        verdicts = storage_check.examine_all(survey, requirements, targets)
+        storage_check.look_for(machine, verdicts, DISK_TIMEOUT)
         _refuse_used_elsewhere(machine, verdicts)
     except errors.MailhaError as error:
         if options.json:

@@ -6,7 +6,7 @@ from __future__ import annotations
 import argparse
 
 from mailha.cli import task
-from mailha.cli.terminal import Terminal
+from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.operations import roles
 

@@ -16,7 +16,7 @@ import sys
 from typing import Dict, Iterator
 
 from mailha.cli import sync_control, sync_diff, sync_kept, sync_pair, sync_status
-from mailha.cli.terminal import Terminal
+from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.sync import receiving, sending, ssh
 

@@ -6,14 +6,14 @@ from __future__ import annotations
 import argparse
 from argparse import _SubParsersAction
 
-from mailha import errors
 from mailha.cli import sync_resource
-from mailha.cli.terminal import Terminal
-from mailha.errors import printable
+from mailha.common import errors
+from mailha.common.errors import printable
+from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.sync import control
 from mailha.sync.control import NoSender
-from mailha.sync.generation import SyncState, StateDamaged, accept_generation
+from mailha.sync.generation import StateDamaged, SyncState, accept_generation
 from mailha.sync.pause import Pause
 from mailha.sync.settings import Places
 

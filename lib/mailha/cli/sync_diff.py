@@ -14,15 +14,15 @@ from argparse import _SubParsersAction
 from collections import Counter
 from typing import Any, Iterator, Mapping
 
-from mailha import errors
 from mailha.agent.values import Paths, Words
 from mailha.cli import sync_kept, sync_resource
 from mailha.cli.sync_status import WITHHELD_HEADING, describe
-from mailha.cli.terminal import Terminal
 from mailha.cluster import cib
-from mailha.errors import printable
+from mailha.common import errors
+from mailha.common.errors import printable
+from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.sync import cluster, never, peers, settings
+from mailha.sync import cluster, node_identity, peers, settings
 from mailha.sync.cluster import NONE
 from mailha.sync.comparing import FOREIGN, ONLY_HERE, ONLY_THERE, WITHHELD
 from mailha.sync.link import Order, PeerLink
@@ -76,7 +76,7 @@ def _act(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> N
         machine, sync_resource.chosen(machine, options).resource)
     selection = select(machine, orders)
     path = os.path.abspath(options.path) if options.path else EVERYTHING
-    identity = None if selection.site else never.gather(machine, orders.floating)
+    identity = None if selection.site else node_identity.gather(machine, orders.floating)
     scan = Scanner(machine, selection, identity).scan([path])
     chosen = [name for name in orders.peers or [peer.node for peer in peers.peers(machine)]
               if name != orders.node and options.peer in (None, name)]

@@ -10,18 +10,18 @@ from argparse import _SubParsersAction
 from contextlib import contextmanager
 from typing import Iterator
 
-from mailha import errors
 from mailha.cli import sync_resource
 from mailha.cli.sync_status import moment
-from mailha.cli.terminal import Terminal
-from mailha.errors import printable
+from mailha.common import errors
+from mailha.common.errors import printable
+from mailha.console.terminal import Terminal
 from mailha.node.files import failure
 from mailha.node.machine import Machine
 from mailha.sync import control, kept, peers, protocol
-from mailha.sync.beneath import clone, parent, temporary_name, write_out
 from mailha.sync.generation import SyncState, locked
 from mailha.sync.kept import OPEN, REPLACED, UNDELETED, Copy, Kept
 from mailha.sync.link import PeerLink
+from mailha.sync.safe_paths import clone, parent, temporary_name, write_out
 from mailha.sync.settings import Places
 
 ANSWER = 180.0

@@ -16,9 +16,8 @@ from argparse import _SubParsersAction
 from typing import Iterable, Sequence
 
 import mailha
-from mailha import errors
-from mailha.cli.terminal import Terminal
-from mailha.node import typed
+from mailha.common import errors, text_files
+from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.sync import link, peers
 from mailha.sync.peers import Offer
@@ -176,7 +175,7 @@ def _same_node(wanted: str, name: str) -> None:
 
 def _accept(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Take an offer that was carried by hand."""
-    found = Offer.of(typed.decode(typed.load(options.accept)))
+    found = Offer.of(text_files.decode(text_files.load(options.accept)))
     if found.node != options.node:
         raise errors.Failed(f"the offer is that of {found.node} and not of {options.node}",
                             remedy=f"'mailha sync pair {shlex.quote(found.node)} --accept …' if it "

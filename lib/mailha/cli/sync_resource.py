@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import argparse
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.sync.settings import RUN_DIRECTORY, STATE_DIRECTORY, Places
 

@@ -12,9 +12,9 @@ from argparse import _SubParsersAction
 from typing import Any, Mapping
 
 import mailha
-from mailha import errors
 from mailha.cli import sync_resource
-from mailha.cli.terminal import Terminal
+from mailha.common import errors
+from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.node.mounts import overlap
 from mailha.sync import control, peers, settings

@@ -5,9 +5,10 @@ from __future__ import annotations
 
 import argparse
 
-from mailha import errors
-from mailha.cli import questions, task
-from mailha.cli.terminal import Terminal
+from mailha.cli import task
+from mailha.common import errors
+from mailha.console import questions
+from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.operations import roles, takeover, unit
 from mailha.steps import runner

@@ -10,14 +10,14 @@ from __future__ import annotations
 import argparse
 from typing import Sequence
 
-from mailha import errors
 from mailha.agent.values import Invalid, Name
-from mailha.cli.terminal import Terminal
 from mailha.cluster import cib
 from mailha.cluster.cib import Cib, CibUnreadable
+from mailha.common import errors
+from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.product import ManagedResource, Product
-from mailha.products import installed
+from mailha.products.catalog import installed
+from mailha.products.product import ManagedResource, Product
 
 CIB_TIMEOUT = 6.0
 """Seconds; enough for two tries on a node that is busy, and short where no cluster runs."""

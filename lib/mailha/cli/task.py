@@ -8,9 +8,10 @@ import os
 import shlex
 from typing import Callable, Sequence
 
-from mailha import errors
-from mailha.cli import questions, status
-from mailha.cli.terminal import Terminal
+from mailha.cli import status
+from mailha.common import errors
+from mailha.console import questions
+from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.operations import unit
 from mailha.status import remote

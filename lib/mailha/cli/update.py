@@ -7,9 +7,9 @@ import argparse
 import contextlib
 from typing import Iterator, Mapping
 
-from mailha import errors
 from mailha.cli import switchover, task
-from mailha.cli.terminal import Terminal
+from mailha.common import errors
+from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.operations import roles, unit, update
 from mailha.operations.update import UpdatePlan

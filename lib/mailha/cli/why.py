@@ -11,22 +11,22 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Sequence
 
-from mailha import errors
 from mailha.agent.values import Invalid
-from mailha.cli.terminal import Progress, Terminal
 from mailha.cluster import pacemaker
+from mailha.common import errors
+from mailha.console.terminal import Progress, Terminal
 from mailha.node.machine import Machine
 from mailha.sync import ssh
-from mailha.why import bmc, copies, inputs, record, watchdogs, words
+from mailha.why import bmc, copies, incident_text, inputs, record, watchdogs
 from mailha.why.bmc import BmcEvent
 from mailha.why.causes import Cause, Causes
 from mailha.why.changes import FAILURE
-from mailha.why.deaths import Deaths
 from mailha.why.fencings import fencings
+from mailha.why.incident_text import Left
 from mailha.why.incidents import Finder, Incident
 from mailha.why.logs import Logs
+from mailha.why.node_losses import Deaths
 from mailha.why.record import NodeRecord, clock
-from mailha.why.words import Left
 
 DESCRIPTION = """\
 Say what happened in a Pacemaker cluster, what caused it, and what is left to do.
@@ -115,7 +115,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
                     lambda done, total: progress(f"{done} of {total} inputs" * (done < total)))
     every = finder.since(series, since) if since or options.all else finder.latest(series)
     found = every if since or options.all else ([each for each in every if each.hurt] or every)[-1:]
-    open_ends = list(words.left(series[-1], fenced, every[-1] if every else None))
+    open_ends = list(incident_text.left(series[-1], fenced, every[-1] if every else None))
     left = [each for each in open_ends if not each.passes]
     deaths = Deaths(logs)
     absences = watchdogs.absences(logs, since if since or options.all or not found
@@ -202,12 +202,12 @@ def _day(when: float) -> str:
 
 def _print(terminal: Terminal, incident: Incident, deaths: Deaths) -> None:
     """Print what people read of an incident."""
-    terminal.say(words.sentence(incident, deaths))
+    terminal.say(incident_text.sentence(incident, deaths))
     if incident.hurt or incident.fencing or any(
             each.change.key[0] == FAILURE for each in incident.then):
-        for remark in words.remarks(incident, deaths):
+        for remark in incident_text.remarks(incident, deaths):
             terminal.say(remark, indent=2)
-        course = words.course(incident, deaths)
+        course = incident_text.course(incident, deaths)
         if course:
             terminal.items([(f"  {clock(when)}", text) for when, text in course])
     terminal.say()
@@ -236,12 +236,12 @@ def _document(incident: Incident, deaths: Deaths, left: Sequence[Left]) -> dict[
     left: what is left to do now, which the last incident has.
     """
     def causes(which: Sequence[Cause]) -> list[dict[str, Any]]:
-        return [{**words.because(each, incident, deaths)._asdict(), "when": each.when,
+        return [{**incident_text.because(each, incident, deaths)._asdict(), "when": each.when,
                  "key": each.change.key, "needed": each.needed, "alone": each.alone}
                 for each in which]
 
     return {"begin": incident.began, "end": incident.ended,
-            "text": words.sentence(incident, deaths),
+            "text": incident_text.sentence(incident, deaths),
             "causes": causes(incident.causes), "then": causes(incident.then),
             "did": [" ".join(filter(None, each)) for each in incident.did],
             "fencing": [each._asdict() for each in incident.fencing],

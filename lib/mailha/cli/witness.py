@@ -7,8 +7,8 @@ import argparse
 import os
 import sys
 
-from mailha import errors
-from mailha.cli.terminal import Terminal
+from mailha.common import errors
+from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
 from mailha.operations import witness

@@ -12,10 +12,9 @@ import re
 from datetime import datetime
 from typing import NamedTuple
 
-from mailha import errors
 from mailha.cluster import devices, pacemaker, watchdog
 from mailha.cluster.cib import Cib, Node
-from mailha.node import typed
+from mailha.common import errors, text_files
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 
@@ -134,10 +133,10 @@ class FencedPeers:
     def _sightings(self, node: Node, timeout: float) -> list[Sighting]:
         """Return the sightings of the heuristic and our own ones, in order; the last one is new."""
         try:
-            record = typed.decode(self._machine.files.read(RECORD))
+            record = text_files.decode(self._machine.files.read(RECORD))
         except (OSError, errors.MailhaError):
             record = ""     # the absence then counts from our first look
-        members = typed.decode(pacemaker.ask(self._machine, MEMBERS, timeout))
+        members = text_files.decode(pacemaker.ask(self._machine, MEMBERS, timeout))
         self._looks.append((self._uptime(), members))
         recorded = [(float(uptime), line)
                     for uptime, line in re.findall(r"(?m)^(\d+\.\d+) (.*)$", record)]
@@ -177,4 +176,4 @@ class FencedPeers:
             return False
         real = {name for name, device in devices.devices(cib).items() if not device.flaw}
         return any(target.lower() == node.lower() and device in real
-                   for target, device in _DEVICE_SUCCEEDED.findall(typed.decode(log)))
+                   for target, device in _DEVICE_SUCCEEDED.findall(text_files.decode(log)))

@@ -8,8 +8,8 @@ until an administrator starts it.
 
 from __future__ import annotations
 
-from mailha import errors
 from mailha.cluster import cib, quorum, watchdog
+from mailha.common import errors
 from mailha.node.machine import Machine
 
 UNIT = "mailha-boot-delay.service"

@@ -16,9 +16,9 @@ from typing import Iterable, Iterator
 from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
 
-from mailha import errors
 from mailha.agent.values import Invalid, Seconds
 from mailha.cluster import pacemaker
+from mailha.common import errors
 from mailha.node.machine import Machine
 
 QUERY = ("/usr/sbin/cibadmin", "--query", "--local", "--scope", "configuration")

@@ -11,11 +11,11 @@ from __future__ import annotations
 import re
 from typing import Collection, Iterator, Mapping, NamedTuple
 
-from mailha import errors
 from mailha.cluster import pacemaker, watchdog
 from mailha.cluster.cib import (Cib, Node, Resource, boolean, every, is_zero, property_values,
                                 renamed_property_values)
 from mailha.cluster.fence_agents import CONTROLLER, PLUG, FencingMethod, method_of
+from mailha.common import errors
 from mailha.node.machine import Machine
 
 FENCER = "/usr/sbin/stonith_admin"

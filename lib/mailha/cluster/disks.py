@@ -15,10 +15,10 @@ from __future__ import annotations
 import re
 from typing import Iterable, NamedTuple
 
-from mailha import errors
 from mailha.cluster import pacemaker
 from mailha.cluster.cib import Cib, Resource, every
 from mailha.cluster.constraints import on_same_node, started_after
+from mailha.common import errors
 from mailha.node import disks, mounts
 from mailha.node.disks import text
 from mailha.node.machine import Machine

@@ -16,13 +16,12 @@ from __future__ import annotations
 import contextlib
 from typing import Iterator
 
-from mailha import errors
 from mailha.agent.declaration import Action, Agent, Call, Parameter
-from mailha.agent.mark import Mark
+from mailha.agent.state_file import Mark
 from mailha.agent.values import Name
 from mailha.cluster import cib, devices, disks, mirrors, pacemaker, power, quorum, stonith, watchdog
 from mailha.cluster.absence import FencedPeers
-from mailha.node import typed
+from mailha.common import errors, text_files
 from mailha.node.files import pack
 from mailha.node.machine import Machine
 
@@ -139,7 +138,7 @@ def _watchdog_warning(call: Call, machine: Machine, configuration: cib.Cib
     if not devices.has_watchdog(configuration, call.node):
         return None
     try:
-        corosync = typed.decode(machine.files.read(stonith.COROSYNC))
+        corosync = text_files.decode(machine.files.read(stonith.COROSYNC))
     except (OSError, errors.MailhaError):
         corosync = ""
     sbd = watchdog.read(machine)

@@ -11,10 +11,10 @@ from __future__ import annotations
 import contextlib
 from typing import Iterator, Mapping, Sequence
 
-from mailha import errors
 from mailha.cluster import cib, pacemaker
 from mailha.cluster.cib import Cib, every
 from mailha.cluster.constraints import started_after
+from mailha.common import errors
 from mailha.node import drbd
 from mailha.node.machine import Machine
 

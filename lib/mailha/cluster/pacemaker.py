@@ -13,7 +13,7 @@ from typing import Iterator, NamedTuple, Sequence
 from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.machine import Machine
 
 MONITOR = ("/usr/sbin/crm_mon", "-1", "--output-as=xml")

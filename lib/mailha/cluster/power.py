@@ -3,10 +3,10 @@
 
 from __future__ import annotations
 
-from mailha import errors
 from mailha.cluster import fence_agents
 from mailha.cluster.cib import Cib, Resource, every
 from mailha.cluster.devices import Device, hosts_of_map
+from mailha.common import errors
 from mailha.node.commands import Finished
 from mailha.node.machine import Machine
 

@@ -6,8 +6,7 @@ from __future__ import annotations
 import re
 from typing import Mapping, NamedTuple, Sequence
 
-from mailha import errors
-from mailha.node import typed
+from mailha.common import errors, text_files
 
 _LINE = re.compile(r"(\w[\w-]*)\s*\{|(\})|([\w.-]+)\s*:(.*)")
 
@@ -102,7 +101,7 @@ def settings(text: str) -> tuple[dict[str, str], list[dict[str, str]], list[str]
     nodes: list[dict[str, str]] = []
     notes: list[str] = []
     for number, line in enumerate(text.splitlines(), 1):
-        clean = typed.value(line)
+        clean = text_files.value(line)
         match = _LINE.fullmatch(clean)
         if not match:
             continue

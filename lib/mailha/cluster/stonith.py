@@ -18,13 +18,12 @@ from __future__ import annotations
 import shlex
 from typing import Mapping, NamedTuple
 
-from mailha import errors
 from mailha.cluster import devices, pacemaker, quorum
 from mailha.cluster.cib import (Cib, boolean, find, knows_new_names, property_values, read,
                                 renamed_property_values)
 from mailha.cluster.devices import has_watchdog, obstacle, switches_off, ways_to_fence
 from mailha.cluster.mail_pair import is_mail_pair
-from mailha.node import typed
+from mailha.common import errors, text_files
 from mailha.node.files import pack, unpack
 from mailha.node.machine import Machine
 
@@ -228,7 +227,7 @@ def _only_watchdogs(machine: Machine, cib: Cib) -> list[errors.Degraded]:
     (sbd-cluster.c: "requires both nodes present"), unless the survivor is the tie breaker.
     """
     try:
-        votes = quorum.parse_partial(typed.decode(machine.files.read(COROSYNC)))
+        votes = quorum.parse_partial(text_files.decode(machine.files.read(COROSYNC)))
     except (OSError, errors.MailhaError):
         return []
     if len(cib.members()) != 2 or votes.device_votes:

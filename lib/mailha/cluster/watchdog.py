@@ -11,10 +11,9 @@ import math
 import re
 from typing import NamedTuple
 
-from mailha import errors
 from mailha.cluster import quorum
 from mailha.cluster.cib import Cib, property_values, renamed_property_values
-from mailha.node import typed
+from mailha.common import errors, text_files
 from mailha.node.machine import Machine
 
 TIMEOUT = 10
@@ -80,7 +79,7 @@ class SbdSettings(NamedTuple):
 
 def parse(text: str) -> SbdSettings:
     """Return the settings in the text of one of FILES."""
-    values = {name: typed.value(value) for name, value in
+    values = {name: text_files.value(value) for name, value in
               re.findall(r"(?m)^\s*(?:export\s+)?SBD_(\w+)=(.*)$", text)}
     usual, timeout = SbdSettings(), values.get("WATCHDOG_TIMEOUT", "")
     return SbdSettings(
@@ -94,7 +93,7 @@ def read(machine: Machine) -> SbdSettings | None:
     """Return the settings of this node; None without the file."""
     for path in FILES:
         try:
-            return parse(typed.decode(machine.files.read(path)))
+            return parse(text_files.decode(machine.files.read(path)))
         except (OSError, errors.MailhaError):
             continue
     return None
@@ -159,7 +158,7 @@ def ask_witness(machine: Machine, timeout: float) -> bool:
     """Return the same for this node now. Raises errors.Failed if Corosync does not answer."""
     # 2: no quorum.
     said = machine.children.run(VOTES, timeout=timeout, accept=(0, 2)).stdout
-    return witness_votes(typed.decode(said))
+    return witness_votes(text_files.decode(said))
 
 
 def witness_away(corosync: str) -> errors.Degraded:

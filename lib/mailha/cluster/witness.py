@@ -10,10 +10,9 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-from mailha import errors
 from mailha.cluster import quorum, watchdog
 from mailha.cluster.stonith import COROSYNC
-from mailha.node import typed
+from mailha.common import errors, text_files
 from mailha.node.machine import Machine
 
 NOT_QUORATE = 2
@@ -68,7 +67,7 @@ def parse(output: str) -> Ballot:
 def ask(machine: Machine, timeout: float) -> Ballot:
     """Return the present votes. Raises errors.Failed."""
     answer = machine.children.run(watchdog.VOTES, timeout=timeout, accept=(0, 1, NOT_QUORATE))
-    return parse(typed.decode(answer.stdout))
+    return parse(text_files.decode(answer.stdout))
 
 
 def repair(corosync: str) -> str:
@@ -94,7 +93,7 @@ def require_spare_vote(machine: Machine, action: str) -> None:
     witness. action: its name, such as "a drill". A cluster without a witness always passes.
     """
     try:
-        corosync = typed.decode(machine.files.read(COROSYNC))
+        corosync = text_files.decode(machine.files.read(COROSYNC))
     except OSError:
         return
     if not quorum.parse_partial(corosync).device_votes:

@@ -7,13 +7,13 @@ import re
 from datetime import datetime
 from typing import NamedTuple
 
-from mailha import errors
 from mailha.cluster import pacemaker, power
 from mailha.cluster.cib import Cib, Resource, every
 from mailha.cluster.constraints import on_same_node
 from mailha.cluster.devices import configured_devices, ways_to_fence
+from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.products import mail_servers, of_resource
+from mailha.products.catalog import mail_servers, of_resource
 
 ADDRESS, DISK = "ocf:heartbeat:IPaddr2", "ocf:heartbeat:Filesystem"
 WITHIN = ("ocf:mailha:fencing-guard", "ocf:mailha:cyrus-storage", "ocf:mailha:config-sync",

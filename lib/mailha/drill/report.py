@@ -7,7 +7,7 @@ import html
 import time
 from typing import NamedTuple, Sequence
 
-from mailha import errors
+from mailha.common import errors
 from mailha.drill.failover import Event
 
 STYLE = """\

@@ -14,12 +14,12 @@ import contextlib
 import shlex
 from typing import Iterator
 
-from mailha import errors
 from mailha.check import sbd
 from mailha.check.watchdog import counts_on_sbd, is_diskless, sbd_devices
 from mailha.cluster import pacemaker, watchdog
 from mailha.cluster.cib import Cib
 from mailha.cluster.devices import FENCER, configured_devices, levels
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.site import access
 from mailha.site.node import local

@@ -8,7 +8,7 @@ words. Every other class is asked not to, and run.py sees to it.
 
 from __future__ import annotations
 
-from mailha import errors
+from mailha.common import errors
 
 
 class FencingFailed(errors.MailhaError):

@@ -11,8 +11,8 @@ from __future__ import annotations
 
 import math
 
-from mailha import errors
 from mailha.cluster import cib, pacemaker
+from mailha.common import errors
 from mailha.fencing.failures import FencingFailed, TimeUp
 from mailha.fencing.transition import Power
 from mailha.node.machine import Machine

@@ -17,9 +17,9 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Iterable, Sequence
 
+from mailha.common import text_files
 from mailha.fencing.declaration import CONNECTION, FenceOption
 from mailha.fencing.failures import WrongInput
-from mailha.node import typed
 
 LONGEST = 1 << 20
 """Bytes on stdin; more is no list of options."""
@@ -63,7 +63,7 @@ def from_lines(content: bytes, options: Iterable[FenceOption]) -> Given:
     """Return what stdin says. Raises WrongInput for what can mean nothing."""
     given = Given()
     names = _by_name(options)
-    for number, line in enumerate(typed.normalize(content).split(b"\n"), 1):
+    for number, line in enumerate(text_files.normalize(content).split(b"\n"), 1):
         text = line.decode("utf-8", "surrogateescape")
         text = text[:-1] if text.endswith("\r") else text
         if not text.strip() or text.lstrip().startswith("#"):

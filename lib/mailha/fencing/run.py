@@ -17,12 +17,13 @@ from contextlib import suppress
 from types import FrameType
 from typing import Callable, Mapping, NoReturn, Sequence
 
-from mailha import errors, loading
-from mailha.agent import defect, output
+from mailha.agent import defect, loading, output
 from mailha.agent.budget import Watchdog
 from mailha.agent.values import shown
-from mailha.fencing import checks, metadata, race, request, transition
+from mailha.common import errors
+from mailha.fencing import checks
 from mailha.fencing import deadline as fencing_deadline
+from mailha.fencing import metadata, race, request, transition
 from mailha.fencing.deadline import Deadline, Phases
 from mailha.fencing.declaration import ACTIONS, FenceAgent, FenceSettings
 from mailha.fencing.failures import (FencingFailed, LoginRefused, NoAnswer, TimeUp, Unreachable,

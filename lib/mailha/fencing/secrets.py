@@ -11,9 +11,10 @@ import shlex
 import shutil
 import stat
 
+from mailha.common import text_files
 from mailha.fencing.deadline import Deadline
 from mailha.fencing.failures import FencingFailed, WrongInput
-from mailha.node import commands, typed
+from mailha.node import commands
 
 LONGEST = 4096
 """Bytes of a password, far more than any controller takes."""
@@ -114,7 +115,7 @@ def _password(content: bytes, where: str) -> str:
 
     Quotes, blanks and "#" are a part of the password.
     """
-    line = typed.normalize(content).rstrip(b"\r\n")
+    line = text_files.normalize(content).rstrip(b"\r\n")
     if not line:
         raise FencingFailed(f"{where} no password")
     if len(line) > LONGEST:

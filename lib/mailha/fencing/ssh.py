@@ -20,9 +20,9 @@ import shlex
 import stat
 from typing import Iterator
 
-from mailha import errors
 from mailha.agent.values import FALSE, TRUE, Boolean, Invalid
 from mailha.agent.values import shown as in_quotes
+from mailha.common import errors
 from mailha.fencing import values
 from mailha.fencing.declaration import FenceSettings
 from mailha.fencing.failures import (BadAnswer, FencingFailed, LoginRefused, NameUnknown, NoAnswer,

@@ -10,7 +10,7 @@ import secrets
 from email.utils import formatdate
 from typing import Sequence
 
-from mailha import errors
+from mailha.common import errors
 from mailha.flow import clients, queue, smtp
 from mailha.flow.clients import IMAP_PORT, IMAPS_PORT, REFUSED, reply_of
 from mailha.flow.postfix import Instance

@@ -13,7 +13,7 @@ import re
 import socket
 from typing import Callable, Iterator, Mapping, NamedTuple
 
-from mailha import errors
+from mailha.common import errors
 from mailha.flow.clients import reply_of, text_of
 from mailha.flow.result import (CRITICAL, DELIVERY, FILTER, OK, POLICY, TABLE, UNKNOWN, WARNING,
                                 Outcome)

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict
 from typing import Sequence
 
-from mailha import errors
+from mailha.common import errors
 from mailha.flow import mailbox, postfix, queue, result, smtp
 from mailha.flow.clients import REFUSED, SMTP_PORT, reply_of
 from mailha.flow.postfix import Instance
@@ -20,11 +20,11 @@ from mailha.flow.result import (CRITICAL, FILTER, LOGIN, MESSAGE, OK, POLICY, QU
 from mailha.node import documents
 from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
-from mailha.postfix import listeners
+from mailha.products.postfix import listeners
 from mailha.services import contents
-from mailha.site import watching
+from mailha.site import watch_settings
 from mailha.site.service import MailService
-from mailha.site.watching import WatchSettings
+from mailha.site.watch_settings import WatchSettings
 
 LIMIT = 55.0
 """Seconds for a whole probe, so that it ends before the next one is due."""
@@ -46,7 +46,7 @@ def run(machine: Machine, service: MailService, settings: WatchSettings, *,
 
     by_hand: also try what the server has refused in the last hour.
     """
-    machine.files.make_directory(watching.RUN_DIRECTORY)
+    machine.files.make_directory(watch_settings.RUN_DIRECTORY)
     deadline = machine.clock.monotonic() + LIMIT + 5
     while (lock := machine.files.lock(LOCK)) is None:
         if machine.clock.monotonic() > deadline:
@@ -78,7 +78,7 @@ def _unfinished(service: MailService, error: ChildFailed) -> Outcome:
         return Outcome(SMTP, place, CRITICAL, f"the probe did not end within {LIMIT:g} s",
                        "look for a disk or a server that hangs: 'ps -eo pid,stat,wchan,args'")
     return Outcome(SMTP, place, WARNING, f"the probe has ended with an error: {error.reason}",
-                   f"check {watching.FILE}; if it is right, report this to the authors of mailha")
+                   f"check {watch_settings.FILE}; if it is correct, report a bug in mailha")
 
 
 class _Probe:
@@ -216,7 +216,8 @@ class _Probe:
 
     @staticmethod
     def _correct(setting: str) -> str:
-        return f"repair the account, or correct {setting} in {watching.FILE} on both nodes; " \
+        return f"repair the account, or correct {setting} in {watch_settings.FILE} " \
+            "on both nodes; " \
             "then: mailha status --probe"
 
 

@@ -11,7 +11,7 @@ import os
 import re
 from typing import Mapping, NamedTuple, Sequence
 
-from mailha import errors
+from mailha.common import errors
 from mailha.flow import postfix
 from mailha.flow.postfix import Instance
 from mailha.flow.result import CRITICAL, OK, QUEUE, Outcome, duration

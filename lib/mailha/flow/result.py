@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from mailha.node import documents
 from mailha.node.machine import Machine
-from mailha.site.watching import RUN_DIRECTORY
+from mailha.site.watch_settings import RUN_DIRECTORY
 
 FILE = f"{RUN_DIRECTORY}/probe.json"
 

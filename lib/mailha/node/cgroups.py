@@ -11,7 +11,7 @@ from __future__ import annotations
 import errno
 import os
 
-from mailha import errors
+from mailha.common import errors
 
 # A group that vanishes while we look gives ENODEV; a threaded one lists its processes in its
 # parent and answers EOPNOTSUPP (Documentation/admin-guide/cgroup-v2.rst, "Threads").

@@ -21,7 +21,7 @@ import subprocess
 import time
 from typing import Callable, Mapping, NamedTuple, NoReturn, Sequence
 
-from mailha import errors
+from mailha.common import errors
 
 ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
                "LC_ALL": "C", "SYSTEMD_BUS_TIMEOUT": "1h"}

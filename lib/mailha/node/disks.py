@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from typing import NamedTuple, Sequence
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.node.mounts import Kind, Mount, Table

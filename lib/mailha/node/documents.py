@@ -14,7 +14,7 @@ import sys
 import typing
 from typing import Any, TypeVar
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.machine import Machine
 
 T = TypeVar("T")

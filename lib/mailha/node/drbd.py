@@ -7,7 +7,7 @@ import re
 import time
 from typing import NamedTuple
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.machine import Machine
 
 PROGRESS = "/proc/drbd"

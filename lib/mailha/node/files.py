@@ -14,7 +14,7 @@ import stat
 import struct
 from typing import Iterable
 
-from mailha import errors
+from mailha.common import errors
 
 _REMEDIES = {errno.ENOSPC: "free space on that file system",
              errno.EDQUOT: "raise the quota or free space",

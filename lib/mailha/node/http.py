@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from typing import Callable, NamedTuple
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.sockets import ClientSocket, ConnectionFailed, Endpoint
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from typing import Iterator, NamedTuple
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.machine import Machine
 
 TABLE = "/proc/self/mountinfo"

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import re
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.commands import ChildFailed, ChildMissing
 from mailha.node.machine import Machine
 

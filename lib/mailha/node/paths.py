@@ -17,7 +17,7 @@ import pickle
 import shlex
 from typing import Callable, Sequence
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.commands import ChildTimedOut
 from mailha.node.machine import Machine

@@ -14,7 +14,7 @@ import time
 from signal import pidfd_send_signal  # Python 3.9
 from typing import Iterable, Iterator, Sequence
 
-from mailha import errors
+from mailha.common import errors
 
 DELETED = " (deleted)"
 """What the kernel appends to the path of a program whose file has been removed."""

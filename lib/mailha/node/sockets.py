@@ -18,7 +18,7 @@ from socket import timeout as SocketTimeout
 from struct import pack, unpack_from
 from typing import Callable, Iterator, NamedTuple, Union
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.commands import ChildFailed, Children
 
 Endpoint = Union[tuple[str, int], str]

@@ -14,7 +14,7 @@ import socket
 import time
 from typing import NamedTuple, Sequence
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.commands import ChildFailed, Children
 
 DEFAULT_TIMEOUT = 10.0

@@ -21,9 +21,9 @@ import subprocess
 from types import FrameType
 from typing import Any, Iterator, NamedTuple, Sequence
 
-from mailha import errors
 from mailha.cluster import cib, constraints, pacemaker
 from mailha.cluster.pacemaker import Status
+from mailha.common import errors
 from mailha.node import mounts, space
 from mailha.node.commands import ENVIRONMENT, ending
 from mailha.node.machine import Machine

@@ -11,16 +11,16 @@ import shlex
 from dataclasses import asdict
 from typing import Iterator, Mapping, Sequence
 
-from mailha import errors
 from mailha.check.cluster import is_on
 from mailha.cluster import mirrors
 from mailha.cluster.cib import Cib, Resource, every
 from mailha.cluster.disks import FILESYSTEM
+from mailha.common import errors
 from mailha.node import documents, mounts
 from mailha.node.machine import Machine
-from mailha.postfix.agent import INSTANCE, PLAIN
-from mailha.postfix.product import PRODUCT as POSTFIX
-from mailha.products import in_cluster
+from mailha.products.catalog import in_cluster
+from mailha.products.postfix.agent import INSTANCE, PLAIN
+from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.services import contents, guards, records
 from mailha.site import disks, model
 from mailha.site.model import ADDRESS, PING, Pair

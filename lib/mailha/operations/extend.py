@@ -11,16 +11,16 @@ import os
 from dataclasses import replace
 from typing import NamedTuple, Sequence
 
-from mailha import errors
-from mailha.check import neighbours
+from mailha.check import companions
 from mailha.cluster.cib import Cib, every
-from mailha.mariadb.product import PRODUCT as MARIADB
-from mailha.node import typed
+from mailha.common import errors, text_files
 from mailha.operations import setup
-from mailha.postfix.product import PRODUCT as POSTFIX
-from mailha.products import in_cluster
+from mailha.products import programs
+from mailha.products.catalog import in_cluster
+from mailha.products.mariadb.product import PRODUCT as MARIADB
+from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.services.contents import MAILSERVER, MTA, Contents
-from mailha.site import model, programs, render, survey
+from mailha.site import model, render, survey
 from mailha.site.model import Pair, Site
 from mailha.site.render import Patch
 from mailha.site.survey import Survey
@@ -83,7 +83,8 @@ def _first_list(pair: Pair, running: Cib) -> Contents:
     """Return the list of a pair that has none yet, with the answers to earlier setups."""
     site = pair.site
     server = in_cluster(running)[site.server[-1].name].agent.name
-    stays = typed.names(typed.decode(os.fsencode(pair.active.ask(f"cat {neighbours.STAYS}"))))
+    stays = text_files.names(
+        text_files.decode(os.fsencode(pair.active.ask(f"cat {companions.STAYS}"))))
     return Contents(server, server, site.ip, site.nodes, machine=stays, address6=site.ip6)
 
 

@@ -11,10 +11,10 @@ import os
 import re
 from typing import NamedTuple, Sequence
 
-from mailha import errors
 from mailha.agent.values import Invalid
+from mailha.common import errors
 from mailha.node.space import size
-from mailha.product import Volume
+from mailha.products.product import Volume
 from mailha.site import disks
 from mailha.site.disks import Device, DrbdVolume, FileSystem, VolumeGroup
 from mailha.site.node import SiteNode

@@ -15,16 +15,16 @@ import time
 from dataclasses import dataclass
 from typing import Sequence
 
-from mailha import errors
 from mailha.check.finding import CRITICAL, Finding
+from mailha.common import errors
 from mailha.node.machine import Machine
+from mailha.products import programs
 from mailha.services import contents
 from mailha.services.contents import PARTS
-from mailha.site import programs
 from mailha.site.model import Pair, Site
 from mailha.site.node import DIRECTORY, SiteNode, Unreachable, in_time, local
 from mailha.steps import (cluster, configuration, data, drbd, postfix, rehearsal, runner, units,
-                          watching)
+                          watch_timer)
 from mailha.steps.interruptions import Uninterrupted
 from mailha.steps.runner import Say
 from mailha.steps.state import BEGUN, COMMITTED, PLAN, STOPPED
@@ -130,7 +130,7 @@ def steps(pair: Pair, plan: Plan) -> list[Step]:
         *(configuration.RelayOwnMail(node, pair, rows) for node in pair.nodes),
         cluster.GuardProducts(standby, products),
         configuration.PushConfiguration(pair),
-        *watching.timers(pair)]
+        *watch_timer.timers(pair)]
 
 
 # The conversation, on either node

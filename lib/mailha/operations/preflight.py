@@ -10,7 +10,7 @@ import shlex
 from typing import Sequence
 
 import mailha
-from mailha import errors
+from mailha.common import errors
 from mailha.site.inventory import Inventory
 from mailha.site.model import Pair
 from mailha.site.node import SiteNode, how_to_install

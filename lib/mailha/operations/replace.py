@@ -12,23 +12,24 @@ import shlex
 from dataclasses import dataclass, field, replace
 from typing import Callable, NamedTuple, Sequence
 
-from mailha import errors
 from mailha.check.cluster import is_on
 from mailha.cluster import pacemaker, quorum
 from mailha.cluster.cib import every
+from mailha.common import errors
 from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.operations import extend, preflight, setup, watchdog
-from mailha.products import in_cluster
+from mailha.products import programs
+from mailha.products.catalog import in_cluster
 from mailha.services import guards
-from mailha.site import model, programs, survey
+from mailha.site import model, survey
 from mailha.site.devices import FencingDevice
 from mailha.site.inventory import Inventory
 from mailha.site.model import Pair, Site
 from mailha.site.node import DIRECTORY, SiteNode, leave, local, remote
 from mailha.status.gather import View
 from mailha.steps import (cluster, configuration, corosync, disk, drbd, fencing, fencing_changes,
-                          postfix, replacement, watching)
+                          postfix, replacement, watch_timer)
 from mailha.steps.roles import QUESTION, SetService
 from mailha.steps.step import Step
 from mailha.steps.updating import WaitForSync
@@ -302,8 +303,8 @@ def steps(machine: Machine, new_pair: NewPair, planned: Replacement) -> list[Ste
                cluster.GuardProducts(new, list(in_cluster(running))),
                configuration.PairNodes(here, new), replacement.RequireConfiguration(pair),
                replacement.BeginService(machine, name, in_service=True)]
-    if watching.StartTimer(here).done():
-        result.append(watching.StartTimer(new))
+    if watch_timer.StartTimer(here).done():
+        result.append(watch_timer.StartTimer(new))
     return [*result, Finish(pair), *[replacement.WaitForCopy(machine, name)] * bool(site.mirror),
             WaitForSync(machine, site.sync)]
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 
 from typing import Collection
 
-from mailha import errors
-from mailha.check import examine
+from mailha.check import safety
 from mailha.check.finding import CRITICAL, Finding
 from mailha.cluster.cib import every
+from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.site import watching
+from mailha.site import watch_settings
 from mailha.site.model import SYNC
 from mailha.status import gather
 from mailha.status.gather import View
@@ -92,8 +92,8 @@ def require_ready(machine: Machine, view: View, target: str, ignored: Collection
             "mail would have no node", remedy=f"mailha maintenance off {target}"
             if target in status.online else f"switch {target} on first")
     topics = Topics.of(view.situation.cib, False)
-    ignored = {*ignored, *watching.read(machine)[0].ignored}
-    for finding in sorted(examine.examine(machine, [], login=True).findings, key=topics.order):
+    ignored = {*ignored, *watch_settings.read(machine)[0].ignored}
+    for finding in sorted(safety.examine(machine, [], login=True).findings, key=topics.order):
         name = CONFIG_SYNC if topics.agents.get(finding.resource) == SYNC else finding.check
         counts = name in (CONFIG_SYNC, "mirror-behind") or target != view.active and (
             _endangers(topics, finding))

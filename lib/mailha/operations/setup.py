@@ -6,8 +6,8 @@ from __future__ import annotations
 
 from typing import Callable, Sequence
 
-from mailha import errors
 from mailha.cluster import quorum
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.prove import proof, reading, verdict
 from mailha.site import render, survey

@@ -6,9 +6,9 @@ from __future__ import annotations
 import socket
 from concurrent.futures import ThreadPoolExecutor
 
-from mailha import errors
 from mailha.cluster import mirrors, pacemaker, quorum, witness
 from mailha.cluster.cib import every
+from mailha.common import errors
 from mailha.node import drbd
 from mailha.node.machine import Machine
 from mailha.site.node import in_time, local

@@ -5,13 +5,13 @@ from __future__ import annotations
 
 from typing import Sequence
 
-from mailha import errors
 from mailha.check.fencing import TRIED
 from mailha.cluster import boot
 from mailha.cluster.fence_agents import KEY
+from mailha.common import errors
 from mailha.operations import move
 from mailha.services.contents import FILE
-from mailha.site import watching
+from mailha.site import watch_settings
 from mailha.site.devices import BMC_PASSWORD, PASSWORD
 from mailha.site.node import BEFORE, WATCH_BEFORE, SiteNode
 from mailha.steps import corosync, drbd, watchdog
@@ -60,8 +60,8 @@ if ours {corosync.FILE}; then
     [ ! -e {corosync.FILE}{BEFORE} ] || mv {corosync.FILE}{BEFORE} {corosync.FILE}
 fi
 if [ -s {WATCH_BEFORE} ]; then
-    mv {WATCH_BEFORE} {watching.FILE}
+    mv {WATCH_BEFORE} {watch_settings.FILE}
 elif [ -e {WATCH_BEFORE} ]; then
-    rm -f {watching.FILE} {WATCH_BEFORE}
+    rm -f {watch_settings.FILE} {WATCH_BEFORE}
 fi
 rm -f {BMC_PASSWORD} {PASSWORD} {KEY} {KEY}.pub {TRIED} {FILE}""", timeout=corosync.STOP)

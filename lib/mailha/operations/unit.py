@@ -12,9 +12,9 @@ import shlex
 from dataclasses import dataclass
 from typing import Callable, Iterable, NoReturn, Sequence
 
-from mailha import errors
 from mailha.cluster import pacemaker
 from mailha.cluster.pacemaker import TASK
+from mailha.common import errors
 from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.site.node import SiteNode, in_time

@@ -12,14 +12,14 @@ import re
 import shlex
 from typing import Callable, Collection, Iterator, Mapping, NamedTuple, Sequence
 
-from mailha import errors
-from mailha.bluemind.product import PRODUCT as BLUEMIND
 from mailha.cluster import mirrors, witness
 from mailha.cluster.cib import every
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.operations import roles, unit
-from mailha.products import in_cluster, mail_servers
+from mailha.products.bluemind.product import PRODUCT as BLUEMIND
+from mailha.products.catalog import in_cluster, mail_servers
 from mailha.services import contents, release
 from mailha.site.model import SYNC
 from mailha.site.node import SiteNode, local

@@ -11,18 +11,18 @@ import contextlib
 import time
 from typing import Callable
 
-from mailha import errors
 from mailha.alerts import delivery, records, states
 from mailha.alerts.delivery import Alert
 from mailha.alerts.records import AlertRecord
-from mailha.check.examine import QUESTION
 from mailha.check.finding import Finding
+from mailha.check.safety import QUESTION
 from mailha.cluster import pacemaker
+from mailha.common import errors
 from mailha.flow import result
 from mailha.node import documents
 from mailha.node.machine import Machine
-from mailha.site import history, watching
-from mailha.site.watching import WatchSettings
+from mailha.site import history, watch_settings
+from mailha.site.watch_settings import WatchSettings
 from mailha.status import comparison, gather, parts, prometheus, text
 from mailha.status.gather import View
 from mailha.status.report import StatusReport
@@ -40,7 +40,7 @@ Log = Callable[[str], None]
 def run(machine: Machine, log: Log) -> None:
     """Do it all. A part that fails is logged, and does not stop the alerts. Raises errors.Failed.
     """
-    settings, _ = watching.read(machine)
+    settings, _ = watch_settings.read(machine)
     view = gather.look(machine)
     if isinstance(view, View) and view.is_serving:
         try:

@@ -14,10 +14,10 @@ import shlex
 from dataclasses import dataclass, field, replace
 from typing import Callable, Sequence
 
-from mailha import errors
 from mailha.check.cluster import is_on
 from mailha.cluster import devices, quorum
 from mailha.cluster.witness import require_spare_vote
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.operations import roles
 from mailha.site import model, render

@@ -14,7 +14,7 @@ import shlex
 import time
 from typing import Sequence
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
 from mailha.site.node import local

@@ -8,7 +8,7 @@ from typing import AbstractSet, Collection, Iterable, NamedTuple
 from mailha.agent.values import Invalid
 from mailha.prove import faults, verdict
 from mailha.prove.configuration import ProvedConfiguration
-from mailha.prove.player import Case
+from mailha.prove.fault_runner import Case
 from mailha.prove.verdict import Hazard
 
 

@@ -10,7 +10,6 @@ from typing import Iterator
 from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
 
-from mailha import errors
 from mailha.cluster import constraints
 from mailha.cluster.cib import (INFINITY, Cib, Resource, boolean, certain, every, is_zero,
                                 knows_new_names, property_values, score)
@@ -19,7 +18,8 @@ from mailha.cluster.devices import (Device, devices, has_watchdog, hosts_of_map,
 from mailha.cluster.fence_agents import WATCHDOG
 from mailha.cluster.quorum import Quorum
 from mailha.cluster.stonith import fencing_disabled, fencing_option
-from mailha.prove import bundles, knowledge, remote
+from mailha.common import errors
+from mailha.prove import agent_traits, bundles, remote
 
 MOST_NODES, MOST_RESOURCES = 16, 100
 """Beyond that a proof would take hours, and is refused at once. Fence devices are resources."""
@@ -323,7 +323,7 @@ class ProvedConfiguration:
         near = constraints.reverse(constraints.colocations(self.model))
         before = [*near, *constraints.reverse(constraints.orders(self.model))]
         resources = every(self.model)
-        data = any(knowledge.matches(each.type, (*knowledge.DISKS, *knowledge.STORES))
+        data = any(agent_traits.matches(each.type, (*agent_traits.DISKS, *agent_traits.STORES))
                    for each in resources)
         found = {each.identifier: _simulated(each, fencing.get(each.identifier), before, near,
                                              data=data) for each in resources}
@@ -407,8 +407,9 @@ def _simulated(resource: Resource, device: Device | None, before: list[constrain
         watched=any(each.get("name") == "monitor" and not is_zero(each.get("interval", "0"))
                     for each in resource.operations()),
         notified=boolean(certain(resource.meta("notify"))) is True,
-        holds_data=not is_device and knowledge.holds_data(resource.type, parameters, others=data),
-        exclusive="" if is_device or unique else knowledge.exclusive(resource.type, parameters),
+        holds_data=not is_device
+        and agent_traits.holds_data(resource.type, parameters, others=data),
+        exclusive="" if is_device or unique else agent_traits.exclusive(resource.type, parameters),
         needs=constraints.closure({name}, before) - {name},
         beside=constraints.closure({name}, near) - {name})
 

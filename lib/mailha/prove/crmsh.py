@@ -7,7 +7,7 @@ import re
 import shlex
 from typing import Sequence
 
-from mailha import errors
+from mailha.common import errors
 from mailha.prove.shell import Command
 
 _WORDS_OF_A_SESSION = ("commit", "end", "exit", "quit", "bye", "up", "verify", "configure", "show")

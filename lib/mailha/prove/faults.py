@@ -7,11 +7,10 @@ from typing import Callable, Iterator, NamedTuple
 
 from mailha.cluster.fence_agents import CONTROLLER
 from mailha.cluster.quorum import HIGHEST, LOWEST
-from mailha.prove import fencing, knowledge
+from mailha.prove import agent_traits, fencing
 from mailha.prove.configuration import ProvedConfiguration
 from mailha.prove.simulation import FAILED, ping_attribute, ping_value
-from mailha.prove.world import (DONE, LOST, MEMBER, REMOTE, UNSEEN, History, Operation,
-                                World)
+from mailha.prove.world import DONE, LOST, MEMBER, REMOTE, UNSEEN, History, Operation, World
 
 BMC_OWN, BMC_SHARED = "own", "shared"
 """Whether the controllers of the nodes keep their power when the nodes lose theirs."""
@@ -113,7 +112,7 @@ def singles(configuration: ProvedConfiguration, start: World, bmc_power: str = "
     for name, node in sorted(start.active, key=lambda place: (
             order.index(configuration.resource(place[0]).name), place)):
         resource = configuration.resource(name)
-        if not resource.internal and resource.kind not in knowledge.PING:
+        if not resource.internal and resource.kind not in agent_traits.PING:
             yield Fault("crash", name, node)
             if (name, node) in start.monitors:      # else nobody sees a difference
                 yield Fault("broken", name, node)
@@ -162,7 +161,7 @@ def _refused(configuration: ProvedConfiguration, start: World) -> Iterator[Fault
 def _ping_attributes(configuration: ProvedConfiguration) -> dict[str, str]:
     """Return the attributes in which agents note who answers, with their healthy values."""
     pings = [each for each in configuration.resources.values()
-             if each.kind in knowledge.PING and not each.stopped]
+             if each.kind in agent_traits.PING and not each.stopped]
     return {ping_attribute(each): ping_value(each) for each in pings}
 
 

@@ -9,10 +9,10 @@ from typing import Iterator
 from mailha.cluster.cib import is_zero, property_values
 from mailha.cluster.devices import shared_addresses
 from mailha.cluster.fence_agents import CONTROLLER, MANAGER, STORAGE
-from mailha.errors import listed
+from mailha.common.errors import listed
 from mailha.prove import fencing
 from mailha.prove.configuration import ProvedConfiguration, SimulatedResource
-from mailha.prove.verdict import (DATA, MINORITY, MUTUAL, NO_DEVICE, SERVICE, WRONG_NODE, Hazard)
+from mailha.prove.verdict import DATA, MINORITY, MUTUAL, NO_DEVICE, SERVICE, WRONG_NODE, Hazard
 
 _UNITS = {"": 1, "s": 1, "sec": 1, "m": 60, "min": 60, "h": 3600, "hr": 3600}
 """Seconds in the units of a duration; what is shorter does not matter here."""

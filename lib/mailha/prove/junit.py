@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from xml.etree import ElementTree
 
-from mailha.errors import printable
+from mailha.common.errors import printable
 from mailha.prove.proof import Proof
 
 

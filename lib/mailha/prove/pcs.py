@@ -11,7 +11,7 @@ from typing import Callable, Sequence
 from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
 
-from mailha import errors
+from mailha.common import errors
 from mailha.prove.shell import Command
 
 _ELSEWHERE = ("status", "config", "host", "auth", "acl", "alert", "client", "dr", "pcsd", "quorum",

@@ -12,15 +12,15 @@ from dataclasses import asdict, dataclass, field
 from typing import Any, Callable, Sequence, TypeVar
 from xml.etree.ElementTree import Element
 
-from mailha import errors
 from mailha.cluster.quorum import Quorum
-from mailha.errors import listed
+from mailha.common import errors
+from mailha.common.errors import listed
 from mailha.node.commands import Children
 from mailha.prove import faults, rules, verdict
 from mailha.prove.accepted import Accepted, FindingSelection, KnownFlaws
 from mailha.prove.configuration import ProvedConfiguration
+from mailha.prove.fault_runner import Advice, After, Case, Player
 from mailha.prove.faults import Fault
-from mailha.prove.player import Advice, After, Case, Player
 from mailha.prove.scheduler import OutOfTime, Scheduler, SchedulerFailed
 from mailha.prove.world import World
 

@@ -17,9 +17,8 @@ from typing import NamedTuple, Sequence
 from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
 
-from mailha import errors
 from mailha.cluster.cib import document
-from mailha.node import typed
+from mailha.common import errors, text_files
 from mailha.node.commands import ENVIRONMENT, ChildFailed, ChildMissing, Children
 from mailha.prove import crmsh, pcs, shell
 from mailha.prove.configuration import require_size
@@ -89,7 +88,7 @@ def read(children: Children, *paths: str) -> Draft:
     warnings: list[str] = []
     for path in paths:
         saved = _content(path)
-        data = typed.normalize(saved)
+        data = text_files.normalize(saved)
         if not data.strip():
             raise errors.Failed(f"{path} is empty")
         if data.lstrip().startswith(b"<"):
@@ -180,13 +179,13 @@ def _of_script(path: str, text: str, cib: Element, notes: list[str]) -> str:
 
 def _content(path: str) -> bytes:
     """Return what is in a file. Raises errors.Failed."""
-    data = typed.load(path, LARGEST)
+    data = text_files.load(path, LARGEST)
     if data.startswith(b"BZh"):     # as Pacemaker keeps what its scheduler was asked
         try:
             data = bz2.BZ2File(io.BytesIO(data)).read(LARGEST + 1)
         except (OSError, EOFError) as error:
             raise errors.Failed(f"cannot unpack {path}: {error}") from None
-    return typed.require_size(path, data, LARGEST)
+    return text_files.require_size(path, data, LARGEST)
 
 
 def _with_known_schema(children: Children, data: bytes) -> tuple[bytes, list[str]]:

@@ -10,7 +10,7 @@ from xml.etree.ElementTree import Element
 from mailha.cluster.cib import INFINITY, boolean, score
 from mailha.cluster.fence_agents import STORAGE, method_of
 from mailha.cluster.mail_pair import is_mail_pair
-from mailha.prove import knowledge, verdict
+from mailha.prove import agent_traits, verdict
 from mailha.prove.configuration import ProvedConfiguration
 from mailha.prove.faults import Fault
 from mailha.prove.reasons import PROMOTED_ONE
@@ -244,8 +244,8 @@ def _prefer(cib: Element, struck: Sequence[Fault]) -> bool:
 def _pings(cib: Element) -> set[str]:
     """Return the attributes in which agents of ping note who answers."""
     return {next((pair.get("value", "") for pair in each.iter("nvpair")
-                  if pair.get("name") == "name"), knowledge.PINGD)
-            for each in cib.iter("primitive") if each.get("type") in knowledge.PING}
+                  if pair.get("name") == "name"), agent_traits.PINGD)
+            for each in cib.iter("primitive") if each.get("type") in agent_traits.PING}
 
 
 def _below(element: Element, tag: str) -> Element:

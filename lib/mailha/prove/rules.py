@@ -7,8 +7,8 @@ import re
 import shlex
 from typing import Iterator, Sequence
 
-from mailha.errors import listed
-from mailha.prove import fence_devices, ties
+from mailha.common.errors import listed
+from mailha.prove import fence_devices, missing_constraints
 from mailha.prove.configuration import ProvedConfiguration
 from mailha.prove.verdict import DATA, DOUBLED, HINT, IGNORED, LEFT_OVER, SERVICE, Hazard
 from mailha.prove.world import Double, World
@@ -25,7 +25,7 @@ def check(configuration: ProvedConfiguration, start: World, ignored: Sequence[st
                      "correct it; 'crm_verify -V -x FILE' shows it, too", about=frozenset(
                          configuration.resources.keys() & set(re.findall(r"[\w.-]+", text))))
     yield from _twice(configuration, start)
-    yield from ties.check(configuration)
+    yield from missing_constraints.check(configuration)
     if configuration.fencing:
         yield from fence_devices.check(configuration)
     for (name, node), constraint in sorted(configuration.forbidden.items()):

@@ -19,7 +19,7 @@ from contextlib import contextmanager
 from typing import Iterator, Mapping, NamedTuple
 from xml.etree import ElementTree
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.commands import ENVIRONMENT, ChildFailed, ChildMissing, Children
 from mailha.prove.reading import MEMORY, ToolsMissing
 

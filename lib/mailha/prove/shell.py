@@ -12,7 +12,7 @@ import itertools
 import re
 from typing import Iterator, NamedTuple
 
-from mailha import errors
+from mailha.common import errors
 
 _REDIRECTION = re.compile(r"\d*(<<<|<<-?|>>|>&|<&|<>|>\||>|<)|&>>?")
 _SEPARATOR = re.compile(r"&&|\|\||;;|[;&|()\n]")

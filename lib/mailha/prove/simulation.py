@@ -7,7 +7,7 @@ import heapq
 from collections import Counter
 
 from mailha.cluster.cib import boolean
-from mailha.prove import fencing, knowledge
+from mailha.prove import agent_traits, fencing
 from mailha.prove.configuration import ProvedConfiguration, SimulatedResource
 from mailha.prove.scheduler import FENCING, LEAVING, Graph, PlannedAction, Scheduler
 from mailha.prove.world import (COUNT, DONE, DOWN, MEMBER, PROMOTED, REMOTE, STARTED, TIMED_OUT,
@@ -291,7 +291,7 @@ class Simulation:
         attributes = world.attributes[node]
         if resource.promoted_max:
             self._score(world, resource, place)
-        if resource.kind in knowledge.PING:
+        if resource.kind in agent_traits.PING:
             attributes[ping_attribute(resource)] = ping_value(resource)
         if resource.kind == "ethmonitor":
             name = f"ethmonitor-{resource.parameters.get('interface', '')}"
@@ -306,7 +306,7 @@ class Simulation:
                    if instance == place[0] and role == PROMOTED]
         for node, attributes in world.attributes.items():
             if node == place[1] or leading == [place[1]] and name in attributes:
-                attributes[name] = str(knowledge.promotion_score(
+                attributes[name] = str(agent_traits.promotion_score(
                     resource.kind, follows=bool(leading) and node not in leading))
 
     def _refuses(self, world: World, resource: SimulatedResource, node: str) -> bool:
@@ -368,7 +368,7 @@ class Simulation:
 
 def ping_attribute(resource: SimulatedResource) -> str:
     """Return the attribute in which an agent of ping notes its result."""
-    return resource.parameters.get("name", knowledge.PINGD)
+    return resource.parameters.get("name", agent_traits.PINGD)
 
 
 def ping_value(resource: SimulatedResource) -> str:

@@ -7,8 +7,8 @@ import shlex
 from typing import NamedTuple, Sequence
 
 from mailha.cluster.mail_pair import is_mail_pair
-from mailha.errors import listed
-from mailha.prove import faults, knowledge, reasons
+from mailha.common.errors import listed
+from mailha.prove import agent_traits, faults, reasons
 from mailha.prove.configuration import ProvedConfiguration
 from mailha.prove.faults import Fault
 from mailha.prove.simulation import GOES_ROUND, Simulation
@@ -174,8 +174,8 @@ def on_return(simulation: Simulation, world: World, node: str) -> tuple[list[str
     simulation.settle(back)
     moved = {configuration.resource(name).name for name, where in before
              if (name, where) not in back.active} & back.stopped     # not what migrates live
-    restarted = {name for name in back.stopped - moved if not knowledge.matches(
-        configuration.resources[name].kind, knowledge.OBSERVERS)}
+    restarted = {name for name in back.stopped - moved if not agent_traits.matches(
+        configuration.resources[name].kind, agent_traits.OBSERVERS)}
     return _names(configuration, moved), _names(configuration, restarted)
 
 
@@ -200,7 +200,7 @@ def _doubled(configuration: ProvedConfiguration, world: World) -> Flaw:
 def _unwatched(configuration: ProvedConfiguration, start: World, fault: Fault) -> list[Flaw]:
     """Return the finding that nobody notices a death. start: before it."""
     hit = configuration.resource(fault.what)
-    if hit.kind in knowledge.WATCHED_BY_OTHERS:
+    if hit.kind in agent_traits.WATCHED_BY_OTHERS:
         return []
     if not hit.watched:
         return [Flaw(SERVICE, UNWATCHED, "Nobody notices: it has no monitor operation")]
@@ -237,7 +237,7 @@ def _parted(configuration: ProvedConfiguration, world: World) -> list[Flaw]:
                          "whose copies no longer follow each other"
                          + _until(configuration, world, node), twice=frozenset((name,)))]
         if world.seen[node] == DOWN \
-                and knowledge.is_cluster_file_system(resource.kind, resource.parameters):
+                and agent_traits.is_cluster_file_system(resource.kind, resource.parameters):
             return [Flaw(DATA, DOUBLED, f"The fence device says that {node} is off, and it lives: "
                          f"{node} and {others[0]} both go on writing to {name}, and do not see "
                          "each other's locks", twice=frozenset((name,)))]

@@ -11,7 +11,7 @@ from __future__ import annotations
 import json
 from typing import Any, Mapping, NamedTuple, Sequence
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.machine import Machine
 
 FILE = "/etc/mailha/site.json"

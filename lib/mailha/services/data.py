@@ -7,8 +7,8 @@ import errno
 import os
 from typing import Iterable
 
-from mailha import errors
 from mailha.agent.declaration import Call
+from mailha.common import errors
 from mailha.node import mounts, paths
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine

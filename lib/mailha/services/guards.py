@@ -13,7 +13,7 @@ from __future__ import annotations
 import shlex
 from typing import Iterable, Sequence
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.systemd import Unit
 from mailha.services import records

@@ -5,10 +5,10 @@ from __future__ import annotations
 
 from typing import Mapping
 
-from mailha import errors
 from mailha.agent.declaration import Call
+from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.services import greetings, restarts
+from mailha.services import banners, restarts
 from mailha.services.evidence import Health
 from mailha.services.release import VersionCheck
 from mailha.services.service import Group, Service
@@ -84,7 +84,7 @@ class MailServer:
 
     def ask(self, service: Service, timeout: float) -> None:
         """Raise errors.Failed as long as a service does not truly serve."""
-        greetings.check(self.machine, service, timeout)
+        banners.check(self.machine, service, timeout)
 
     def explain(self, service: Service, release: VersionCheck | None) -> str:
         """Return the last words of a dead service, "" if there are none, or raise a better reason.
@@ -112,9 +112,9 @@ class MailServer:
         Raises errors.Degraded and errors.Failed.
         """
         call, machine = self.call, self.machine
-        bad = greetings.greet(call, machine, [each.service for each in seen if each.serves])
-        bad = greetings.ask_again(call, machine, bad)
-        greetings.judge(group, restarts.greet_again(call, machine, group, bad))
+        bad = banners.greet(call, machine, [each.service for each in seen if each.serves])
+        bad = banners.ask_again(call, machine, bad)
+        banners.judge(group, restarts.greet_again(call, machine, group, bad))
 
     def excuse(self, group: Group, seen: list[Health]) -> errors.Degraded | None:
         """Return why a group of which something is missing is degraded and not to be recovered."""

@@ -10,7 +10,7 @@ from __future__ import annotations
 import shlex
 from typing import Callable, Mapping, Union
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.systemd import NoSuchUnit, SystemdUnavailable, UnitError, UnitMasked
 from mailha.services import guards, records

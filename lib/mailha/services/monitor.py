@@ -9,13 +9,13 @@ from __future__ import annotations
 
 import shlex
 
-from mailha import errors
 from mailha.agent.declaration import Call
+from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.node.mounts import Mount
 from mailha.node.sockets import is_local
-from mailha.services import data, evidence, hanging, records, restarts, updating
+from mailha.services import data, disk_hang, evidence, records, restarts, updating
 from mailha.services.evidence import DOWN, Health
 from mailha.services.mailserver import MailServer
 from mailha.services.parameters import optional_services
@@ -61,9 +61,9 @@ def _monitor(server: MailServer) -> None:
         call.log.warning(f"{call.resource} serves, but {records.path_of(call.resource)} is gone: "
                          "its units could not be started again without a stop of the resource")
     full = None
-    if call.check_level >= 10 or hanging.silence(call, machine).is_known():
+    if call.check_level >= 10 or disk_hang.silence(call, machine).is_known():
         # First: a service that waits for its disk is mute, and no restart would cure that.
-        full = hanging.check(call, machine, data.directories(call, group))
+        full = disk_hang.check(call, machine, data.directories(call, group))
     degraded = server.check_state(group, seen) or degraded
     if call.check_level >= 10:
         restarts.revive(call, machine, group, seen)

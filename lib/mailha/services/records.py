@@ -15,8 +15,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from mailha import errors
 from mailha.agent.declaration import Call
+from mailha.common import errors
 from mailha.node.cgroups import usual
 from mailha.node.files import FileLock, of_resource, pack, unpack
 from mailha.node.machine import Machine

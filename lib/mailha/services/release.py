@@ -20,8 +20,8 @@ import stat
 import time
 from typing import NamedTuple
 
-from mailha import errors
 from mailha.agent.declaration import Call
+from mailha.common import errors
 from mailha.node import paths
 from mailha.node.commands import ChildFailed
 from mailha.node.files import of_resource, pack, unpack, write_atomic

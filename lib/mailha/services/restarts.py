@@ -10,13 +10,13 @@ from __future__ import annotations
 
 from typing import Iterable
 
-from mailha import errors
 from mailha.agent.declaration import Call
+from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.services import evidence, greetings
+from mailha.services import banners, evidence
+from mailha.services.banners import BadGreetings
 from mailha.services.evidence import DOWN, STARTING, STOPPING, Health
-from mailha.services.greetings import BadGreetings
-from mailha.services.lasting import Lasting
+from mailha.services.grace_period import Lasting
 from mailha.services.service import SYSTEMD, Group, Service
 
 # The part of the timeout that systemd may take for its answer.
@@ -99,7 +99,7 @@ def greet_again(call: Call, machine: Machine, group: Group, bad: BadGreetings,
     if any(error.cause != "timeout" for _, error in bad) \
             or not _kill(call, machine, group, [(each, error.reason) for each, error in bad]):
         return bad
-    bad = greetings.ask_again(call, machine, bad, without)
+    bad = banners.ask_again(call, machine, bad, without)
     if bad and all(error.cause in ("refused", "missing") for _, error in bad):
         raise errors.Degraded(f"{', '.join(each.name for each, _ in bad)} was mute, has been "
                               "killed, and is being started again")

@@ -17,12 +17,12 @@ from __future__ import annotations
 import functools
 from typing import Callable
 
-from mailha import errors
 from mailha.agent.declaration import Call
 from mailha.agent.output import Output
 from mailha.cluster import stonith
+from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.services import data, evidence, greetings, guards, records
+from mailha.services import banners, data, evidence, guards, records
 from mailha.services.evidence import BROKEN, DOWN, STOPPING, Health
 from mailha.services.mailserver import MailServer
 from mailha.services.managers import CONT, KILL, TERM, Manager, manager_of
@@ -245,7 +245,7 @@ class Start:
         self._deadline = deadline
         self._log = log
         self._explain = explain
-        self._ask = ask or functools.partial(greetings.check, machine)
+        self._ask = ask or functools.partial(banners.check, machine)
         self._full_disk = full_disk
         self._launched: set[str] = set()
         self._proven: set[str] = set()
@@ -415,7 +415,7 @@ class Start:
         service = state.service
         left = max(0.1, self._deadline - self._machine.clock.monotonic())
         try:
-            if greetings.greets(service):
+            if banners.greets(service):
                 self._ask(service, min(GREETING_TIMEOUT, left))
             elif max((self._machine.processes.age(each) for each in state.processes),
                      default=0.0) < service.settle:

@@ -19,13 +19,13 @@ from __future__ import annotations
 
 from typing import Callable, Sequence
 
-from mailha import errors
 from mailha.agent.declaration import Call
 from mailha.agent.output import Output
+from mailha.common import errors
 from mailha.node.files import FileLock, pack, unpack
 from mailha.node.machine import Machine
 from mailha.node.processes import Process
-from mailha.services import evidence, hanging, records
+from mailha.services import disk_hang, evidence, records
 from mailha.services.evidence import DOWN, STARTING, STOPPING, Health
 from mailha.services.mailserver import MailServer
 from mailha.services.managers import CONT, KILL, TERM, Manager, manager_of
@@ -71,7 +71,7 @@ def stop(server: MailServer) -> None:
             held = records.take(machine, call.resource, min(SECOND_LOCK_TIMEOUT, call.left() / 2))
             group = _stop_group(server)
         try:
-            hanging.silence(call, machine).end()
+            disk_hang.silence(call, machine).end()
             server.tidy_up(group)
         except Exception as error:
             # It has been proven that nothing lives, so nothing may make a failure of this stop any
@@ -155,7 +155,7 @@ class Stop:
         self._alone_since: dict[str, float] = {}
         self._killed: dict[str, float] = {}
         self._systemd_is_silent = False
-        self._disks = hanging.DiskWatch(machine)
+        self._disks = disk_hang.DiskWatch(machine)
         self._begin = machine.clock.monotonic()
         self._next_look_at_disks = self._begin + DISK_PAUSE
         self._hanging: set[str] = set()

@@ -10,7 +10,7 @@ written synchronously (measured: 100 of 100 were whole).
 
 from __future__ import annotations
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine

@@ -14,8 +14,8 @@ from __future__ import annotations
 
 from typing import Callable, Sequence
 
-from mailha import errors
 from mailha.agent.declaration import Call
+from mailha.common import errors
 from mailha.node.commands import ChildFailed
 from mailha.node.files import of_resource, pack, unpack
 from mailha.node.machine import Machine

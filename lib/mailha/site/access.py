@@ -16,8 +16,8 @@ import shlex
 import time
 from typing import Iterator, Sequence
 
-from mailha import errors
 from mailha.cluster import pacemaker
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.site.node import (AUTHORIZED, DIRECTORY, KNOWN_HOSTS, SiteNode, Unreachable, local,
                               make_key, public_key, task_key)

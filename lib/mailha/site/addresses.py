@@ -10,11 +10,11 @@ import os
 import re
 from typing import Collection, Iterator
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
+from mailha.products import programs
 from mailha.services import contents
-from mailha.site import programs
 
 _POSTFIX = re.compile(r"^([^#\n]*\bsmtp_bind_address *= *)([\d.]+)", re.MULTILINE)
 _POSTFIX6 = re.compile(r"^([^#\n]*\bsmtp_bind_address6 *= *)(\[?[\da-fA-F]*:[\da-fA-F:]+\]?)",

@@ -8,20 +8,20 @@ import time
 from fnmatch import fnmatch
 from typing import Collection, Iterator, NamedTuple, Sequence
 
-from mailha import errors
 from mailha.cluster import constraints
 from mailha.cluster.cib import Cib, Resource, every
 from mailha.cluster.disks import FILESYSTEM, filesystems
 from mailha.cluster.guard import AGENT as FENCING_GUARD
 from mailha.cluster.pacemaker import Status
+from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
-from mailha.products import mail_servers
+from mailha.products.catalog import mail_servers
+from mailha.products.programs import DUMPS
 from mailha.services import contents
 from mailha.services.contents import JOBS, MOUNTS_AGENT, SERVICES_AGENT, Contents
 from mailha.site.model import ADDRESS, STORAGE, SYNC
 from mailha.site.places import is_within, topmost
-from mailha.site.programs import DUMPS
 from mailha.sync.profiles import PROFILES
 
 UNIT = "mailha-backup"

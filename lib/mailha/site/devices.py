@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from typing import NamedTuple, Sequence
 from xml.etree import ElementTree
 
-from mailha import errors
 from mailha.cluster.fence_agents import KEY, PLUG, SetupOffer
+from mailha.common import errors
 from mailha.site.node import SiteNode, make_key
 
 BMC_PASSWORD = "/etc/mailha/bmc-password"

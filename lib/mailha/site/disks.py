@@ -8,7 +8,7 @@ import re
 import shlex
 from typing import Any, NamedTuple
 
-from mailha import errors
+from mailha.common import errors
 from mailha.site.node import SiteNode
 
 LVM = "--noheadings --nosuffix --units b"

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from mailha.node import documents
 from mailha.node.machine import Machine
-from mailha.site.watching import STATE_DIRECTORY
+from mailha.site.watch_settings import STATE_DIRECTORY
 
 DRILLS = "/var/lib/mailha/drill"
 DRILL_PAGE = "%Y-%m-%d-%H%M.html"

@@ -13,7 +13,8 @@ import re
 from dataclasses import dataclass, field
 from typing import Any, Iterable, Sequence
 
-from mailha import errors, loading
+from mailha.agent import loading
+from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.site import units

@@ -15,7 +15,7 @@ import time
 from email.utils import formatdate
 from typing import Any, Iterator, Sequence
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.site.node import in_time, remote
 

@@ -8,17 +8,17 @@ import re
 from dataclasses import asdict, dataclass, field
 from typing import Any, NamedTuple
 
-from mailha import errors
 from mailha.cluster import cib, mirrors
 from mailha.cluster.cib import Cib, Resource, every
 from mailha.cluster.constraints import on_same_node
 from mailha.cluster.devices import uses_watchdog
 from mailha.cluster.disks import filesystems
-from mailha.mariadb.product import PRODUCT as MARIADB
+from mailha.common import errors
 from mailha.node.sockets import canonical
-from mailha.postfix.product import PRODUCT as POSTFIX
-from mailha.product import Primitive, Volume
-from mailha.products import mail_servers, of_resource
+from mailha.products.catalog import mail_servers, of_resource
+from mailha.products.mariadb.product import PRODUCT as MARIADB
+from mailha.products.postfix.product import PRODUCT as POSTFIX
+from mailha.products.product import Primitive, Volume
 from mailha.services import contents
 from mailha.services.contents import MTA, SERVICES_AGENT, Contents
 from mailha.site.devices import FencingDevice

@@ -12,8 +12,8 @@ import shlex
 import signal
 from typing import Iterator, Mapping, Sequence
 
-from mailha import errors
 from mailha.agent.declaration import Action, Agent, Call
+from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.commands import ChildFailed
 from mailha.node.files import of_resource, pack, unpack

@@ -12,7 +12,7 @@ import shlex
 import time
 from typing import Any, Callable, Sequence, TypeVar
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.commands import ENVIRONMENT, ChildFailed
 from mailha.node.machine import Machine
 from mailha.sync.peers import KEY_TYPES

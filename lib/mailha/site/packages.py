@@ -15,7 +15,7 @@ import stat
 from collections import defaultdict
 from typing import Callable, Iterable, NamedTuple
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.machine import Machine
 
 MACHINE, BASE, SITE = "machine", "base", "site"

@@ -10,13 +10,13 @@ from __future__ import annotations
 import re
 from typing import Any, Mapping, Sequence
 
-from mailha import errors
+from mailha.agent.loading import FENCE_AGENTS
 from mailha.cluster import watchdog
 from mailha.cluster.cib import Cib, Node, Resource, every
 from mailha.cluster.devices import configured_devices, devices, levels
 from mailha.cluster.guard import AGENT as FENCING_GUARD
-from mailha.loading import FENCE_AGENTS
-from mailha.product import Primitive, Volume, operations
+from mailha.common import errors
+from mailha.products.product import Primitive, Volume, operations
 from mailha.services.contents import JOBS, MOUNTS_AGENT, SERVICES, SERVICES_AGENT, Contents
 from mailha.site import mounts_agent, services_agent
 from mailha.site.devices import FencingDevice

@@ -9,8 +9,8 @@ from mailha.cluster.cib import Cib, Resource, every
 from mailha.cluster.constraints import on_same_node
 from mailha.cluster.disks import filesystems
 from mailha.cluster.pacemaker import DEGRADED, Failure, Status
-from mailha.postfix.product import PRODUCT as POSTFIX
-from mailha.products import mail_servers, of_resource
+from mailha.products.catalog import mail_servers, of_resource
+from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.site.model import ADDRESS, is_mta
 
 

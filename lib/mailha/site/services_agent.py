@@ -13,18 +13,18 @@ from __future__ import annotations
 import shlex
 from typing import Iterator, Mapping, Sequence
 
-from mailha import errors
 from mailha.agent.declaration import Action, Agent, Call, Parameter
 from mailha.agent.values import Choice
+from mailha.common import errors
 from mailha.node.cgroups import usual
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 from mailha.node.systemd import Unit
 from mailha.services import contents, evidence, records, updating
 from mailha.services.contents import MAILSERVER, MTA, PARTS, SERVICES, Contents, SiteUnit
-from mailha.services.lasting import Lasting
+from mailha.services.grace_period import Lasting
 from mailha.services.service import SYSTEMD, Group, Service
-from mailha.site import guarding, mounts_agent
+from mailha.site import mounts_agent, unit_guards
 from mailha.sync import accounts
 
 READY = 60.0
@@ -62,7 +62,7 @@ def start(call: Call, machine: Machine) -> None:
             call.log.warning(f"the accounts may be out of date: {error}")
     units = _wanted(machine, site, part)
     # Generators, such as that of PostgreSQL, read files that config-sync may have changed.
-    if guarding.install(machine, site) or part == SERVICES and units:
+    if unit_guards.install(machine, site) or part == SERVICES and units:
         machine.systemd.reload(timeout=call.left() / 4)
     records.write(machine, Group(call.resource, SYSTEMD, [
         Service(name, name) for name in [unit.name for unit in units] or [f"{part}.none"]]))
@@ -152,7 +152,7 @@ def _to_stop(call: Call, machine: Machine) -> list[str]:
                      if resource == call.resource)
     except errors.MailhaError as error:
         call.log.warning(str(error))
-    return sorted(map(guarding.pattern, names))
+    return sorted(map(unit_guards.pattern, names))
 
 
 def _running(call: Call, machine: Machine, patterns: Sequence[str]) -> list[str]:

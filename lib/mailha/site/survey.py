@@ -9,15 +9,15 @@ import time
 from dataclasses import asdict, dataclass, field
 from typing import Any, Collection, Iterator, Mapping, Sequence
 
-from mailha import errors
 from mailha.cluster.cib import Cib
 from mailha.cluster.disks import filesystems
-from mailha.mariadb.product import PRODUCT as MARIADB
+from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.postfix.agent import USUAL_QUEUE
-from mailha.postfix.product import PRODUCT as POSTFIX
-from mailha.product import Primitive, Product, Volume
-from mailha.products import MAIL_SERVERS, PRODUCTS, independent
+from mailha.products.catalog import MAIL_SERVERS, PRODUCTS, independent
+from mailha.products.mariadb.product import PRODUCT as MARIADB
+from mailha.products.postfix.agent import USUAL_QUEUE
+from mailha.products.postfix.product import PRODUCT as POSTFIX
+from mailha.products.product import Primitive, Product, Volume
 from mailha.services.contents import JOBS, MAILSERVER, MTA, SERVICES, Contents, SiteUnit
 from mailha.site import inventory, messages, units
 from mailha.site.inventory import Inventory

@@ -8,7 +8,7 @@ import re
 from dataclasses import dataclass, field
 from typing import Iterable, Iterator, Mapping, Sequence
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.site.packages import SITE, PackageDatabase, kind_of
 

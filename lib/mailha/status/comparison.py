@@ -5,14 +5,14 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from mailha.check import examine
+from mailha.check import safety
 from mailha.check.finding import NOTE, Finding
 from mailha.cluster.pacemaker import Status
 from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.site.history import Failover
 from mailha.site.service import MailService
-from mailha.site.watching import RUN_DIRECTORY
+from mailha.site.watch_settings import RUN_DIRECTORY
 
 FILE = f"{RUN_DIRECTORY}/comparison.json"
 
@@ -62,7 +62,7 @@ def read(machine: Machine) -> Comparison | None:
 
 def run(machine: Machine, service: MailService) -> None:
     """Compare the nodes, and record the result. Raises errors.Failed."""
-    report, situation = examine.compare(machine)
+    report, situation = safety.compare(machine)
     facts = situation.facts.values()
     result = Comparison(
         machine.clock.wall(), layout(service, situation.status), report.findings, report.unknown,

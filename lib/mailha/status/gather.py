@@ -9,16 +9,16 @@ from __future__ import annotations
 import os
 from typing import Iterator, NamedTuple
 
-from mailha import errors
 from mailha.alerts import records
-from mailha.check import examine, flow, watchdog, watching
+from mailha.check import flow, safety, watch_settings, watchdog
 from mailha.check.cluster import Situation
 from mailha.check.finding import CRITICAL, WARNING, Finding
+from mailha.common import errors
 from mailha.flow import probe
 from mailha.node.machine import Machine
 from mailha.site.model import is_mta
 from mailha.site.service import MailService
-from mailha.site.watching import WatchSettings
+from mailha.site.watch_settings import WatchSettings
 from mailha.status import comparison, hardware, parts
 from mailha.status.report import StatusReport
 from mailha.status.topics import GRACE, Topics
@@ -56,12 +56,12 @@ class View(NamedTuple):
 def look(machine: Machine) -> View | Finding:
     """Return the view of this node, or why it has none. Raises errors.Failed without mail."""
     try:
-        situation = examine.quickly(machine)
+        situation = safety.quickly(machine)
     except errors.MailhaError as error:
         node = os.uname().nodename.partition(".")[0]
-        if not examine.is_pacemaker_active(machine):
+        if not safety.is_pacemaker_active(machine):
             return next(iter(watchdog.without_pacemaker(machine, node)),
-                        examine.no_cluster(machine, node))
+                        safety.no_cluster(machine, node))
         return Finding("no-cluster", CRITICAL, f"Pacemaker does not answer on {node}: "
                        f"{error.reason}", "Nothing watches the mail here, and nothing takes over.",
                        "'journalctl -u pacemaker -u corosync' shows why", node)
@@ -141,12 +141,12 @@ def _of_cluster(machine: Machine, view: View, settings: WatchSettings, now: floa
     facts, topics = situation.facts[situation.here], _topics(view, now)
     last = comparison.read(machine)
     compared = last if last and last.holds(now, view.layout) else None
-    own = watching.collect(machine)
+    own = watch_settings.collect(machine)
     recorded = [finding for finding in (compared.findings if compared else ())
-                if (finding.check, finding.node) != (watching.SETTINGS, situation.here)]
+                if (finding.check, finding.node) != (watch_settings.SETTINGS, situation.here)]
     findings = [finding for finding in dict.fromkeys([
-        *_recovery(view, now), *examine.of_cluster(situation),
-        *watching.examine({situation.here: own}), *recorded])
+        *_recovery(view, now), *safety.of_cluster(situation),
+        *watch_settings.examine({situation.here: own}), *recorded])
         if finding.check not in settings.ignored]
     findings = sorted(topics.without_consequences(findings), key=topics.order)
     made = StatusReport(

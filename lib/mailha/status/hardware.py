@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from typing import Sequence
 
-from mailha import errors
 from mailha.check.finding import WARNING, Finding
 from mailha.cluster.cib import Cib
+from mailha.common import errors
 from mailha.flow.result import OK, UNKNOWN
 from mailha.node.machine import Machine
 from mailha.status.report import HardwarePart, TimedPart

@@ -12,18 +12,18 @@ from mailha.check import space, watchdog
 from mailha.check.cluster import Situation
 from mailha.check.finding import Finding
 from mailha.check.flow import ENABLE
-from mailha.check.watching import SETTINGS
+from mailha.check.watch_settings import SETTINGS
 from mailha.cluster import mirrors, quorum
 from mailha.cluster.cib import every
 from mailha.cluster.devices import devices
-from mailha.errors import listed
+from mailha.common.errors import listed
 from mailha.flow.result import (CRITICAL, MESSAGE, OK, STATES, UNKNOWN, WARNING, ProbeResult,
                                 duration)
 from mailha.node.space import Space
 from mailha.site.history import Failover
 from mailha.site.model import ALERT_PROGRAM
 from mailha.site.service import MailService
-from mailha.site.watching import WatchSettings
+from mailha.site.watch_settings import WatchSettings
 from mailha.status.comparison import Comparison
 from mailha.status.report import (ACTIVE, LOST, OFFLINE, STANDBY, CopyPart, DiskPart, FlowPart,
                                   MailPart, NodePart, Part, StatusReport, TimedPart)

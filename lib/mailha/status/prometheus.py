@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import Iterator, Mapping, Sequence
 
-from mailha import errors
+from mailha.common import errors
 from mailha.flow.result import STATES, UNKNOWN
 from mailha.status.report import ACTIVE, LOST, OFFLINE, STANDBY, StatusReport
 

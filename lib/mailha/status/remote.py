@@ -3,10 +3,10 @@
 
 from __future__ import annotations
 
-from mailha import errors
+from mailha.common import errors
 from mailha.flow.result import CRITICAL
 from mailha.node.machine import Machine
-from mailha.site import watching
+from mailha.site import watch_settings
 from mailha.status import gather, report
 from mailha.status.gather import View
 from mailha.status.report import StatusReport
@@ -26,7 +26,7 @@ def fetch(machine: Machine, *, probe: bool = False, hardware: bool = False, here
 
     probe: with a new probe and comparison. hardware: with what the BMCs say. here: without a login.
     """
-    settings, _ = watching.read(machine)
+    settings, _ = watch_settings.read(machine)
     view = gather.look(machine)
     made, unanswered = None, ""
     if isinstance(view, View) and view.is_serving and probe:

@@ -11,8 +11,8 @@ import json
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
-from mailha import errors
 from mailha.check.finding import Finding
+from mailha.common import errors
 from mailha.flow.result import UNKNOWN, Outcome
 from mailha.node import documents
 from mailha.node.space import Space

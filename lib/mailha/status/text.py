@@ -8,7 +8,7 @@ from typing import Callable, Iterator
 
 from mailha.check.finding import NOTE, Finding
 from mailha.check.flow import MAIL_FLOW
-from mailha.errors import plain
+from mailha.common.errors import plain
 from mailha.flow.result import CRITICAL, OK, UNKNOWN, WARNING
 from mailha.status.report import Part, StatusReport
 

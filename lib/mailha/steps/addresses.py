@@ -9,13 +9,13 @@ import os
 import shlex
 from typing import Collection, NamedTuple, Sequence
 
-from mailha import errors
 from mailha.cluster.cib import every
 from mailha.cluster.constraints import on_same_node
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
-from mailha.product import Primitive
-from mailha.products import of_resource
+from mailha.products.catalog import of_resource
+from mailha.products.product import Primitive
 from mailha.site import addresses, model, render, survey
 from mailha.site.model import Pair
 from mailha.site.node import DIRECTORY, SiteNode, remote

@@ -8,8 +8,9 @@ import os
 import shlex
 from typing import Callable, Collection, Iterator, Sequence
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.machine import Machine
+from mailha.products.programs import Program
 from mailha.services import contents
 from mailha.services.contents import Contents
 from mailha.site import messages, model, render
@@ -17,7 +18,6 @@ from mailha.site import units as found_units
 from mailha.site.model import Pair
 from mailha.site.node import BEFORE, SiteNode, remote
 from mailha.site.places import is_within
-from mailha.site.programs import Program
 from mailha.steps import cluster, configuration, data, rehearsal, units
 from mailha.steps.step import Step
 

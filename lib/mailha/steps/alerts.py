@@ -7,8 +7,8 @@ import re
 import shlex
 from xml.etree.ElementTree import Element
 
-from mailha import errors
 from mailha.alerts import events as alert
+from mailha.common import errors
 from mailha.site import model, render
 from mailha.site.model import ALERT_PROGRAM, Pair, Site
 from mailha.site.node import SiteNode

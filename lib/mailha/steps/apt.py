@@ -11,7 +11,7 @@ import shlex
 import shutil
 from typing import Any, Iterator, Sequence
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.commands import ENVIRONMENT, Finished
 from mailha.node.machine import Machine
 from mailha.site.node import BEFORE, DIRECTORY, remote

@@ -6,7 +6,7 @@ from __future__ import annotations
 import re
 from uuid import UUID
 
-from mailha import errors
+from mailha.common import errors
 from mailha.fencing.deadline import WHOLE, Deadline
 from mailha.fencing.ipmi import APPLICATION, LEVELS, PORT, Login, Session
 from mailha.node.machine import Machine

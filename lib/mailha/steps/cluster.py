@@ -11,9 +11,9 @@ import re
 from typing import Callable, Collection, Mapping, Sequence
 from xml.etree import ElementTree
 
-from mailha import errors
 from mailha.cluster.cib import every
 from mailha.cluster.constraints import started_after
+from mailha.common import errors
 from mailha.prove import scheduler
 from mailha.site import model, render
 from mailha.site.model import Pair, Site

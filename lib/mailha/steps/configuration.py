@@ -14,21 +14,21 @@ import shlex
 import shutil
 from typing import Iterator, Sequence
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.machine import Machine
+from mailha.products import programs
+from mailha.products.programs import Program
 from mailha.services import contents
 from mailha.services.contents import Contents
-from mailha.site import programs
 from mailha.site.model import Pair
 from mailha.site.node import BEFORE, KEY, KNOWN_HOSTS, SiteNode, in_time, remote, rsync
 from mailha.site.packages import PackageDatabase, matcher
 from mailha.site.places import is_within
-from mailha.site.programs import Program
 from mailha.steps import corosync, units
 from mailha.steps.data import COPY
 from mailha.steps.state import REPLACED, Uncommitted
 from mailha.steps.step import Step
-from mailha.sync import accounts, never, peers, selection
+from mailha.sync import accounts, node_identity, peers, selection
 from mailha.sync.scanning import FILE, Scanner
 
 OVERWRITTEN = "/var/lib/mailha/before-setup"
@@ -73,8 +73,9 @@ def bound_files(machine: Machine, listed: str, others: Sequence[str], running: S
         sources = {package.source for package in database.generators(path)}
         return bool(sources) and sources.isdisjoint(running)
 
-    own = never.Identity("", never.gather(machine, contents.parse(listed).floating).addresses)
-    other = never.Identity("", others)
+    own = node_identity.Identity(
+        "", node_identity.gather(machine, contents.parse(listed).floating).addresses)
+    other = node_identity.Identity("", others)
     # With a prefix length other than /32 it means a whole network.
     return {path: address for path, text in _texts(machine, listed)
             for address in [own.found_in(re.sub(rb"[\d.]+/(?!32)\d\d?\b", b"", text))]
@@ -85,7 +86,7 @@ def bound_files(machine: Machine, listed: str, others: Sequence[str], running: S
 def own_files(machine: Machine, listed: str) -> list[str]:
     """Return the files outside of the site's packages that have an address of this node."""
     site = contents.parse(listed)
-    own = never.Identity("", never.gather(machine, site.floating).addresses)
+    own = node_identity.Identity("", node_identity.gather(machine, site.floating).addresses)
     return [path for path, text in _texts(machine, listed)
             if not is_within(path, site.owned) and own.found_in(text)]
 

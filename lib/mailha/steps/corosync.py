@@ -10,8 +10,8 @@ import re
 import secrets
 from typing import Callable, NamedTuple, Sequence
 
-from mailha import errors
 from mailha.cluster import boot, quorum
+from mailha.common import errors
 from mailha.site.node import SiteNode, in_time
 from mailha.steps.step import Step
 

@@ -11,10 +11,10 @@ import shutil
 import stat
 from typing import Iterator, Mapping, Sequence
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
-from mailha.product import Volume
+from mailha.products.product import Volume
 from mailha.site.model import Pair, Site
 from mailha.site.node import BEFORE, SiteNode, remote
 from mailha.site.packages import PackageDatabase

@@ -10,7 +10,7 @@ import json
 import shlex
 from typing import Any, Collection, Iterator, Sequence
 
-from mailha import errors
+from mailha.common import errors
 from mailha.site.node import TIMEOUT, SiteNode
 from mailha.steps import blocks
 from mailha.steps.data import MOVED

@@ -12,7 +12,7 @@ import secrets
 import shlex
 from typing import Mapping, Sequence
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.drbd import Mirror, parse
 from mailha.site.model import backing_disks
 from mailha.site.node import DIRECTORY, MIRRORED, SiteNode, how_to_install, in_time

@@ -12,8 +12,8 @@ import contextlib
 import json
 from typing import Mapping, Sequence
 
-from mailha import errors
 from mailha.check.fencing import TRIED
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.services.contents import Contents
 from mailha.site import devices

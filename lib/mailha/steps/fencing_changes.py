@@ -11,8 +11,8 @@ import shlex
 from dataclasses import replace
 from typing import Sequence
 
-from mailha import errors
 from mailha.cluster.cib import every
+from mailha.common import errors
 from mailha.site import devices, model
 from mailha.site.devices import FencingDevice
 from mailha.site.model import Pair

@@ -6,7 +6,7 @@ from __future__ import annotations
 import shlex
 from typing import Mapping, Sequence
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.space import size
 from mailha.site import disks
 from mailha.site.disks import Device, DrbdVolume, FileSystem

@@ -12,7 +12,7 @@ import signal
 from types import FrameType, TracebackType
 from typing import Any
 
-from mailha import errors
+from mailha.common import errors
 
 SIGNALS = (signal.SIGINT, signal.SIGHUP, signal.SIGTERM, signal.SIGQUIT, signal.SIGTSTP)
 

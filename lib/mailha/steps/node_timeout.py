@@ -13,8 +13,8 @@ from __future__ import annotations
 import re
 from typing import Sequence
 
-from mailha import errors
 from mailha.cluster import boot, quorum
+from mailha.common import errors
 from mailha.site.node import SiteNode, in_time
 from mailha.steps import corosync
 from mailha.steps.step import Step

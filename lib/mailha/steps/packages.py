@@ -11,7 +11,7 @@ import re
 from dataclasses import dataclass, field
 from typing import Any, Sequence
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.site.node import SiteNode, remote
 from mailha.site.packages import BASE, DPKG, MACHINE, SITE, PackageDatabase, matcher

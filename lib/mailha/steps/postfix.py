@@ -11,10 +11,11 @@ import contextlib
 import shlex
 from dataclasses import replace
 
-from mailha import errors
-from mailha.postfix.agent import STANDBY, USUAL_QUEUE
-from mailha.postfix.product import PRODUCT
-from mailha.site import model, programs, render
+from mailha.common import errors
+from mailha.products import programs
+from mailha.products.postfix.agent import STANDBY, USUAL_QUEUE
+from mailha.products.postfix.product import PRODUCT
+from mailha.site import model, render
 from mailha.site.model import Pair
 from mailha.site.node import CommandFailed, how_to_install, rsync
 from mailha.steps import cluster, configuration, data, rehearsal, units

@@ -16,10 +16,11 @@ import shlex
 from dataclasses import dataclass, field
 from typing import Any, Mapping, Sequence
 
-from mailha import errors
-from mailha.product import Primitive
+from mailha.common import errors
+from mailha.products import programs
+from mailha.products.product import Primitive
 from mailha.services.contents import JOBS, REHEARSAL, Contents
-from mailha.site import messages, observation, programs, render
+from mailha.site import messages, observation, render
 from mailha.site.model import Pair, Site
 from mailha.site.node import CommandFailed, SiteNode, in_time
 from mailha.site.units import ports_of

@@ -17,7 +17,7 @@ import stat
 from dataclasses import asdict, dataclass, field
 from typing import Iterator, NamedTuple
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.files import failure
 from mailha.node.machine import Machine

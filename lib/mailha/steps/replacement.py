@@ -8,8 +8,8 @@ import secrets
 import shlex
 from typing import Sequence
 
-from mailha import errors
 from mailha.check.fencing import TRIED
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.site import access, devices
 from mailha.site.model import Pair

@@ -5,9 +5,9 @@ from __future__ import annotations
 
 import shlex
 
-from mailha import errors
 from mailha.cluster import cib, pacemaker
 from mailha.cluster.pacemaker import DEGRADED, Status
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.site.model import ADDRESS, is_mta
 from mailha.site.node import local

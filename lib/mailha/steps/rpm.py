@@ -10,7 +10,7 @@ import os
 import shutil
 from typing import Any
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.site.node import DIRECTORY, remote
 from mailha.steps import repositories as repository_files

@@ -12,13 +12,14 @@ import shlex
 from dataclasses import dataclass, field
 from typing import Sequence
 
-from mailha import errors
 from mailha.check.fencing import TRIED
 from mailha.cluster import boot
 from mailha.cluster.fence_agents import KEY
+from mailha.common import errors
+from mailha.products import programs
 from mailha.services import contents, guards
 from mailha.services.contents import SINGLE_UNIT
-from mailha.site import programs, watching
+from mailha.site import watch_settings
 from mailha.site.devices import BMC_PASSWORD, PASSWORD
 from mailha.site.node import SiteNode, in_time
 from mailha.steps import corosync, drbd, units, watchdog
@@ -151,12 +152,12 @@ class StopTimer(Step):
 
     def done(self) -> bool:
         """Return whether the timer is disabled."""
-        return not self.node.exists(watching.LINK)
+        return not self.node.exists(watch_settings.LINK)
 
     def apply(self) -> None:
         """Disable it."""
-        self.node.run(f"systemctl stop {watching.TIMER}\n"
-                      f"systemctl disable --quiet {watching.TIMER}")
+        self.node.run(f"systemctl stop {watch_settings.TIMER}\n"
+                      f"systemctl disable --quiet {watch_settings.TIMER}")
 
 
 class LeaveCluster(Step):

@@ -6,8 +6,8 @@ from __future__ import annotations
 import shlex
 from typing import Callable
 
-from mailha import errors
 from mailha.cluster import cib, mirrors, pacemaker
+from mailha.common import errors
 from mailha.node import drbd
 from mailha.node.machine import Machine
 from mailha.site.node import CommandFailed, in_time

@@ -10,7 +10,7 @@ from typing import Collection, Iterator, Sequence
 from mailha.node.machine import Machine
 from mailha.services import contents, guards
 from mailha.services.contents import JOBS, MTA, Contents
-from mailha.site import guarding
+from mailha.site import unit_guards
 from mailha.site.model import Pair
 from mailha.site.node import SiteNode, Unreachable, remote
 from mailha.steps.state import PAUSED, STOPPED, Uncommitted
@@ -24,12 +24,12 @@ RELOAD = 120.0
 
 @remote
 def _lacks_guard(machine: Machine, listed: str) -> bool:
-    return bool(guarding.missing(machine, contents.parse(listed)))
+    return bool(unit_guards.missing(machine, contents.parse(listed)))
 
 
 @remote
 def _write_guards(machine: Machine, listed: str) -> None:
-    guarding.install(machine, contents.parse(listed))
+    unit_guards.install(machine, contents.parse(listed))
     machine.systemd.reload(timeout=RELOAD)
 
 
@@ -47,7 +47,7 @@ def unguard(node: SiteNode, names: Collection[str]) -> None:
 
 def running(node: SiteNode, names: Collection[str]) -> list[str]:
     """Return those of some units that are active; a template stands for its instances."""
-    patterns = shlex.join(map(guarding.pattern, names))
+    patterns = shlex.join(map(unit_guards.pattern, names))
     return node.run("systemctl list-units --plain --no-legend --full "
                     f"--state=active,activating,reloading,deactivating -- {patterns} "
                     "| cut -d ' ' -f 1").split() if names else []

@@ -11,9 +11,9 @@ import contextlib
 import re
 import shlex
 
-from mailha import errors
 from mailha.cluster import pacemaker
 from mailha.cluster.cib import Cib
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.site.node import SiteNode, Unreachable, in_time, local
 from mailha.site.service import MailService

@@ -13,8 +13,8 @@ import shlex
 from dataclasses import dataclass, field
 from typing import Mapping, NamedTuple
 
-from mailha import errors
-from mailha.postfix.agent import STANDBY
+from mailha.common import errors
+from mailha.products.postfix.agent import STANDBY
 from mailha.services.updating import ANNOUNCEMENT
 from mailha.site.node import BEFORE, SiteNode
 from mailha.steps import apt

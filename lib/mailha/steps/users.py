@@ -11,7 +11,7 @@ import shlex
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from mailha import errors
+from mailha.common import errors
 from mailha.site.node import SiteNode
 from mailha.site.packages import matcher
 from mailha.steps import renumbering

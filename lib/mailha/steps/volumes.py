@@ -5,8 +5,8 @@ from __future__ import annotations
 
 from typing import Callable, Sequence
 
-from mailha import errors
-from mailha.product import Volume
+from mailha.common import errors
+from mailha.products.product import Volume
 from mailha.site.model import Pair
 from mailha.site.node import SiteNode
 from mailha.steps import disk, drbd

@@ -12,10 +12,10 @@ import os
 import shlex
 from typing import Callable, Sequence
 
-from mailha import errors
 from mailha.cluster import devices, mirrors, watchdog
 from mailha.cluster.cib import Cib
 from mailha.cluster.watchdog import SbdSettings
+from mailha.common import errors
 from mailha.services.contents import Contents
 from mailha.site import model, render
 from mailha.site.model import Site

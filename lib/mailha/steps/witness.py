@@ -12,12 +12,11 @@ import shlex
 import socket
 from typing import Sequence
 
-from mailha import errors
 from mailha.cluster import quorum, watchdog
+from mailha.common import errors
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
-from mailha.site.node import (KEY, KNOWN_HOSTS, TIMEOUT, SiteNode, in_time, public_key, remote,
-                              rsync)
+from mailha.site.node import KEY, KNOWN_HOSTS, TIMEOUT, SiteNode, in_time, public_key, remote, rsync
 from mailha.steps import corosync
 from mailha.steps.step import Step
 

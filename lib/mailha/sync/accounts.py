@@ -23,7 +23,7 @@ import stat
 from contextlib import contextmanager, suppress
 from typing import Dict, Iterable, Iterator, Mapping, NamedTuple
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.files import failure
 from mailha.node.machine import Machine
 from mailha.services.contents import Contents

@@ -16,10 +16,10 @@ import signal
 from dataclasses import replace
 from typing import Any, Iterable, Iterator, Mapping
 
-from mailha import errors
 from mailha.agent.declaration import Action, Agent, Call, Parameter
 from mailha.agent.values import Boolean, Choice, Path, Paths, Words
 from mailha.cluster.cib import Cib, read
+from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.node.systemd import Unit

@@ -6,9 +6,9 @@ from __future__ import annotations
 import os
 from typing import Mapping
 
-from mailha import errors
 from mailha.agent.declaration import Call
 from mailha.cluster.cib import Cib, every
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.sync.settings import SyncSettings
 

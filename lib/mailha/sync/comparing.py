@@ -21,7 +21,7 @@ from fnmatch import fnmatch
 from functools import cached_property
 from typing import Iterable
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node import files
 from mailha.node.machine import Machine
 from mailha.sync import accounts, ownership, settings
@@ -29,7 +29,7 @@ from mailha.sync.generation import SyncState
 from mailha.sync.kept import CONFLICT, UNDELETED, UNSENT
 from mailha.sync.link import Order, within
 from mailha.sync.manifest import RECENT, Manifest
-from mailha.sync.never import TEMPORARY
+from mailha.sync.node_identity import TEMPORARY
 from mailha.sync.scanning import SYMLINK, Scanner, SyncEntry, account_names
 from mailha.sync.selection import CONFIGURATION, Selection, ancestors, select, with_own_rules
 from mailha.sync.settings import RUN_DIRECTORY, Places

@@ -15,7 +15,7 @@ import threading
 from contextlib import suppress
 from typing import Any, Callable, Iterator, Mapping, Union
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node import files, sockets
 from mailha.node.machine import Machine
 from mailha.sync.settings import Places

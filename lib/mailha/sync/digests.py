@@ -10,7 +10,7 @@ import os
 import time
 from contextlib import suppress
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.sync.settings import RUN_DIRECTORY
 

@@ -9,7 +9,7 @@ import threading
 from contextlib import suppress
 from typing import Mapping
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.services import contents
 from mailha.sync import accounts

@@ -20,7 +20,7 @@ import time
 from contextlib import contextmanager
 from typing import Iterator
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node import files
 from mailha.node.commands import ChildFailed
 from mailha.node.files import write_atomic

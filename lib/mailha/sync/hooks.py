@@ -15,7 +15,7 @@ import os
 import re
 from typing import Collection, Iterable, NamedTuple, Sequence
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.services import contents
 from mailha.sync import accounts

@@ -15,16 +15,16 @@ import stat
 from contextlib import contextmanager
 from typing import Iterator
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.files import failure
 from mailha.node.machine import Machine
-from mailha.sync.beneath import LABEL, clone, parent, temporary_name, write_out
 from mailha.sync.comparing import Comparison
 from mailha.sync.hooks import Hooks
 from mailha.sync.kept import DELETED, OPEN, REPLACED, UNDELETED, Kept
 from mailha.sync.link import Order
 from mailha.sync.manifest import Manifest
-from mailha.sync.scanning import DIRECTORY, SyncEntry, Scanner
+from mailha.sync.safe_paths import LABEL, clone, parent, temporary_name, write_out
+from mailha.sync.scanning import DIRECTORY, Scanner, SyncEntry
 
 UNSTABLE = "unstable"
 """The code of a file that changed while it was sent."""

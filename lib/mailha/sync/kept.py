@@ -25,7 +25,7 @@ from typing import Iterable, Iterator, NamedTuple
 
 from mailha.node.files import failure
 from mailha.node.machine import Machine
-from mailha.sync.beneath import clone, parent, write_out
+from mailha.sync.safe_paths import clone, parent, write_out
 from mailha.sync.settings import Places
 
 REPLACED, DELETED = "replaced", "deleted"

@@ -26,13 +26,13 @@ import shutil
 from dataclasses import dataclass, field, fields
 from typing import Any, Container, Iterable, Mapping
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.commands import Finished
 from mailha.node.machine import Machine
 from mailha.sync import protocol
 from mailha.sync.peers import KEY, KNOWN_HOSTS, SSH_PORT, Peer
 from mailha.sync.protocol import ANSWER, CALL, OLD_REQUEST, PREAMBLE, Members
-from mailha.sync.scanning import EVERYTHING, SyncEntry, Scan
+from mailha.sync.scanning import EVERYTHING, Scan, SyncEntry
 from mailha.sync.selection import Selection, check_path
 from mailha.sync.settings import RUN_DIRECTORY, Places
 from mailha.sync.ssh import CONNECT_TIMEOUT, USER, command

@@ -16,7 +16,7 @@ import json
 import zlib
 from typing import Any, Iterable, Mapping
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.files import failure
 from mailha.node.machine import Machine
 from mailha.sync.settings import Places

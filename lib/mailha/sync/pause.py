@@ -15,7 +15,7 @@ import os
 import time
 from typing import Sequence
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.services.updating import LOCKS
 from mailha.sync.settings import RUN_DIRECTORY, Places

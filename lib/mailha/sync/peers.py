@@ -22,8 +22,8 @@ import os
 import shlex
 from typing import Any, Callable, NamedTuple
 
-from mailha import errors
 from mailha.agent.values import Host, Invalid
+from mailha.common import errors
 from mailha.node.machine import Machine
 
 DIRECTORY = "/etc/mailha/sync"

@@ -2,7 +2,7 @@
 """The profiles of config-sync by name: each package with a module `config_sync` has one.
 
 The agent of config-sync loads them whenever it is called, so they stand apart from what the
-administrator's commands know of a product (mailha.products), which takes longer to load.
+administrator's commands know of a product (mailha.products.catalog), which takes longer to load.
 """
 
 from __future__ import annotations
@@ -10,13 +10,13 @@ from __future__ import annotations
 import importlib
 import os
 
-from mailha.loading import LIBRARY
+from mailha.agent.loading import LIBRARY
 from mailha.sync.profile import ConfigurationProfile
 
 SITE = "site"
 """The profile that takes its paths and packages from the site's list, not from a product."""
 
 PROFILES: dict[str, ConfigurationProfile] = {
-    name: importlib.import_module(f"mailha.{name}.config_sync").PROFILE
-    for name in sorted(os.listdir(LIBRARY))
-    if os.path.exists(f"{LIBRARY}/{name}/config_sync.py")}
+    name: importlib.import_module(f"mailha.products.{name}.config_sync").PROFILE
+    for name in sorted(os.listdir(f"{LIBRARY}/products"))
+    if os.path.exists(f"{LIBRARY}/products/{name}/config_sync.py")}

@@ -21,7 +21,7 @@ import zlib
 from typing import Any, Iterable, Mapping
 
 import mailha
-from mailha import errors
+from mailha.common import errors
 
 PROTOCOL = 2
 """A node with another one is sent nothing."""

@@ -22,13 +22,12 @@ import sys
 from contextlib import contextmanager
 from typing import Any, Iterator, Sequence
 
-from mailha import errors
 from mailha.agent import defect
+from mailha.common import errors
 from mailha.node import files
 from mailha.node.files import failure
 from mailha.node.machine import Machine
 from mailha.sync import pause, protocol
-from mailha.sync.beneath import clone, parent
 from mailha.sync.comparing import Comparison
 from mailha.sync.generation import SyncState, locked
 from mailha.sync.hooks import Hooks, run_due
@@ -37,6 +36,7 @@ from mailha.sync.kept import CONFLICT, OPEN, Kept
 from mailha.sync.link import Order, order_file, require_rsync
 from mailha.sync.manifest import Manifest
 from mailha.sync.protocol import CALL, Refused
+from mailha.sync.safe_paths import clone, parent
 from mailha.sync.scanning import EVERYTHING
 from mailha.sync.selection import Selection, check_path
 from mailha.sync.settings import Places

@@ -13,8 +13,8 @@ import time
 from dataclasses import replace
 from typing import Any, Collection, Mapping
 
-from mailha import errors
 from mailha.agent import defect
+from mailha.common import errors
 from mailha.sync.comparing import FOREIGN, WITHHELD
 from mailha.sync.link import Order, PeerLink, require_rsync
 from mailha.sync.peers import Peer

@@ -12,7 +12,7 @@ import time
 from typing import Any, Iterable, Mapping
 
 import mailha
-from mailha import errors
+from mailha.common import errors
 from mailha.sync.cluster import show
 from mailha.sync.comparing import WITHHELD
 from mailha.sync.control import Handler

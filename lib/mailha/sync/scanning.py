@@ -22,13 +22,13 @@ import struct
 import time
 from typing import Any, Iterable, Mapping, NamedTuple
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
-from mailha.sync.beneath import LABEL, OPEN_DIRECTORY, is_carried, parent
 from mailha.sync.digests import DigestCache
-from mailha.sync.never import Identity
+from mailha.sync.node_identity import Identity
 from mailha.sync.protocol import known_members
+from mailha.sync.safe_paths import LABEL, OPEN_DIRECTORY, is_carried, parent
 from mailha.sync.selection import Selection, check_path
 
 FILE, DIRECTORY, SYMLINK = "file", "directory", "symlink"

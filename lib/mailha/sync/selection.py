@@ -22,12 +22,12 @@ import re
 import stat
 from typing import Any, Iterable, Iterator, Mapping
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.services import contents as site_contents
 from mailha.services.contents import Contents
 from mailha.sync import accounts
-from mailha.sync.never import LINK_REASON, LINKS_OF_UNITS, NEVER, NEVER_IN_SITE, NeverRule
+from mailha.sync.node_identity import LINK_REASON, LINKS_OF_UNITS, NEVER, NEVER_IN_SITE, NeverRule
 from mailha.sync.profile import ConfigurationProfile
 from mailha.sync.profiles import PROFILES, SITE
 from mailha.sync.settings import SyncSettings

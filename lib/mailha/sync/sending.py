@@ -13,7 +13,7 @@ import signal
 import sys
 import time
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.files import FileLock
 from mailha.node.machine import Machine
 from mailha.node.systemd import notify, watchdog_interval

@@ -12,7 +12,7 @@ import json
 from dataclasses import dataclass
 from typing import Sequence
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.files import of_resource
 from mailha.node.machine import Machine
 

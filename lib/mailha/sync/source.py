@@ -7,17 +7,17 @@ import threading
 import time
 from typing import Callable, Collection, Iterable
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.sync import never, pause, selection, settings, withheld
+from mailha.sync import node_identity, pause, selection, settings, withheld
 from mailha.sync.exporting import AccountExporter
 from mailha.sync.generation import SyncState, locked
+from mailha.sync.inotify import Watching
 from mailha.sync.link import Order
 from mailha.sync.manifest import Manifest
 from mailha.sync.pause import Pause
 from mailha.sync.scanning import EVERYTHING, Scanner
 from mailha.sync.settings import Places, SyncSettings
-from mailha.sync.watching import Watching
 
 Listener = Callable[[Collection[str]], None]
 
@@ -79,7 +79,7 @@ class SyncSource:
     def _look(self, wanted: SyncSettings) -> None:
         """Find out what is to be sent. The configuration may name other files than before."""
         chosen = selection.select(self.machine, wanted)
-        identity = None if chosen.site else never.gather(self.machine, wanted.floating)
+        identity = None if chosen.site else node_identity.gather(self.machine, wanted.floating)
         scanner = Scanner(self.machine, chosen, identity, sending=True)
         with self._changing:
             if identity is not None:

@@ -12,7 +12,7 @@ from __future__ import annotations
 import os
 from typing import Iterator, Sequence
 
-from mailha import errors
+from mailha.common import errors
 from mailha.node.commands import ENVIRONMENT, ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
 from mailha.sync import peers, protocol

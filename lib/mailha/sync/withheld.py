@@ -11,11 +11,11 @@ import os
 from contextlib import suppress
 from typing import Collection
 
-from mailha import errors
 from mailha.cluster import cib
+from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
-from mailha.sync import cluster, never
+from mailha.sync import cluster, node_identity
 from mailha.sync.scanning import Scanner
 from mailha.sync.selection import Selection
 from mailha.sync.settings import Places
@@ -24,7 +24,7 @@ CIB_TIMEOUT = 2.0
 """Seconds. Without an answer from Pacemaker, every address of this node counts as its own."""
 
 
-def remember(machine: Machine, places: Places, identity: never.Identity) -> None:
+def remember(machine: Machine, places: Places, identity: node_identity.Identity) -> None:
     """Record the sender's fixed addresses: as the standby it may lack some, as after a boot."""
     if identity.addresses != _remembered(machine, places):
         with suppress(errors.Failed):       # a full disk is no reason not to send
@@ -46,9 +46,9 @@ def identifying_files(machine: Machine, places: Places, selection: Selection,
     Raises errors.Failed.
     """
     def search(floating: Collection[str]) -> dict[str, str]:
-        now = never.gather(machine, floating)
+        now = node_identity.gather(machine, floating)
         earlier = _remembered(machine, places).difference(map(canonical, floating))
-        identity = never.Identity(now.name, now.addresses | earlier)
+        identity = node_identity.Identity(now.name, now.addresses | earlier)
         return Scanner(machine, selection, identity).scan(paths, deep=False).identifying
 
     if selection.site or not paths:

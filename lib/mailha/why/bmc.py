@@ -13,10 +13,10 @@ import json
 from datetime import datetime
 from typing import Any, Iterator, Mapping, NamedTuple
 
-from mailha import errors
 from mailha.cluster import fence_agents
 from mailha.cluster.cib import Cib, every
 from mailha.cluster.devices import devices
+from mailha.common import errors
 from mailha.fencing import secrets
 from mailha.fencing.deadline import Deadline
 from mailha.node.commands import ChildTimedOut

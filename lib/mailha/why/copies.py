@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path, PurePath
 from typing import IO, Iterable, Iterator
 
-from mailha import errors
+from mailha.common import errors
 from mailha.why.record import (BOOTS, FENCINGS, LARGEST, LOG, LOGS, NOW, PLACE, NodeRecord,
                                relevant_lines)
 

@@ -13,10 +13,10 @@ from mailha.cluster.status import LEFT, LOST, ONLINE, FailedRun, attributes, mem
 from mailha.why.causes import RESTART, Cause, Causes, Step
 from mailha.why.changes import (ATTRIBUTE, FAILURE, NODE, PROMOTION, QUORUM, SHUTDOWN, Change,
                                 Effect, Key)
-from mailha.why.deaths import RUNS_ON, Deaths, Explanation
 from mailha.why.fencings import Fencing
 from mailha.why.inputs import Recorded
 from mailha.why.logs import Logs
+from mailha.why.node_losses import RUNS_ON, Deaths, Explanation
 from mailha.why.outages import (DOWN, PROMOTED, UNRECORDED, UP, Event, Outage, degraded_since,
                                 outages, role_of, services)
 

@@ -12,8 +12,8 @@ from datetime import datetime
 from pathlib import Path
 from typing import Iterable, Mapping, NamedTuple
 
-from mailha import errors
 from mailha.cluster import pacemaker
+from mailha.common import errors
 from mailha.node.machine import Machine
 
 PLACE = "/var/lib/pacemaker/pengine"

@@ -1,0 +1,122 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The test alert, from this node or from another one.
+
+To compare the settings, the caller passes digests of its own to the other node, on the standard
+input of SSH. The answer has only the names that differ, so no node prints a digest of a password.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import json
+import os
+from dataclasses import asdict, dataclass, field
+
+from mailha.alerts import delivery
+from mailha.cluster import quorum
+from mailha.cluster.stonith import COROSYNC
+from mailha.common import errors, text_files
+from mailha.node.commands import ChildFailed, ChildTimedOut
+from mailha.node.machine import Machine
+from mailha.site import watch_settings
+from mailha.sync import peers, ssh
+
+TIMEOUT = 2 * delivery.TIMEOUT + 30
+"""Seconds for the other node: both paths, and the login."""
+
+
+@dataclass
+class Trial:
+    """The result on one node.
+
+    sent: a description of each path that has accepted the alert. warnings: unknown settings.
+    has_timer: True if the timer is enabled. different: the settings that differ from those of the
+    caller.
+    """
+
+    sent: list[str] = field(default_factory=list)
+    failures: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+    has_timer: bool = False
+    different: list[str] = field(default_factory=list)
+
+
+def own_name() -> str:
+    """Return the name of this node, without asking Pacemaker."""
+    return os.uname().nodename
+
+
+def other_nodes(machine: Machine) -> list[str]:
+    """Return the peers of config-sync, or else the other nodes in corosync.conf."""
+    with contextlib.suppress(errors.Failed):
+        if paired := peers.peers(machine):
+            return [peer.node for peer in paired]
+    try:
+        nodes = quorum.parse_partial(text_files.decode(machine.files.read(COROSYNC))).nodes
+    except OSError:
+        return []
+    own = own_name().partition(".")[0].lower()
+    return [node for node in nodes if node.partition(".")[0].lower() != own]
+
+
+def run(machine: Machine) -> Trial:
+    """Send a test alert from this node by each path."""
+    settings, flaws = watch_settings.read(machine)
+    result = Trial(warnings=[str(flaw) for flaw in flaws],
+                   has_timer=bool(machine.files.link(watch_settings.LINK)))
+    node = own_name()
+    alert = delivery.Alert(
+        f"test alert from {node}", f"'mailha alert test' has sent this message from {node}.\n"
+        "Alerts of this node arrive the same way. There is nothing to do.\n", "ok", node)
+    try:
+        attempts = delivery.attempt(machine, settings, alert)
+    except errors.Failed as error:
+        result.failures.append(str(error))
+        return result
+    for attempt in attempts:
+        if attempt.error:
+            result.failures.append(attempt.error)
+        else:
+            result.sent.append(delivery.describe_path(settings, attempt.path))
+    return result
+
+
+def ask(machine: Machine, node: str) -> Trial:
+    """Let another node send a test alert. Raises errors.Failed if it cannot be asked."""
+    reason = "it is not paired with this node, and root has no SSH key for it"
+    try:
+        for output in ssh.ask(machine, node, ssh.ALERT, TIMEOUT,
+                              json.dumps(_digests(machine)).encode()):
+            try:
+                answered = json.loads(output)
+                return Trial(**{name: answered[name] for name in asdict(Trial())})
+            except (ValueError, TypeError, KeyError):
+                reason = "its answer is not understood"
+    except ChildTimedOut:
+        reason = f"it did not answer within {TIMEOUT:g} s"
+    except ChildFailed as error:
+        # The error itself begins with the long command line of ssh.
+        reason = error.stderr.decode(errors="replace").strip().rpartition("\n")[2] or error.reason
+    raise errors.Failed(f"cannot ask {node}: {reason}",
+                        remedy=f"run 'mailha alert test --here' on {node}")
+
+
+def answer(machine: Machine, request: str) -> str:
+    """Send a test alert for ask() on another node, and return the result. Raises errors.Failed."""
+    try:
+        theirs = dict(json.loads(request))
+    except (ValueError, TypeError):
+        raise errors.Failed("'mailha alert test' on another node uses this option",
+                            remedy="use --here") from None
+    result = run(machine)
+    # Another release may know other settings.
+    result.different = [name for name, digest in _digests(machine).items()
+                        if theirs.get(name, digest) != digest]
+    return json.dumps(asdict(result))
+
+
+def _digests(machine: Machine) -> dict[str, str]:
+    """Return a digest of each setting of this node."""
+    return {name.replace("_", "-"): hashlib.sha256(value.encode()).hexdigest()
+            for name, value in asdict(watch_settings.read(machine)[0]).items()}

@@ -1,0 +1,78 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Rules about the timer's settings: would an alert leave from either node?"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import os
+import stat
+from dataclasses import dataclass, field
+from typing import Iterator, Mapping
+
+from mailha.alerts import delivery
+from mailha.check.finding import WARNING, Finding
+from mailha.common import errors
+from mailha.node.machine import Machine
+from mailha.site import history, watch_settings
+from mailha.site.history import Failover
+from mailha.site.watch_settings import WatchSettings
+
+SETTINGS = "watch-settings"
+
+
+@dataclass
+class WatchFacts:
+    """What a node says about its timer.
+
+    faults: reason and remedy of each setting that cannot work. digest: of the settings that must
+    be equal on both nodes, without the secrets; "" from a release without them. drill, failover:
+    see mailha.site.history.
+    """
+
+    faults: list[list[str]] = field(default_factory=list)
+    digest: str = ""
+    drill: float | None = None
+    failover: Failover | None = None
+
+
+def collect(machine: Machine) -> WatchFacts:
+    """Return what this node says."""
+    settings, faults = watch_settings.read(machine)
+    public = f"{delivery.describe(settings)} {settings.test_mailbox} {sorted(settings.ignored)}"
+    return WatchFacts([[fault.reason, fault.remedy]
+                       for fault in (*faults, *_faults(machine, settings))],
+                      hashlib.sha256(public.encode()).hexdigest()[:16],
+                      history.last_drill(machine), history.last_failover(machine))
+
+
+def _faults(machine: Machine, settings: WatchSettings) -> Iterator[errors.Failed]:
+    problems = delivery.problems(settings)
+    yield from problems
+    if settings.alert_relay and not problems and delivery.relay_host(settings) in (
+            "localhost", *machine.sockets.local_addresses()):
+        yield errors.Failed("alert-relay is this cluster, so no alert leaves while mail is down",
+                            remedy=f"name a mail server elsewhere in {watch_settings.FILE}")
+    directory = os.path.dirname(settings.prometheus_file)
+    if settings.prometheus_file and not (os.path.isabs(directory)
+                                         and machine.files.exists(directory)):
+        yield errors.Failed(f"prometheus-file in {watch_settings.FILE} is in no directory "
+                            "that exists",
+                            remedy="name the one that node_exporter reads")
+    with contextlib.suppress(OSError):
+        if (settings.alert_password or settings.alert_webhook or settings.test_password) \
+                and os.stat(machine.root + watch_settings.FILE).st_mode & stat.S_IROTH:
+            yield errors.Failed(f"every user can read the passwords in {watch_settings.FILE}",
+                                remedy=f"chmod 600 {watch_settings.FILE}")
+
+
+def examine(facts: Mapping[str, WatchFacts]) -> Iterator[Finding]:
+    """Yield settings that cannot work, or that differ. facts: by node."""
+    for node, said in facts.items():
+        for reason, remedy in said.faults:
+            yield Finding(SETTINGS, WARNING, reason, "An alert or a probe may fail.",
+                          remedy or f"correct {watch_settings.FILE}", node)
+    if len({said.digest for said in facts.values() if said.digest}) > 1:
+        yield Finding("watch-differs", WARNING, f"{watch_settings.FILE} differs between "
+                      f"{' and '.join(facts)}", "After a failover, alerts may not be sent.",
+                      "copy the right one to the other node; then: mailha alert test")

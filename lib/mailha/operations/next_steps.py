@@ -1,0 +1,47 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What an administrator does after `mailha setup`: a few lines that lead on."""
+
+from __future__ import annotations
+
+import os
+import shlex
+
+from mailha.node.machine import Machine
+from mailha.products import programs
+from mailha.products.cyrus.product import PRODUCT as CYRUS
+from mailha.services.contents import SERVICES_AGENT
+from mailha.site import survey
+from mailha.site.model import Pair
+from mailha.site.node import remote
+
+TIMEOUT = 10.0
+"""Seconds to read imapd.conf."""
+
+
+@remote
+def realm(machine: Machine) -> str:
+    """Return the realm of Cyrus's passwords. Without a servername it is the host name."""
+    return CYRUS.accounts(machine, TIMEOUT).realm or os.uname().nodename
+
+
+def advice(pair: Pair) -> list[tuple[str, str]]:
+    """Return the next steps, each with a heading."""
+    site, server = pair.site, survey.product(pair.site.contents.server)
+    sender = " Mail leaves from there, too: its reverse name and your SPF record must fit." \
+        if site.mta and site.mta.agent != SERVICES_AGENT or programs.EXIM in programs.of_site(
+            site.contents) else ""
+    users = server.new_user if server else "as before, on the active node."
+    users = users.format(address=site.ip,
+                         realm=shlex.quote(pair.active.call(realm)) if "{realm}" in users else "")
+    manual = f"mailha-{server.agent.name}" if server else "mailha"
+    return [
+        ("Status:", "'mailha status' shows at any time whether mail flows, and whether the other "
+                    "node can take over."),
+        ("Test it:", f"'mailha drill' on {pair.standby.name}."),
+        ("DNS:", f"point the names of the mail server, the one in the MX record too, to {site.ip}."
+                 + sender),
+        ("Users:", users),
+        ("Changes:", f"make them on the active node, which is {pair.active.name} now. After you "
+                     "have installed a new service, call 'mailha setup' again."),
+        ("Every day:", f"'man {manual}' has updates, maintenance, and the way back."),
+    ]

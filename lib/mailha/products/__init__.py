@@ -1,0 +1,7 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""One package for each mail server, MTA or database that needs code of its own.
+
+product   what the commands must know about a product
+catalog   the list of all products
+programs  the table of the programs that need only a setting
+"""

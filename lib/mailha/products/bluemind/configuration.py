@@ -1,0 +1,98 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The installed version of BlueMind, and the addresses in its file /etc/bm/bm.ini.
+
+bm.ini is the same on both nodes, and "host" and "hz-member-address" are addresses that bm-core
+binds (ClusterNode.memberAddress). So they have to be the floating address, or loopback.
+"""
+
+from __future__ import annotations
+
+import re
+
+from mailha.common import errors
+from mailha.node import packages
+from mailha.node.commands import ChildFailed
+from mailha.node.machine import Machine
+from mailha.node.packages import Version
+from mailha.node.sockets import addresses_of, canonical, is_local
+from mailha.products.bluemind.profile import PACKAGE
+
+NAME = "bm.ini"
+ADDRESSES = ("host", "hz-member-address")
+
+_SETTING = re.compile(r"([^\s=:]+)\s*[=:]?\s*(.*)")
+# dpkg writes this file when it has unpacked the package.
+_PACKAGE_LIST = f"/var/lib/dpkg/info/{PACKAGE}.list"
+
+
+def installed_version(machine: Machine, timeout: float) -> Version:
+    """Return the version of the package bm-core on this node. Raises errors.NotInstalled.
+
+    No file of BlueMind contains its version, so only the package database has it.
+    """
+    found = packages.version(machine, PACKAGE, timeout)
+    if found is None:
+        raise errors.NotInstalled(
+            f"BlueMind is not installed here: there is no package {PACKAGE}",
+            remedy="install the version that the other node has; where it did not come as a "
+                   "package, name it with the parameter version")
+    return found
+
+
+def unpacked_at(machine: Machine, timeout: float) -> float | None:
+    """Return when the package was unpacked, in seconds since 1970; None if that is not known.
+
+    A service that was started before that still runs the previous version.
+    """
+    changed = machine.files.modified(_PACKAGE_LIST)
+    if changed is not None:
+        return changed
+    try:
+        said = machine.children.run(["rpm", "-q", "--qf", "%{INSTALLTIME}\\n", PACKAGE],
+                                    timeout=timeout).stdout
+    except ChildFailed:
+        return None
+    lines = said.split()
+    return float(lines[-1]) if lines and lines[-1].isdigit() and len(lines[-1]) < 12 else None
+
+
+class BmIni:
+    """The settings in bm.ini except the password. values: by key."""
+
+    def __init__(self, values: dict[str, str]) -> None:
+        self.values = values
+
+    def addresses(self) -> list[tuple[str, str]]:
+        """Return key and value of each address that is set."""
+        return [(key, self.values[key]) for key in ADDRESSES if self.values.get(key)]
+
+
+def parse(content: bytes) -> BmIni:
+    """Return the settings in bm.ini, read as java.util.Properties does for BlueMind (BmIni.java).
+
+    So "host: ADDRESS" and "host ADDRESS" are settings, too, and "Host" is another key than "host".
+    """
+    values: dict[str, str] = {}
+    for line in content.decode("latin-1").splitlines():
+        setting = _SETTING.match(line.strip())
+        if setting and setting[1][0] not in "#!" and "pass" not in setting[1].lower():
+            # Java writes a backslash before each colon of an IPv6 address.
+            values[setting[1]] = setting[2].replace("\\", "").strip().strip('"')
+    return BmIni(values)
+
+
+def absent_address(machine: Machine, key: str, value: str, here: set[str], timeout: float) -> str:
+    """Return why an address in bm.ini is not one of this node, "" if it is.
+
+    here: the addresses of this node. timeout: seconds to resolve a name. Raises errors.Degraded for
+    a name that cannot be resolved, because that leaves it open.
+    """
+    if canonical(value) or value == "localhost":
+        return "" if is_local(value, here) else "is no address of this node"
+    try:
+        found = addresses_of(machine.children, value, timeout)
+    except errors.Failed as error:
+        raise errors.Degraded(f"{key} = {value} cannot be resolved ({error.reason})") from None
+    if any(is_local(address, here) for address in found):
+        return ""
+    return f"is {', '.join(found)}, which is no address of this node"

@@ -1,0 +1,75 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What the administrator's commands know of BlueMind."""
+
+from __future__ import annotations
+
+from typing import Collection, Iterable, Sequence
+
+from mailha.cluster.cib import Cib
+from mailha.node.machine import Machine
+from mailha.node.packages import Version
+from mailha.node.systemd import Unit
+from mailha.products.bluemind import configuration, profile, units
+from mailha.products.bluemind.agent import AGENT
+from mailha.products.cyrus import index_repair
+from mailha.products.cyrus.product import storage
+from mailha.products.product import MailboxState, ManagedResource, Primitive, Product, Volume
+
+BM_INI = f"{profile.CONFIGURATION_DIRECTORY}/{configuration.NAME}"
+
+TIMEOUT = 30.0
+"""Seconds for the database of packages."""
+
+
+class BluemindProduct(Product):
+    """BlueMind 3 to 5, from PostgreSQL to nginx."""
+
+    def installed_version(self, machine: Machine, timeout: float) -> Version:
+        """Return the version of the package bm-core."""
+        return configuration.installed_version(machine, timeout)
+
+    def find_units(self, machine: Machine, names: Iterable[str], timeout: float,
+                   resource: ManagedResource) -> dict[str, Unit]:
+        """Return the units, whose names depend on the release."""
+        return units.find(machine, {name: self.services[name] for name in names}, timeout)
+
+    def mailboxes(self, machine: Machine, cib: Cib, unknown: list[str]
+                  ) -> dict[str, MailboxState]:
+        """Return the closed and the mended mailboxes of its Cyrus; BlueMind 5 has none."""
+        return index_repair.states(machine, cib, self.type, unknown)
+
+    def databases(self, machine: Machine) -> list[str]:
+        """Return the directory of its PostgreSQL."""
+        return [profile.POSTGRESQL_DATA]
+
+    def address(self, machine: Machine) -> str:
+        """Return the address under which BlueMind was installed."""
+        try:
+            settings = configuration.parse(machine.files.read(BM_INI))
+        except FileNotFoundError:       # BlueMind was installed here, and not set up
+            settings = configuration.parse(b"")
+        named = dict(settings.addresses()).get("host", "")
+        return "" if named in ("localhost", "127.0.0.1", "::1") else named
+
+    def resources(self, machine: Machine, volumes: Sequence[Volume], units: Collection[str]
+                  ) -> list[Primitive]:
+        """Return the check of the storage, as long as the release has a Cyrus, and BlueMind."""
+        release = profile.of_release(self.installed_version(machine, TIMEOUT).release)
+        checked = "bluemind3" if release.first < (4, 0) else "bluemind4"
+        return [*([storage(volumes, {"profile": checked})] if release.first < (5, 0) else []),
+                self.primitive()]
+
+    def journals_data(self, directories: Collection[str]) -> bool:
+        """Tell whether the mailboxes are there, and the database is not."""
+        return profile.CYRUS_SPOOL in directories and profile.POSTGRESQL_DATA not in directories
+
+
+PRODUCT = BluemindProduct(
+    name="BlueMind", agent=AGENT, services=profile.SERVICES,
+    units=("bluemind.target", "bm-*.service"),
+    users=("bluemind", "cyrus", "postfix", "postgres"),
+    files=[f"{profile.CONFIGURATION_DIRECTORY}/{name}" for name in profile.FILES],
+    directories=(profile.DOCUMENTS, profile.CYRUS_SPOOL, profile.POSTGRESQL_DATA),
+    resource="bluemind_services", keeper=profile.CORE, contains=("Cyrus", "Postfix"),
+    other_units=("postfix*.service", "nginx.service", "postgresql*.service"),
+    new_user="in the administration console, https://{address}/adminconsole/, as before.")

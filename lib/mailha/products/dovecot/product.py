@@ -1,0 +1,75 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What the administrator's commands know of Dovecot."""
+
+from __future__ import annotations
+
+import re
+from typing import Sequence
+
+from mailha.cluster.cib import Cib
+from mailha.common import errors
+from mailha.node.machine import Machine
+from mailha.node.packages import Version
+from mailha.products.dovecot import doveconf
+from mailha.products.dovecot.agent import AGENT
+from mailha.products.dovecot.doveconf import Settings
+from mailha.products.dovecot.mailserver import disk_of
+from mailha.products.dovecot.profile import NAME, SERVICE
+from mailha.products.dovecot.validation import dangers
+from mailha.products.mariadb.product import PRODUCT as MARIADB
+from mailha.products.product import Accounts, ManagedResource, Product
+
+TIMEOUT = 10.0
+"""Seconds for doveconf."""
+
+LOCAL = ("localhost", "127.0.0.1", "::1")
+
+
+class DovecotProduct(Product):
+    """Dovecot, whose user database knows where the mail is."""
+
+    def installed_version(self, machine: Machine, timeout: float) -> Version:
+        """Return the version that the program says."""
+        return doveconf.version(machine, timeout)
+
+    def data_directories(self, machine: Machine, resource: ManagedResource) -> list[str]:
+        """Return where the cluster mounts the disk of the mail."""
+        disk = "" if resource.cib is None else disk_of(resource.cib, resource.name)
+        return [disk] if disk else []
+
+    def accounts(self, machine: Machine, timeout: float) -> Accounts:
+        """Tell whether its users are those of the system."""
+        drivers = {each["driver"] or each.name
+                   for each in _settings(machine, timeout).all.below("passdb")}
+        return Accounts(system=bool(drivers & {"pam", "passwd", "shadow"}))
+
+    def dangers(self, machine: Machine, cib: Cib | None) -> Sequence[tuple[str, str, str]]:
+        """Return the settings that lose letters."""
+        return [(what, damage, "take it out of Dovecot's configuration")
+                for what, damage in dangers(_settings(machine, TIMEOUT))]
+
+    def needed(self, machine: Machine) -> Sequence[Product]:
+        """Return MariaDB where it has the users, on the same machine."""
+        settings = doveconf.read(machine, TIMEOUT)
+        hosts = [each.name for each in settings.all.below("mysql")]
+        for path in settings.sql_files():
+            text = machine.files.read(path).decode("utf-8", "replace")
+            if re.search(r"^\s*driver\s*=\s*mysql", text, re.MULTILINE):
+                hosts += re.findall(r"\bhost=(\S+)", text) or [LOCAL[0]]
+        return [MARIADB] if any(each in LOCAL or each.startswith("/") for each in hosts) else []
+
+
+def _settings(machine: Machine, timeout: float) -> Settings:
+    """Return Dovecot's settings, none where it is not installed. Raises errors.NotAllowedHere."""
+    try:
+        return doveconf.read(machine, timeout)
+    except errors.NotInstalled:
+        return Settings("")
+
+
+PRODUCT = DovecotProduct(
+    name="Dovecot", agent=AGENT, services={NAME: SERVICE},
+    units=("dovecot.socket", SERVICE.unit), users=("vmail",),
+    files=("/etc/dovecot/*.conf", "/etc/dovecot/*.ext", "/etc/dovecot/conf.d/*"),
+    directories=("/var/vmail",), resource="dovecot_imapd", keeper=NAME,
+    package="dovecot-core", may_need=(MARIADB,))

@@ -1,0 +1,253 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Kopano's configuration files as text: which key has which value, and which address a value means.
+
+What the services make of the values is in mailha.products.kopano.configuration.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from typing import Iterator, NamedTuple
+
+from mailha.agent.values import Invalid
+from mailha.common import errors
+from mailha.node.commands import ChildFailed
+from mailha.node.machine import Machine
+from mailha.node.sockets import canonical
+
+LARGEST = 1 << 20
+"""Bytes of a file; the longest one that Kopano ships has 30,000."""
+_INCLUDE_TIMEOUT = 5.0
+_MAX_FILES = 64
+_BLANKS = " \t\r\n"
+_NAME = r"[A-Za-z][A-Za-z0-9_]*"
+_CONTROL_CHARACTER = rb"[\x00-\x08\x0e-\x1f\x7f]"
+
+
+class Assignment(NamedTuple):
+    """The value of a key, and the file and line that set it."""
+
+    value: str
+    path: str
+    line: int
+
+
+class CfgSettings:
+    """The content of a configuration file and of the files that it includes.
+
+    assigned: the effective assignment of each key. skipped: lines (file, number) without "=", which
+    Kopano skips. unnamed: lines whose text before "=" cannot be the name of an option.
+    """
+
+    def __init__(self) -> None:
+        self.assigned: dict[str, Assignment] = {}
+        self.skipped: list[tuple[str, int]] = []
+        self.unnamed: list[tuple[str, int]] = []
+
+    def values(self) -> dict[str, str]:
+        """Return the values by key."""
+        return {key: assignment.value for key, assignment in self.assigned.items()}
+
+
+def read(machine: Machine, path: str, *, indented_comments: bool = False) -> CfgSettings:
+    """Return the settings in a file and in the files that it includes.
+
+    The rules are those of Kopano's own reader (ECConfigImpl.cpp): a line is "key = value", and the
+    last assignment of a key wins. Blanks around both are cut, quotes are part of the value. A line
+    that starts with "#" is a comment, but one with blanks before the "#" is not. "!include FILE"
+    reads another file in its place, relative to the file in which it stands (followed through
+    links), each file once. Other directives and lines without "=" are skipped.
+
+    indented_comments: "#" may have blanks before it, as the services written in Python allow.
+    Raises FileNotFoundError if the file itself is missing, and errors.NotAllowedHere, which names
+    file and line, for what cannot be read or is not text.
+    """
+    settings = CfgSettings()
+    _add_file(machine, path, settings, indented_comments, {path})
+    return settings
+
+
+def _add_file(machine: Machine, path: str, settings: CfgSettings, indented_comments: bool,
+              seen: set[str], include: str = "") -> None:
+    """Add the content of one file to settings. include: file and line that include it, or ""."""
+    for number, line in _lines(_read_file(machine, path, include), path, indented_comments):
+        if line.startswith("!"):
+            directive, _, argument = line[1:].replace("\t", " ").partition(" ")
+            if directive == "include":
+                target = _included_path(machine, path, argument.strip(_BLANKS),
+                                        f"{path} line {number}")
+                if target not in seen:
+                    seen.add(target)
+                    if len(seen) > _MAX_FILES:
+                        raise errors.NotAllowedHere(
+                            f"{path} line {number}: more than {_MAX_FILES} files are included",
+                            remedy="look whether files include each other under other names")
+                    _add_file(machine, target, settings, indented_comments, seen,
+                              f"{path} line {number}")
+            continue
+        key, separator, value = line.partition("=")
+        key = key.strip(_BLANKS)
+        if not separator:
+            if key:
+                settings.skipped.append((path, number))
+        elif not key:
+            continue
+        elif re.fullmatch(_NAME, key):
+            settings.assigned[key] = Assignment(value.strip(_BLANKS), path, number)
+        else:
+            settings.unnamed.append((path, number))
+
+
+def _lines(content: bytes, path: str, indented_comments: bool) -> Iterator[tuple[int, str]]:
+    """Yield the lines that are not comments, with their numbers.
+
+    Bytes that are not UTF-8 are allowed, as Kopano reads bytes.
+    """
+    for number, line in enumerate(content.split(b"\n"), 1):
+        if indented_comments:
+            line = line.lstrip(_BLANKS.encode())
+        if line.startswith(b"#"):
+            continue
+        found = re.search(_CONTROL_CHARACTER, line)
+        if found:
+            raise errors.NotAllowedHere(
+                f"{path} line {number}: no text (byte 0x{found.group()[0]:02x})",
+                remedy="restore the file from a backup or from the other node")
+        yield number, line.decode("utf-8", "surrogateescape")
+
+
+def _read_file(machine: Machine, path: str, include: str) -> bytes:
+    """Return the content of a file.
+
+    An included one is read in a child process with a timeout, as it may be on any disk.
+    """
+    try:
+        if not include:
+            return machine.files.read(path, LARGEST)
+
+        def read_included() -> bytes:
+            return machine.files.read(path, LARGEST)
+
+        return machine.children.bounded(read_included, timeout=_INCLUDE_TIMEOUT)
+    except FileNotFoundError:
+        raise
+    except OSError as error:
+        text = error.strerror or str(error)
+    except ChildFailed as error:
+        text = os.strerror(error.errno) if error.errno else error.reason
+    except errors.MailhaError as error:
+        text = error.reason
+    raise errors.NotAllowedHere(
+        f"cannot read {path}{f', included in {include}' if include else ''}: {text}",
+        remedy="Kopano would not start without it" if include
+        else "make it readable, or restore it")
+
+
+def _included_path(machine: Machine, path: str, argument: str, where: str) -> str:
+    """Return the absolute path of an included file.
+
+    A relative one starts at the directory of the including file, with links resolved.
+    """
+    if argument.startswith("/"):
+        return argument
+
+    def real_directory() -> bytes:
+        real = os.path.realpath(machine.root + path)
+        return os.fsencode(os.path.dirname(real)[len(machine.root):])
+
+    try:
+        directory = os.fsdecode(machine.children.bounded(real_directory,
+                                                         timeout=_INCLUDE_TIMEOUT))
+    except ChildFailed as error:
+        raise errors.NotAllowedHere(f"{where}: cannot follow the links to {path}: {error.reason}",
+                                    remedy="look at it with 'namei -l'") from None
+    return os.path.join(directory or "/", argument)
+
+
+# The addresses in keys such as server_listen
+
+class Listener(NamedTuple):
+    """One address on which a service listens.
+
+    host: "*", a numeric address or "localhost". path: that of a unix socket, else "". reachable:
+    whether this node itself can connect, which it cannot where the address is bound to an interface
+    other than lo.
+    """
+
+    host: str
+    port: int
+    path: str
+    reachable: bool = True
+
+
+def parse_listeners(text: str, usual_port: int) -> list[Listener]:
+    """Return the addresses in a listen key, which are separated by blanks (ECChannel.cpp).
+
+    usual_port: the port of an address without one, 0 if it must have one. Raises Invalid.
+    """
+    return [_parse_listener(word, usual_port) for word in text.split()]
+
+
+def _parse_listener(word: str, usual_port: int) -> Listener:
+    """Return the address that one word of a listen key names.
+
+    It is "address:port", "[IPv6 address]:port", "*:port" or "unix:PATH", each with an optional
+    "%interface" before the port. Raises Invalid.
+    """
+    if word.startswith("unix:"):
+        path = word[len("unix:"):]
+        if not path.startswith("/"):
+            raise Invalid(f"'{word}' has no absolute path; write unix:/PATH")
+        return Listener("", 0, os.path.normpath(path))
+    if word.startswith("["):
+        host, bracket, rest = word[1:].partition("]")
+        if not bracket:
+            raise Invalid(f"'{word}' has no closing bracket; write [IPV6-ADDRESS]:PORT")
+    else:
+        if word.count(":") > 1:
+            raise Invalid(
+                f"'{word}' is an IPv6 address without brackets; write [IPV6-ADDRESS]:PORT")
+        host, colon, port = word.partition(":")
+        host, percent, interface = host.partition("%")
+        rest = percent + interface + colon + port
+    interface = ""
+    if rest.startswith("%"):
+        interface, colon, port = rest[1:].partition(":")
+        rest = colon + port
+    return Listener(_parse_host(host, word), _parse_port(rest, word, usual_port), "",
+                    interface in ("", "lo"))
+
+
+def parse_bind_address(text: str) -> str:
+    """Return the address in server_bind, "*" if it is empty. Raises Invalid."""
+    if not text:
+        return "*"
+    if len(text.split()) > 1:
+        raise Invalid(f"'{text}' is more than one address; write one address, or nothing for all")
+    return _parse_host(text.strip("[]"), text)
+
+
+def parse_old_port(text: str) -> int:
+    """Return the port in a key such as imap_port. Raises Invalid."""
+    return _parse_port(f":{text}", text, 0)
+
+
+def _parse_host(host: str, word: str) -> str:
+    if host in ("", "*"):
+        return "*"
+    if host == "localhost" or canonical(host):
+        return host
+    # To resolve a name one would ask servers that may be dead. Kopano itself refuses names since
+    # 8.x (AI_NUMERICHOST).
+    raise Invalid(f"'{word}' is no numeric address; write the address instead of the name")
+
+
+def _parse_port(rest: str, word: str, usual_port: int) -> int:
+    if not rest and usual_port:
+        return usual_port
+    text = rest[1:]
+    if rest[:1] != ":" or not text.isascii() or not text.isdigit() or len(text) > 5 \
+            or not 0 < int(text) < 65536:
+        raise Invalid(f"'{word}' has no port between 1 and 65535; write ADDRESS:PORT")
+    return int(text)

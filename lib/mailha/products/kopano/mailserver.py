@@ -1,0 +1,239 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What is particular about Kopano among the mail servers: its services, what its start needs, and
+what tells why that failed.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Mapping
+
+from mailha.agent.declaration import Call
+from mailha.common import errors
+from mailha.node.machine import Machine
+from mailha.products.kopano import files, logs, monitor, profile, soap
+from mailha.products.kopano.configuration import ServiceConfiguration
+from mailha.products.kopano.group import configurations, installed_version, manager, service
+from mailha.products.kopano.validation import KopanoExamination
+from mailha.products.mariadb import database
+from mailha.services import records, synchronous
+from mailha.services.evidence import Health
+from mailha.services.mailserver import MailServer
+from mailha.services.managers import output_path
+from mailha.services.parameters import disk_timeout
+from mailha.services.release import VersionCheck
+from mailha.services.service import DIRECT, Group, Service
+
+# Seconds between two connections to a database that does not answer. It blocks a host that has made
+# too many failed connections (max_connect_errors).
+FIRST_PAUSE, LONGEST_PAUSE = 1.0, 5.0
+# Seconds that one connection needs; with less than that left there is no further one.
+LEAST_FOR_DATABASE = 1.0
+# The part of the time left for the flags of the attachments' directories. "files" has 211 of them,
+# "files_v2" up to 65,793, of which 25,857 took 7 s on a busy machine.
+SHARE_OF_ATTACHMENTS = 0.1
+
+
+class Kopano(MailServer):
+    """One call of ocf:mailha:kopano."""
+
+    def __init__(self, call: Call, machine: Machine) -> None:
+        super().__init__(call, machine)
+        self._configurations: dict[str, ServiceConfiguration] = {}
+        self._attachments_pending = False
+
+    # Its services
+
+    def bare_group(self) -> Group:
+        """Return the group as parameters and profile define it."""
+        return self._group({})
+
+    def unrecorded_group(self) -> Group:
+        """Return the group on a passive node, or where the record is lost.
+
+        A probe needs only the programs. A recurring monitor also checks the addresses; where the
+        configuration files do not yield them it checks only the processes, because a broken file is
+        no reason to restart a service that works.
+        """
+        call, machine = self.call, self.machine
+        if call.is_probe:
+            return records.without_others(call, machine, self.bare_group())
+        try:
+            version = installed_version(call, machine, call.left() / 4)
+        except errors.MailhaError as error:
+            call.log.warning(str(error))
+            return self.bare_group()
+        found, wrong = configurations(call, machine, version, call.parameters["services"])
+        for finding in wrong.values():
+            call.log.warning(str(finding))
+        return self._group(found)
+
+    def _group(self, found: Mapping[str, ServiceConfiguration]) -> Group:
+        """Return the group with what those configurations say that were read."""
+        call, machine = self.call, self.machine
+        return Group(call.resource, manager(call, machine),
+                     [service(call, machine, name, found.get(name))
+                      for name in call.parameters["services"]],
+                     call.parameters["optional_services"])
+
+    def examine(self) -> Group:
+        """Return the group as this node would run it, and keep its configuration."""
+        examination = KopanoExamination(self.call, self.machine)
+        group = examination.examine()
+        self._configurations = examination.configurations
+        return group
+
+    def release(self, group: Group) -> VersionCheck | None:
+        """Return the release to check, None without the server, which upgrades the database."""
+        version = installed_version(self.call, self.machine, disk_timeout(self.call))
+        if not _runs_server(group):
+            return None
+        return VersionCheck(self.call, self.machine, version, product="Kopano",
+                            software=profile.SOFTWARE)
+
+    # Its start
+
+    def environment(self) -> Mapping[str, str]:
+        """Return the environment variables that Kopano's init scripts set."""
+        return files.environment(self.machine)
+
+    def make_room(self, group: Group) -> None:
+        """Remove the files of dead services, and create the directory of the sockets."""
+        try:
+            files.clear(self.machine, group.services)
+        except errors.Failed as error:
+            # Most do no harm, and a service that does not start over one logs it.
+            self.call.log.warning(str(error))
+        files.make_run_directory(self.machine)
+
+    def prepared(self) -> None:
+        """Make attachments synchronous before the first message arrives."""
+        self._attachments_pending = not self._make_attachments_synchronous()
+
+    def end(self, group: Group) -> None:
+        """Do the same for a directory that the server has created at its first start."""
+        if self._attachments_pending:
+            self._make_attachments_synchronous()
+
+    def _make_attachments_synchronous(self) -> bool:
+        """Return False if the server has yet to create its directory of attachments."""
+        if "server" not in self._configurations:
+            return True
+        try:
+            return all([synchronous.write_at_once(self.machine, path, files.ATTACHMENT_LEVELS,
+                                                  self.call.left() * SHARE_OF_ATTACHMENTS)
+                        for path in self._configurations["server"].data_paths])
+        except errors.MailhaError as error:
+            self.call.log.warning(str(error))
+            return True
+
+    def wait(self, group: Group) -> bool:
+        """Wait until the server's database answers, and tell whether that took time.
+
+        A server that is started without its database gives up after 90 s. While it waits it has
+        open ports and no pid file, and a SIGTERM ends it without a log message.
+
+        Raises errors.BudgetSpent at the deadline, and errors.Failed when a stop is ordered
+        meanwhile.
+        """
+        if not _runs_server(group):
+            return False
+        call, machine = self.call, self.machine
+        where = self._configurations["server"].database
+        if where is None:
+            return False
+        begin = machine.clock.monotonic()
+        pause = FIRST_PAUSE
+        while True:
+            left = self.deadline - machine.clock.monotonic()
+            try:
+                database.reach(machine, where, max(LEAST_FOR_DATABASE, min(10.0, left)))
+                return pause > FIRST_PAUSE
+            except database.DatabaseUnreachable as error:
+                if machine.clock.monotonic() + pause + LEAST_FOR_DATABASE >= self.deadline:
+                    waited = machine.clock.monotonic() - begin
+                    raise errors.BudgetSpent(f"{error.reason} (waited {waited:.0f} s for it)",
+                                             remedy=error.remedy) from None
+                if pause == FIRST_PAUSE:
+                    call.log.info(f"{error.reason}; waiting for it")
+            next_try = machine.clock.monotonic() + pause
+            while machine.clock.monotonic() < next_try:
+                records.give_way(machine, call.resource)
+                machine.clock.sleep(min(0.5, pause))
+            pause = min(pause * 1.5, LONGEST_PAUSE)
+
+    def ask(self, service: Service, timeout: float) -> None:
+        """Raise errors.Failed as long as the service does not serve.
+
+        A server without its user plugin runs, and lets mail for everybody bounce. So the dagent
+        must not start before it has it.
+        """
+        super().ask(service, timeout)
+        if service.name != "server" or not service.pipes:
+            return
+        try:
+            soap.log_on(self.machine, service.pipes[0], timeout)
+        except soap.UsersUnknown as error:
+            message = logs.user_plugin_message(self.machine, service,
+                                               **self._log_arguments(service))
+            if logs.plugin_missing(message):
+                raise errors.NotAllowedHere(
+                    f"kopano-server cannot load its user plugin: {message}",
+                    remedy="install its package, or correct user_plugin in server.cfg") from None
+            if message:
+                raise errors.Failed(f"{error.reason}: {message}", remedy=error.remedy) from None
+        except errors.Failed:
+            # The server has sent its greeting, which is enough; that of the dagent proves more.
+            pass
+
+    def _log_arguments(self, service: Service) -> dict[str, Any]:
+        """Return the arguments of logs.last_message for a service: its logs since this start."""
+        configuration = self._configurations.get(service.name)
+        return {"since": self.begin,
+                "log_file": "" if configuration is None else configuration.log_file,
+                "output": output_path(self.call.resource, service)
+                if self.call.parameters["manager"] == DIRECT else ""}
+
+    def explain(self, service: Service, release: VersionCheck | None) -> str:
+        """Return the last log message of a dead service; raise the error behind it if known."""
+        configuration = self._configurations.get(service.name)
+        message = logs.last_message(self.machine, service, **self._log_arguments(service))
+        if logs.newer_data(message):
+            # Its exit code is 0 when it runs in the background, so only its log shows that.
+            if release is not None:
+                release.retract()
+            raise errors.NotAllowedHere(
+                f"{service.name} refuses data of a newer version: {message}",
+                remedy="update Kopano on this node to the version of the other one")
+        if logs.wrong_configuration(message) and configuration is not None:
+            raise errors.NotAllowedHere(
+                f"{service.name} refuses its configuration {configuration.path}: {message}",
+                remedy="correct it there, on every node")
+        return message
+
+    # Its monitor and its stop
+
+    def check_state(self, group: Group, seen: list[Health]) -> errors.Degraded | None:
+        """At depth 0, follow up signs of a fault that cannot wait for the next deep monitor."""
+        if self.call.check_level < 10:
+            monitor.shallow_check(self.call, self.machine, group, seen)
+        return None
+
+    def check_answers(self, group: Group, seen: list[Health]) -> None:
+        """Read banners, sample the server's threads, and at depth 20 check its user plugin."""
+        monitor.deep_check(self.call, self.machine, group, seen)
+
+    def must_go_on(self, state: Health) -> bool:
+        """Return whether the server upgrades its database."""
+        return state.service.name == "server" and any(
+            self.machine.files.exists(f"/proc/{process.pid}/root{files.UPGRADE_LOCK}")
+            for process in state.processes)
+
+    def tidy_up(self, group: Group) -> None:
+        """Remove pid files and sockets of stopped services, within half of the time left."""
+        monitor.unusable_state(self.call, self.machine).end()
+        files.clear(self.machine, group.services, timeout=self.call.left() / 2)
+
+
+def _runs_server(group: Group) -> bool:
+    """Tell whether the server is in the group."""
+    return any(service.name == "server" for service in group.services)

@@ -1,0 +1,126 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Whether this node is fit to run Kopano: its configuration files, and where they keep data."""
+
+from __future__ import annotations
+
+import shlex
+from typing import Iterator
+
+from mailha.agent.declaration import Call
+from mailha.common import errors
+from mailha.node import mounts
+from mailha.node.machine import Machine
+from mailha.products.kopano.configuration import ServiceConfiguration
+from mailha.products.kopano.group import configurations, installed_version, service
+from mailha.services import synchronous
+from mailha.services.parameters import disk_timeout
+from mailha.services.service import Service
+from mailha.services.validation import Examination
+
+# Services that connect to the server at their server_socket.
+_CLIENTS_OF_SERVER = ("spooler", "dagent", "monitor", "gateway", "ical")
+# A shell command that prints those of its arguments that cannot be read.
+_PRINT_UNREADABLE = 'for file do [ -r "$file" ] || echo "$file"; done'
+
+
+def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
+    """Yield what would keep a start on this node from succeeding, the gravest first.
+
+    Any user may validate, so a finding may be that something cannot be read.
+    """
+    examination = KopanoExamination(call, machine)
+    try:
+        yield from examination.findings()
+        read = examination.configurations
+        for path in read["server"].data_paths if "server" in read else ():
+            if not synchronous.are_written_at_once(machine, path, disk_timeout(call)):
+                call.log.warning(f"a power loss can empty the latest letters: {path} is not "
+                                 "written at once; the next start of the resource sees to that")
+    except errors.MailhaError as error:
+        yield error
+
+
+class KopanoExamination(Examination):
+    """The examination of this node: whether it can run Kopano.
+
+    configurations: those that could be read, by service.
+    """
+
+    def __init__(self, call: Call, machine: Machine) -> None:
+        super().__init__(call, machine, call.parameters["services"],
+                         manager=call.parameters["manager"])
+        self.configurations: dict[str, ServiceConfiguration] = {}
+
+    def service(self, name: str) -> Service:
+        """Return a service with what its configuration says."""
+        return service(self._call, self._machine, name, self.configurations.get(name))
+
+    def package(self, name: str) -> str:
+        """Return the package of a service."""
+        return f"kopano-{name}"
+
+    def without_units(self) -> str:
+        """Return how Kopano is run without units."""
+        return "set manager=direct"
+
+    def configuration(self) -> Iterator[errors.MailhaError]:
+        """Yield what is wrong with the configuration files of services that are not optional."""
+        try:
+            version = installed_version(self._call, self._machine, disk_timeout(self._call))
+        except errors.MailhaError as error:
+            yield error
+            return
+        self.configurations, wrong = configurations(self._call, self._machine, version, self.names)
+        unreadable = self._unreadable()
+        for name in list(self.names):
+            yield from self.unless_optional(name, wrong.get(name) or self.wrong_file(name)
+                                            or unreadable.get(name))
+        self.configurations = {name: each for name, each in self.configurations.items()
+                               if name in self.names}
+        for configuration in self.configurations.values():
+            if "server" in self.configurations and configuration.service in _CLIENTS_OF_SERVER:
+                configuration.warn_unless_served(self.configurations["server"])
+            for warning in configuration.warnings:
+                self._call.log.warning(warning)
+
+    def _unreadable(self) -> dict[str, errors.MailhaError]:
+        """Return an error for each service whose own user cannot read one of its files.
+
+        The service would end with "Permission denied", or run without TLS. A process of that user
+        tries to read them, which covers groups, access lists and all parent directories.
+        """
+        found: dict[str, errors.MailhaError] = {}
+        for name, each in self.configurations.items():
+            if not each.read_as_user or not each.run_as_user:
+                continue
+            try:
+                finished = self._machine.children.run(
+                    ["setpriv", f"--reuid={each.run_as_user}", f"--regid={each.run_as_group}",
+                     "--init-groups", "sh", "-c", _PRINT_UNREADABLE, "sh", *each.read_as_user],
+                    timeout=disk_timeout(self._call))
+            except errors.MailhaError:
+                # No such user, or an old setpriv: the start of the service will show it.
+                continue
+            path = finished.stdout.decode("utf-8", "replace").partition("\n")[0]
+            if path:
+                found[name] = errors.NotAllowedHere(
+                    f"kopano-{name} cannot read {path} as user {each.run_as_user}",
+                    remedy="restore it if it is missing, else "
+                           f"'{shlex.join(['chgrp', each.run_as_group, path])}' and "
+                           f"'chmod 640 {shlex.quote(path)}'")
+        return found
+
+    def data_paths(self) -> Iterator[tuple[str, str]]:
+        """Yield each directory with mail, and the configuration file that names it."""
+        for name in self.names:
+            configuration = self.configurations.get(name)
+            if configuration is None:
+                continue
+            for path in configuration.data_paths:
+                if configuration.value("attachment_storage", "") != "auto":
+                    yield path, configuration.path
+                elif mounts.mount_of(self._machine, path).mount_point == "/":
+                    self._call.log.warning(
+                        f"{path} lies on the node's own root file system: if {configuration.path} "
+                        "means it with attachment_storage = auto, attachments stay behind when "
+                        "Kopano moves; only the database knows that")

@@ -1,0 +1,42 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What the administrator's commands know of Postfix."""
+
+from __future__ import annotations
+
+from typing import Collection, Iterable, Sequence
+
+from mailha.common import errors
+from mailha.node.machine import Machine
+from mailha.node.packages import Version
+from mailha.node.systemd import Unit
+from mailha.products.postfix.agent import AGENT, INSTANCE, PLAIN, USUAL_QUEUE, unit_name
+from mailha.products.product import ManagedResource, Primitive, Product, Volume
+from mailha.services.service import Service
+
+
+class PostfixProduct(Product):
+    """Postfix, whose queue moves with the mail."""
+
+    def installed_version(self, machine: Machine, timeout: float) -> Version:
+        """Return the version of the package. One without configuration is of no use to anybody."""
+        if not machine.files.exists(self.files[0]):
+            raise errors.NotInstalled(f"there is no {self.files[0]} on this node")
+        return super().installed_version(machine, timeout)
+
+    def find_units(self, machine: Machine, names: Iterable[str], timeout: float,
+                   resource: ManagedResource) -> dict[str, Unit]:
+        """Return the unit that runs Postfix itself."""
+        seen = machine.systemd.units([INSTANCE, PLAIN], timeout=timeout)
+        return {AGENT.name: seen[unit_name(seen)]}
+
+    def resources(self, machine: Machine, volumes: Sequence[Volume], units: Collection[str]
+                  ) -> list[Primitive]:
+        """Return the resource, with the queue on the first disk of the mail."""
+        return [self.primitive({"queue_dir": f"{volumes[0].place}/postfix"})]
+
+
+PRODUCT = PostfixProduct(
+    name="Postfix", agent=AGENT, services={AGENT.name: Service(AGENT.name, PLAIN)},
+    units=(INSTANCE, PLAIN), users=("postfix",),
+    files=("/etc/postfix/main.cf", "/etc/postfix/master.cf"), directories=(USUAL_QUEUE,),
+    resource="postfix", package="postfix", keeper=AGENT.name, has_mailboxes=False, any_number=True)

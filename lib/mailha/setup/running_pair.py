@@ -1,0 +1,257 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The questions of ``mailha setup`` for a pair that runs: take in what is new, or convert it."""
+
+from __future__ import annotations
+
+import shlex
+from typing import Iterator, Sequence
+
+from mailha.check import node as facts
+from mailha.check import postfix as postfix_check
+from mailha.check.companions import STAYS
+from mailha.cluster.cib import Cib
+from mailha.cluster.fence_agents import BMC, SETUP_OFFERS, setup_offer
+from mailha.common import errors, text_files
+from mailha.console.questions import YES, Questions
+from mailha.console.terminal import Terminal
+from mailha.operations import change, extend, preflight
+from mailha.products.catalog import mail_servers, of_resource
+from mailha.setup import alert_questions, change_questions, inventory_screen
+from mailha.setup.change_questions import NONE
+from mailha.setup.fencing_questions import WATCHDOG
+from mailha.site import devices, model
+from mailha.site.inventory import Inventory
+from mailha.site.model import Pair, Site
+from mailha.site.node import SiteNode
+from mailha.steps import alerts, configuration, packages, runner, users
+from mailha.steps.postfix import AddPostfix
+
+CONVERT, POSTFIX = "convert", "postfix"
+"""The names of two answers. A file of answers from an earlier release says no to both."""
+
+
+def title(running: Cib) -> str:
+    """Return the name of the mail server of a cluster, for the beginning of a sentence."""
+    product = of_resource(mail_servers(running)[0])
+    return product.name if product else "The mail server"
+
+
+def compare_answers(terminal: Terminal, questions: Questions, node: SiteNode, *, dry_run: bool
+                    ) -> None:
+    """Apply the address for alerts in a file of answers.
+
+    Raises errors.Failed, also for an answer that the pair does not fulfil and setup cannot apply.
+    """
+    if not questions.is_unattended:
+        return
+    try:
+        site = model.read(node)
+    except errors.Failed:
+        return      # not a pair; the caller says so
+    answers = questions.given("")
+    settings = alert_questions.settings_after(questions, node, site.recipient)
+    if answers.get(alerts.ANSWER) == alerts.NOBODY and settings.alert_to:
+        raise errors.Failed(f"the answer '{alerts.ANSWER}' cannot be applied: alerts go to "
+                            f"{settings.alert_to}", remedy=f"'alert-relay: {NONE}' ends that")
+    alert_questions.warn(terminal, questions, node, settings)
+    if settings.has_alerts:
+        answers.pop(alerts.ANSWER, "")      # setup_watching.update() applies it
+    for name, why in _impossible(answers, site, node):
+        raise errors.Failed(f"the answer '{name}' cannot be applied: {why}",
+                            remedy="nothing was changed; correct the file of --answers")
+    recipient = answers.get(alerts.ANSWER) or alerts.NOBODY
+    step = alerts.SetRecipient(node, site, recipient)
+    if recipient == alerts.NOBODY or step.done():
+        return
+    questions.require_right(alerts.ANSWER, lambda _, text: alerts.trouble(node, text))
+    if dry_run or not questions.agree("load", step.title):
+        runner.show([step], terminal.line)
+    else:
+        runner.run([step], terminal.line)
+
+
+def _impossible(answers: dict[str, str], site: Site, node: SiteNode) -> Iterator[tuple[str, str]]:
+    """Yield name and reason of each answer that the pair does not fulfil, and setup cannot."""
+    for name, values in _fixed_fencing(answers, site, node).items():
+        answer = answers.get(name, "")
+        if answer not in values and not set(answer.split()) <= values:
+            yield name, f"the cluster has {' and '.join(sorted(values - {'', NONE})) or NONE}, " \
+                "and only crm or pcs can change that"
+    programs = {device.parameters.get("password_script") for several in site.fencing.values()
+                for device in several}
+    for name, program in change_questions.PASSWORDS.items():
+        # A first setup does not ask for the password of the other kind of device.
+        if answers.get(name) and not programs & set(change_questions.PASSWORDS.values()) \
+                and node.ask(program) not in ("", answers[name]):
+            yield name, f"no fencing device takes its password from {program}"
+    if answers.get("address6") == NONE and site.address6:
+        yield "address6", f"setup removes no address; delete the resource {site.address6.name} " \
+            "with crm or pcs first"
+    if answers.get("disk") and not _is_mail_disk(answers["disk"], site, node):
+        yield "disk", f"the mail is on {site.volumes[0].device}, and setup does not move it"
+    if answers.get(alerts.ANSWER) == alerts.NOBODY and site.recipient:
+        yield alerts.ANSWER, f"alerts go to {site.recipient}; to end that, delete the alert " \
+            f"{model.ALERT} with crm or pcs"
+    if site.contents.group or answers.get(CONVERT, "").lower() in YES:
+        return
+    staying = text_files.names(node.ask(f"cat {STAYS}").lower())
+    for name, answer in answers.items():
+        if name in (inventory_screen.MACHINE, inventory_screen.MOVE) \
+                and answer not in ("",
+                                   inventory_screen.NOTHING) or answer == inventory_screen.STAYS \
+                and name.removeprefix(inventory_screen.EARLIER) not in (name, *staying):
+            yield name, f"it needs '{CONVERT}: yes'; {STAYS} lists what stays in this pair"
+
+
+def _fixed_fencing(answers: dict[str, str], site: Site, node: SiteNode) -> dict[str, set[str]]:
+    """Return the values that the fencing has, by the answers with which setup cannot change it."""
+    present = {"fencing": {WATCHDOG, *[NONE] * (not site.fencing)}} if site.watchdog else {}
+    bmcs = change.bmcs(site)
+    for target, several in site.fencing.items():
+        name = target.partition(".")[0].lower()
+        for device in several:
+            kinds = [BMC] if name in bmcs else [
+                kind for kind, offer in SETUP_OFFERS.items() if offer.agent == device.agent]
+            present.setdefault("fencing", set()).update(kinds, [device.agent])
+            values = {f"fence-ip.{name}": device.parameters.get("ip", ""),
+                      f"fence-plug.{name}": device.plug,
+                      **{f"fence-{key.lower()}": value for key, value in device.parameters.items()}}
+            if "systems_uri" in device.parameters:
+                values[f"bmc-system.{name}"] = device.parameters["systems_uri"]
+            if name not in bmcs:
+                values.update({f"bmc.{name}": device.parameters.get("ip", ""),
+                               "bmc-user": device.parameters.get("username", "")})
+            for key, value in values.items():
+                present.setdefault(key, set()).add(value)
+    unset = [name for name in answers if name.startswith("fence-") and name not in present
+             and name != "fence-password" and "." not in name]
+    offer = setup_offer(answers.get("fencing", ""))
+    if unset and offer and offer.agent:
+        needs = devices.needs([node], offer)
+        defaults = {**dict.fromkeys(needs.further, ""),
+                    **{name: asked.default for name, asked in needs.asked.items() if name != "ip"}}
+        present.update({f"fence-{name.lower()}": {default, NONE}
+                        for name, default in defaults.items() if f"fence-{name.lower()}" in unset})
+    return present
+
+
+def _is_mail_disk(answer: str, site: Site, node: SiteNode) -> bool:
+    """Return whether the mail is on the disks of an answer, as far as they are devices here."""
+    if site.mirror or answer == "drbd":
+        return bool(site.mirror) and answer == "drbd"
+    used = node.ask("lsblk --noheadings --list --inverse --output KNAME "
+                    + shlex.join(volume.device for volume in site.volumes)).split()
+    named = [node.ask(f"lsblk --noheadings --nodeps --output KNAME {shlex.quote(word)}")
+             for word in answer.split()]
+    return not used or all(name in ("", *used) for name in named)
+
+
+def offer_conversion(terminal: Terminal, questions: Questions, site: Site) -> bool:
+    """Return whether a pair of an earlier release is to move its whole site. It is asked once."""
+    if not site.sync:
+        return False
+    if site.contents.group or questions.known(CONVERT):
+        return True     # an earlier call has begun
+    terminal.say("In this pair only what has a resource moves with the mail. Other services that "
+                 "keep data, such as a directory or a spam filter, have empty or old data after a "
+                 "failover. setup can convert the pair so that the whole site moves; it shows what "
+                 f"that is before it changes anything ('{CONVERT}: yes' in a file of --answers).")
+    if not questions.agree(CONVERT, "look at what would move", given="no"):
+        return False
+    questions.remember(CONVERT, "yes")
+    return True
+
+
+def is_answered(questions: Questions, site: Site) -> bool:
+    """Return whether a file of answers names an exception that the pair does not have yet."""
+    named = {word for name in (inventory_screen.MACHINE, inventory_screen.MOVE)
+             for word in questions.given(name).get("", "").replace(",", " ").split()}
+    return bool(site.contents.group) and not named <= {
+        inventory_screen.NOTHING, *site.contents.machine, *site.contents.mounts}
+
+
+def standby_changes(pair: Pair, inventory: Inventory, conflicts: Sequence[str] = ()
+                    ) -> list[tuple[str, str]]:
+    """Return the users and packages that the standby gets. Raises errors.Failed if it cannot.
+
+    conflicts: see units.GuardStandby.
+    """
+    accounts = users.plan(pair.active, pair.standby)
+    software = packages.plan(pair.active, pair.standby, inventory.packages, inventory.reassigned)
+    installs = [name.partition("=")[0] for name in software.install]
+    chief = [name for name in installs if name in inventory.packages][:12]
+    rows = [("New users", errors.listed(accounts.create) if len(accounts.create) > 12
+             else " ".join(accounts.create)),
+            ("New ids", ", ".join(accounts.renumber)),
+            ("Installs", installs and f"{len(installs)} packages in the versions of "
+             f"{pair.active.name}, among them {' '.join(chief or installs[:12])}"),
+            ("Removes", " ".join(software.remove)),
+            ("Masks", conflicts and f"{' '.join(conflicts)}, which would take a port of the site")]
+    return [(f"  {heading}", str(text)) for heading, text in rows if text]
+
+
+def update(terminal: Terminal, questions: Questions, pair: Pair, *, dry_run: bool) -> None:
+    """Ask what is to become of all that is new, and do it. Raises errors.Failed."""
+    is_whole = extend.is_whole(model.configuration(pair.active), pair.site)
+    if is_whole or offer_conversion(terminal, questions, pair.site):
+        try:
+            _take_in(terminal, questions, pair, dry_run)
+        finally:
+            questions.forget(inventory_screen.MACHINE)
+        questions.forget(CONVERT)
+    elif _has_postfix_outside(pair):
+        _offer_postfix(terminal, questions, pair, dry_run)
+
+
+def _take_in(terminal: Terminal, questions: Questions, pair: Pair, dry_run: bool) -> None:
+    extension = extend.plan(pair)
+    is_new = inventory_screen.show(terminal, pair.active, extension.survey.inventory,
+                                   extension.pair.site.contents, extension.before)
+    if is_new or questions.is_unattended:
+        answers = inventory_screen.ask(questions, pair.active, extension.survey.inventory,
+                                       settled=False)
+        if any(answers):
+            extension = extend.plan(pair, *answers)
+    planned, inventory = extension.pair, extension.survey.inventory
+    inventory_screen.show_own_files(terminal, configuration.keep_own_files(planned))
+    preflight.require_unbound(planned, inventory)
+    changes = standby_changes(planned, inventory)
+    if changes:
+        terminal.say(f"On {pair.standby.name}:")
+        terminal.items(changes)
+    steps = extend.steps(extension)
+    runner.show(steps, terminal.line)
+    if dry_run:
+        terminal.say("Nothing was changed.")
+        return
+    if not questions.agree("load", "apply the open steps"):
+        questions.forget(CONVERT)
+        raise errors.Failed("nothing was changed", remedy="call 'mailha setup' again to go on")
+    runner.run(steps, terminal.line)
+    inventory_screen.show_notes(terminal, planned.site)
+    terminal.say(f"The whole site moves with the mail. It runs on "
+                 f"{model.locate(pair.active, pair.site.server[-1].name)}.")
+
+
+def _has_postfix_outside(pair: Pair) -> bool:
+    """Return whether Postfix stays when the mail moves, by the rule of `mailha check`."""
+    said = [facts.parse(node.run("mailha check --facts")) for node in pair.nodes]
+    return any(postfix_check.examine(
+        model.configuration(pair.active), {node.node: node.neighbours or {} for node in said},
+        {name for node in said for name in node.one_node}, [said[0].node]))
+
+
+def _offer_postfix(terminal: Terminal, questions: Questions, pair: Pair, dry_run: bool) -> None:
+    step = AddPostfix(pair)
+    terminal.say(f"Postfix runs on {pair.active.name} outside of the cluster, and does not move "
+                 f"with the mail. It can: then its queue is in {step.queue}, and mail leaves from "
+                 f"{pair.site.ip} and is accepted only there. What waits on both nodes goes along. "
+                 f"{pair.site.title} is not restarted.")
+    if dry_run:
+        runner.show([step], terminal.line)
+    elif questions.agree(POSTFIX, "let Postfix move with the mail; it accepts no mail for some "
+                         "seconds", given="no"):
+        runner.run([step], terminal.line)
+    else:
+        terminal.say("Postfix stays as it is. 'mailha check' is silent about it when "
+                     f"postfix.service stands in {STAYS} on both nodes.")

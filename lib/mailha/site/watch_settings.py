@@ -1,0 +1,104 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The settings of `mailha watch`, which a timer runs on each node: the test mailbox and alerts.
+
+They include passwords and the URL of a webhook, so they are in a file that only root can read, and
+never in the cluster's configuration. Both nodes have the same file.
+"""
+
+from __future__ import annotations
+
+import difflib
+from dataclasses import asdict, dataclass, field
+
+from mailha.common import errors, text_files
+from mailha.node.machine import Machine
+
+FILE = "/etc/mailha/watch.conf"
+MODE = 0o600
+
+RUN_DIRECTORY = "/run/mailha/watch"
+"""What the timer has found. It is in memory, so a full disk stops no alert."""
+
+STATE_DIRECTORY = "/var/lib/mailha/watch"
+"""What the timer keeps across a boot."""
+
+TIMER = "mailha-watch.timer"
+LINK = f"/etc/systemd/system/timers.target.wants/{TIMER}"
+"""Exists if the timer is enabled."""
+
+
+@dataclass
+class WatchSettings:
+    """The file. Each member is a line "name: value", with "-" in place of "_"; "" if it is not set.
+
+    alert_to: email addresses, separated by blanks or commas. alert_from: the sender. alert_relay:
+    "HOST" or "HOST:PORT" of a mail server outside the cluster. alert_user, alert_password: the
+    login there. alert_webhook: a URL. ignore: names of findings that are left out.
+
+    test_mailbox: the address that gets a test message each minute. test_user: its login, if that
+    is not the address. prometheus_file: where the timer writes the metrics.
+    """
+
+    alert_to: str = ""
+    alert_from: str = ""
+    alert_relay: str = ""
+    alert_user: str = ""
+    alert_password: str = field(default="", repr=False)
+    alert_webhook: str = field(default="", repr=False)
+    ignore: str = ""
+    test_mailbox: str = ""
+    test_user: str = ""
+    test_password: str = field(default="", repr=False)
+    prometheus_file: str = ""
+
+    @property
+    def has_alerts(self) -> bool:
+        """True if there is a path for alerts."""
+        return bool(self.alert_to and self.alert_relay or self.alert_webhook)
+
+    @property
+    def ignored(self) -> list[str]:
+        """The names of the findings that are left out."""
+        return self.ignore.replace(",", " ").split()
+
+    def to_text(self) -> str:
+        """Return the content of the file."""
+        return "# Settings of 'mailha watch': see 'man mailha-status'. Keep them equal on both " \
+            "nodes.\n" + "".join(f"{name.replace('_', '-')}: {value}\n"
+                                 for name, value in asdict(self).items() if value)
+
+
+NAMES = [name.replace("_", "-") for name in asdict(WatchSettings())]
+
+
+def parse(data: bytes) -> tuple[WatchSettings, list[errors.Failed]]:
+    """Return the settings in the content of the file, and its mistakes.
+
+    A wrong line is left out, so that the others still send the alert about it.
+    """
+    given, mistakes = {}, []
+    for number, line in enumerate(text_files.normalize(data).split(b"\n"), 1):
+        try:
+            given.update({name.lower(): value
+                          for name, value in text_files.settings(line, FILE, FILE).items()})
+        except errors.Failed:
+            mistakes.append(errors.Failed(
+                f"line {number} of {FILE} is not 'name: value', and is ignored",
+                remedy="correct it, and save the file as UTF-8"))
+    mistakes += [errors.Failed(f"{FILE} has the unknown setting '{name}'", remedy=(
+        f"correct it; '{difflib.get_close_matches(name, NAMES, 1, 0)[0]}' is the nearest"))
+        for name in given if name not in NAMES]
+    return WatchSettings(**{name.replace("-", "_"): value for name, value in given.items()
+                            if name in NAMES}), mistakes
+
+
+def read(machine: Machine) -> tuple[WatchSettings, list[errors.Failed]]:
+    """Return the settings of this node, and what is wrong with the file. It may be missing."""
+    try:
+        return parse(machine.files.read(FILE))
+    except FileNotFoundError:
+        return WatchSettings(), []
+    except OSError as error:
+        return WatchSettings(), [errors.Failed(f"cannot read {FILE}: {error.strerror}")]
+    except errors.Failed as error:
+        return WatchSettings(), [error]

@@ -1,0 +1,112 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The timer that probes the mail and sends alerts, its settings, and the test mailbox."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import replace
+from typing import Mapping, Sequence
+
+from mailha.common import errors
+from mailha.flow import mailbox
+from mailha.flow.clients import REFUSED, reply_of
+from mailha.node.machine import Machine
+from mailha.site import watch_settings
+from mailha.site.model import Pair
+from mailha.site.node import WATCH_BEFORE, SiteNode, remote
+from mailha.site.watch_settings import FILE, LINK, MODE, TIMER, WatchSettings
+from mailha.steps.step import Step
+
+SERVICE = TIMER.replace(".timer", ".service")
+
+FIRST_RUN = 90.0
+"""Seconds for which setup waits for the first probe."""
+
+
+def read(nodes: Sequence[SiteNode], *, strict: bool = False) -> WatchSettings:
+    """Return the settings of the first node that has any.
+
+    strict: raise errors.Failed for a line that is not understood, which a rewrite would lose.
+    """
+    for node in nodes:
+        if text := node.ask(f"cat {FILE}"):
+            settings, mistakes = watch_settings.parse(os.fsencode(text))
+            if strict and mistakes:
+                raise errors.Failed(f"on {node.name}: {mistakes[0]}")
+            return settings
+    return WatchSettings()
+
+
+class WriteSettings(Step):
+    """Write the answers into the file of a node, and keep its other settings.
+
+    other: its file is copied if this node has none. answers: by the members of WatchSettings.
+    """
+
+    title = f"write the settings for alerts and the test mailbox to {FILE}"
+
+    def __init__(self, node: SiteNode, other: SiteNode, answers: Mapping[str, str]) -> None:
+        super().__init__(node)
+        self._nodes = [node, other]
+        self._answers = answers
+
+    def done(self) -> bool:
+        """Return whether the file has these settings."""
+        return read([self.node]) == replace(read(self._nodes), **self._answers)
+
+    def apply(self) -> None:
+        """Keep the file for --undo, and write it."""
+        settings = replace(read(self._nodes, strict=True), **self._answers)
+        self.node.run(f"umask 077; mkdir -p {os.path.dirname(WATCH_BEFORE)}\n"
+                      f"[ -e {WATCH_BEFORE} ] || [ ! -e {FILE} ] || cp {FILE} {WATCH_BEFORE}\n"
+                      f"touch {WATCH_BEFORE}")
+        self.node.write(FILE, settings.to_text(), MODE)
+
+
+class StartTimer(Step):
+    """Enable and start the timer. wait: run the first probe at once, and wait for it."""
+
+    title = "start the timer that probes the mail each minute"
+
+    def __init__(self, node: SiteNode, *, wait: bool = False) -> None:
+        super().__init__(node)
+        self._wait = wait
+
+    def done(self) -> bool:
+        """Return whether the timer is enabled and active."""
+        return self.node.test(f"[ -e {LINK} ]; systemctl is-active --quiet {TIMER}")
+
+    def apply(self) -> None:
+        """Start the timer. A failed probe is no failure of the step: `mailha status` reports it."""
+        self.node.run(f"systemctl enable --quiet --now {TIMER}; sync {os.path.dirname(LINK)}")
+        if self._wait:
+            self.node.ask(f"timeout {FIRST_RUN:.0f} systemctl start {SERVICE}",
+                          timeout=FIRST_RUN + 30)
+
+
+def files(pair: Pair, answers: Mapping[str, str]) -> list[Step]:
+    """Return the steps that give both nodes the settings; none if there are no settings."""
+    if not answers and read(pair.nodes) == WatchSettings():
+        return []
+    return [WriteSettings(pair.standby, pair.active, answers),
+            WriteSettings(pair.active, pair.standby, answers)]
+
+
+def timers(pair: Pair) -> list[Step]:
+    """Return the steps that start the timer on both nodes."""
+    return [StartTimer(pair.standby), StartTimer(pair.active, wait=True)]
+
+
+@remote
+def try_login(machine: Machine, address: str, user: str, password: str) -> str:
+    """Log in to the IMAP server of this machine; return why that failed, "" if it did not.
+
+    address: the floating address, which a single server does not have yet. The password is sent
+    only once: fail2ban counts each refusal.
+    """
+    server = address if address in machine.sockets.local_addresses() else "127.0.0.1"
+    try:
+        mailbox.close(mailbox.log_in(server, user, password))
+    except (mailbox.PasswordRefused, *REFUSED) as error:
+        return f"the login of {user} by IMAP at {server} failed: {reply_of(error)}"
+    return ""

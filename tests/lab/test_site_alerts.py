@@ -1,0 +1,114 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""`mailha setup` gives a pair the timer, alerts and a test mailbox. Cockpit stays on its node."""
+
+from __future__ import annotations
+
+import pytest
+
+from alert_relay import AlertRelay
+from bare_machines import ADDRESS, answer, set_up_unattended
+from mailha.site.watch_settings import FILE, TIMER
+from mailserver.sites import FOR_WATCHED_TOWN, INSTALL, PASSWORD, TOWN
+from whole_sites import check, sh, site, succeeds, words
+
+pytestmark = pytest.mark.matrix
+
+ADMIN, PROBE = "admin@elsewhere.example", "user1@town.example"
+MAILBOX = (f"test-mailbox: {PROBE}", f"test-password: {PASSWORD}")
+OWN = "ignore: boot-delay"
+ALERTS = "cibadmin --query --scope alerts"
+
+
+@pytest.fixture(scope="module")
+def lab(image):
+    with site("w", FOR_WATCHED_TOWN, TOWN) as made:
+        sh(made, "alice", f"{INSTALL} prometheus-node-exporter prometheus-node-exporter-collectors;"
+           f" mkdir -p /etc/mailha; echo '{OWN}' >{FILE}")
+        yield made
+
+
+@pytest.fixture(scope="module")
+def relay(lab):
+    with AlertRelay(lab) as server:
+        yield server
+
+
+def settings(lab):
+    return [sh(lab, node, f"cat {FILE} 2>/dev/null || :") for node in lab.plan.nodes]
+
+
+def join(lab, refused):
+    sh(lab, "bob", next(line for line in refused.stdout.splitlines() if "--join" in line))
+
+
+@pytest.mark.parametrize("lines, trouble", [
+    ((f"tell: {ADMIN}", "alert-relay: bob:25"), "is a part of this cluster"),
+    ((MAILBOX[0], "test-password: wrong"), "Authentication failed")])
+def test_a_wrong_answer_is_refused_before_any_change(lab, lines, trouble):
+    done = set_up_unattended(lab, *lines)
+    assert done.returncode == 1 and trouble in words(done)
+    assert settings(lab) == [OWN, ""] and not succeeds(lab, "bob", "id vmail")
+
+
+def test_undo_takes_the_settings_back(lab):
+    done = set_up_unattended(lab, "tell: anna@town.example", *MAILBOX, "load: no")
+    assert "anna@town.example is on this mail server" in words(done)
+    assert all(PASSWORD in text for text in settings(lab))
+    sh(lab, "alice", "mailha setup --answers /root/answers --undo")
+    assert settings(lab) == [OWN, ""]
+    join(lab, set_up_unattended(lab))
+
+
+def test_a_new_pair_is_probed_and_a_dead_relay_is_a_warning(lab):
+    lines = (f"tell: {ADMIN}", "alert-relay: elsewhere.invalid", *MAILBOX)
+    assert set_up_unattended(lab, *lines, "cluster: no").returncode == 1
+    said = sh(lab, "alice", "mailha setup --answers /root/answers --dry-run --debug 2>&1")
+    assert "[open] bob: write the settings" in said and PASSWORD not in said
+    assert settings(lab) == [OWN, ""]
+    done = set_up_unattended(lab, *lines)
+    assert done.returncode == 0 and "the test alert of bob failed" in done.stderr
+    assert ADMIN in sh(lab, "bob", ALERTS)
+    first, second = settings(lab)
+    assert first == second and OWN in first and PROBE in first
+    for node in lab.plan.nodes:
+        assert sh(lab, node, f"stat -c %a {FILE}; systemctl is-enabled {TIMER}; "
+                  f"systemctl is-active {TIMER}").split() == ["600", "enabled", "active"]
+        assert not sh(lab, node, f"grep -rl {PASSWORD} /var/lib/mailha/setup /var/lib/pacemaker "
+                      "|| :")
+    assert succeeds(lab, "alice", "mailha status --json | grep " + PROBE)
+
+
+def test_a_working_relay_replaces_the_alert_of_pacemaker(lab, relay):
+    lines = (f"tell: {ADMIN}", f"alert-relay: {relay.address}")
+    done = set_up_unattended(lab, *lines)
+    assert done.returncode == 0 and words(done).count("has sent a test alert") == 2
+    assert {message["From"].addresses[0].display_name for message in relay.messages} \
+        == {"mailha on alice", "mailha on bob"}
+    assert "mailha_alert" not in sh(lab, "bob", ALERTS)
+    assert all(PROBE in text and relay.address in text for text in settings(lab))
+    again = set_up_unattended(lab, *lines)
+    assert again.returncode == 0 and "--join" not in again.stdout
+
+
+def test_a_running_pair_without_them_is_offered_timer_alerts_and_mailbox(lab, relay):
+    for node in lab.plan.nodes:
+        sh(lab, node, f"systemctl disable --now {TIMER}; rm {FILE}")
+    done = set_up_unattended(lab)
+    assert done.returncode == 0 and f"systemctl enable --now {TIMER}" in words(done)
+    done = answer(lab, ["email address for alerts", ADMIN], ["relays the alerts", relay.address],
+                  ["address of the test mailbox", PROBE], ["IMAP password", "wrong"],
+                  ["IMAP password", PASSWORD], ["address of the test mailbox", PROBE])
+    assert done.returncode == 0 and words(done).count(f"at {ADDRESS} failed") == 1
+    assert words(done).count("has sent a test alert") == 2
+    assert all(PASSWORD in text and ADMIN in text for text in settings(lab))
+    assert all(succeeds(lab, node, f"systemctl is-active {TIMER}") for node in lab.plan.nodes)
+
+
+def test_cockpit_and_the_exporter_stay_on_their_node(lab):
+    sh(lab, "alice", f"{INSTALL} cockpit cockpit-packagekit appstream; "
+       "curl -sk https://localhost:9090 >/dev/null; ls /etc/cockpit/ws-certs.d/*; mailha sync push")
+    assert "[site-" not in check(lab, "alice").stdout
+    assert not sh(lab, "bob", "find /etc /var/lib -maxdepth 4 -name '*cockpit*' "
+                  "-o -name '*node-exporter*'")
+    assert not succeeds(lab, "alice", "grep -r -l 'cockpit\\|exporter\\|mailha-watch' "
+                        "/var/lib/pacemaker/cib/cib.xml || ls /etc/systemd/system/*exporter*.d")
