@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""For pip: pacemaker-prove and pacemaker-why alone, laid below its prefix as `make` lays them."""
+"""Install only pacemaker-prove and pacemaker-why with pip, in the same layout as `make`."""
 
 import os
 import shutil

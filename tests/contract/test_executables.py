@@ -62,7 +62,7 @@ def test_an_old_python_is_named_in_one_line(program):
     is_ocf = program.parent.name == "agents"
     assert done.returncode == (5 if is_ocf else 1)
     prefix = "ocf-exit-reason:" if is_ocf else ""
-    assert done.stderr == f"{prefix}mailha needs Python 3.9 or newer, and /usr/bin/python3 is " \
+    assert done.stderr == f"{prefix}mailha needs Python 3.9 or newer, but /usr/bin/python3 is " \
         "3.6.15\n"
     assert done.stdout == ""
 
@@ -90,7 +90,7 @@ def test_an_agent_finds_the_library_wherever_it_is_installed(tmp_path, name):
     done = run(place / program.name, "monitor")
     assert done.returncode == (5 if "agents" in name else 1)
     assert done.stderr.count("\n") == 1
-    assert "cannot load the library of mailha from " in done.stderr
+    assert "cannot load the mailha library from " in done.stderr
     shutil.copytree(CHECKOUT / "lib/mailha", tmp_path / "destdir/usr/lib/ocf/lib/mailha")
     link = tmp_path / "link"
     link.symlink_to(place / program.name)

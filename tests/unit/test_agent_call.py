@@ -65,13 +65,13 @@ def test_a_parameter_has_the_value_that_was_set(name: str, text: str, value: obj
 
 
 @pytest.mark.parametrize("name, text, complaint", [
-    ("services", "server imap", "has 'imap' in it, which is unknown"),
-    ("services", "server server", "names 'server' twice"),
-    ("data_dir", "/srv/my mail", "has a blank in it"), ("data_dir", "-rf", "begins with a dash"),
-    ("data_dir", "'/srv'", "has a quote in it"), ("data_dir", "/srv\n/", "has a line break in it"),
+    ("services", "server imap", "contains the unknown word 'imap'"),
+    ("services", "server server", "contains 'server' twice"),
+    ("data_dir", "/srv/my mail", "contains a space"), ("data_dir", "-rf", "begins with a dash"),
+    ("data_dir", "'/srv'", "contains a quote"), ("data_dir", "/srv\n/", "contains a line break"),
     ("data_dir", os.fsdecode(b"/srv/\xff"), "is not UTF-8"), ("manager", "sysv", "is unknown"),
-    ("patience", "0", "is out of range"), ("strict", "perhaps", "is neither"),
-    ("strict", " ", "nothing but blanks")])
+    ("patience", "0", "is out of range"), ("strict", "perhaps", "is not a boolean"),
+    ("strict", " ", "the value is blank")])
 def test_an_invalid_parameter_has_its_default_and_is_a_problem_that_names_it(
         name: str, text: str, complaint: str) -> None:
     call = with_parameter(name, text)
@@ -93,7 +93,7 @@ def test_a_required_parameter_that_is_not_set_is_a_problem() -> None:
         Parameter("host", Name(), required=True, short="x", long="x"),
         Parameter("note", Name(), short="x", long="x")))
     call = Call(agent, "start", {}, lambda: 0.0)
-    assert call.problems == [f"parameter host: not set, where {Name.expected} is expected"]
+    assert call.problems == [f"parameter host: not set, expected {Name.expected}"]
     assert call.parameters == {"host": "", "note": ""}
     assert Call(agent, "start", {"OCF_RESKEY_host": "bob"}, lambda: 0.0).problems == []
 

@@ -42,7 +42,7 @@ def test_what_follows_the_action_is_ignored(trial: Trial) -> None:
 def test_an_unknown_action_is_code_3_and_a_reason(trial: Trial, action: str) -> None:
     said = trial.call(action)
     assert said.code == 3 and said.out == "" and trial.calls == []
-    assert "there is no action" in said.reason and "start, stop, monitor" in said.reason
+    assert "unknown action" in said.reason and "start, stop, monitor" in said.reason
 
 
 @pytest.mark.parametrize("arguments", [[], [""]])
@@ -57,7 +57,7 @@ def test_who_is_not_root_gets_code_4(trial: Trial, monkeypatch: pytest.MonkeyPat
                                      action: str) -> None:
     monkeypatch.setattr(os, "geteuid", lambda: 65534)
     said = trial.call(action)
-    assert said.code == 4 and "needs root" in said.reason and "65534" in said.reason
+    assert said.code == 4 and "must run as root" in said.reason and "65534" in said.reason
     assert trial.calls == []
 
 
@@ -74,7 +74,7 @@ def test_anybody_may_ask_for_meta_data_and_validate(
 def test_what_cannot_be_a_resource_is_refused_before_a_file_is_named_after_it(
         trial: Trial, name: str) -> None:
     said = trial.call("start", environment={"OCF_RESOURCE_INSTANCE": name})
-    assert said.code == 1 and "no name of a resource" in said.reason and trial.calls == []
+    assert said.code == 1 and "not a valid resource name" in said.reason and trial.calls == []
 
 
 def test_start_refuses_wrong_parameters_with_code_6_and_names_all_of_them(trial: Trial) -> None:
@@ -142,17 +142,17 @@ def recursion(call: Call) -> None:
 
 
 @pytest.mark.parametrize("error, words", [
-    (ZeroDivisionError("division by zero"), ["defect of the agent", "ZeroDivisionError",
+    (ZeroDivisionError("division by zero"), ["internal error", "ZeroDivisionError",
                                              "division by zero"]),
-    (KeyError("unit"), ["defect of the agent", "KeyError"]),
-    (OSError(28, "No space left on device"), ["defect of the agent", "OSError", "No space left"]),
-    (AssertionError(), ["defect of the agent", "AssertionError"]),
-    (ValueError("two\nlines\x00 ocf-exit-reason:fine"), ["defect of the agent", "two lines"]),
-    (UnicodeDecodeError("utf-8", b"\xff", 0, 1, "x"), ["defect of the agent", "UnicodeDecode"]),
-    (SystemExit(0), ["defect of the agent", "SystemExit"]),
-    (MemoryError(), ["MemoryError", "short of it, or it is a defect of the agent"]),
+    (KeyError("unit"), ["internal error", "KeyError"]),
+    (OSError(28, "No space left on device"), ["internal error", "OSError", "No space left"]),
+    (AssertionError(), ["internal error", "AssertionError"]),
+    (ValueError("two\nlines\x00 ocf-exit-reason:fine"), ["internal error", "two lines"]),
+    (UnicodeDecodeError("utf-8", b"\xff", 0, 1, "x"), ["internal error", "UnicodeDecode"]),
+    (SystemExit(0), ["internal error", "SystemExit"]),
+    (MemoryError(), ["MemoryError", "low on memory, or the agent has a bug"]),
     (KeyboardInterrupt(), ["was interrupted"]),
-    (None, ["defect of the agent", "RecursionError"])])
+    (None, ["internal error", "RecursionError"])])
 def test_whatever_nobody_expected_is_code_1_and_one_line_that_says_where(
         trial: Trial, error: Optional[BaseException], words: Any) -> None:
     if error is None:
@@ -176,7 +176,7 @@ def test_the_traceback_of_a_defect_is_there_for_who_asks(trial: Trial) -> None:
     trial.fail(KeyError("unit"))
     said = trial.call("start", environment={"HA_debug": "1"})
     assert "DEBUG: Traceback (most recent call last):" in said.err
-    assert "defect of the agent" in said.reason
+    assert "internal error" in said.reason
 
 
 def test_a_failure_that_cannot_even_be_described_still_ends_in_one_line(
@@ -186,7 +186,7 @@ def test_a_failure_that_cannot_even_be_described_still_ends_in_one_line(
     monkeypatch.setattr(run.defect, "failure_of", no_memory)
     trial.fail(MemoryError())
     said = trial.call("start")
-    assert said.code == 1 and "failed to say why" in said.reason
+    assert said.code == 1 and "could not report the reason" in said.reason
 
 
 def test_validate_all_finds_every_wrong_parameter_and_says_it_as_crm_sorts_it(
@@ -238,4 +238,4 @@ def test_an_action_that_ran_into_the_watchdog_has_failed_whatever_it_says(
     trial.does = swallow
     said = trial.call("stop", environment={"OCF_RESKEY_CRM_meta_timeout": "80"})
     assert said.code == 1
-    assert "stop was not done when the 0.08 s that it has were nearly over" in said.reason
+    assert "stop timed out (limit 0.08 s)" in said.reason

@@ -36,7 +36,7 @@ def test_any_text_is_refused_in_one_line_or_taken_without_anything_dangerous_in_
     except Invalid as error:
         said = str(error)
         assert said and said.isprintable() and len(said) < 1000
-        assert f"where {kind.expected} is expected" in said
+        assert f"expected {kind.expected}" in said
         return
     for word in value if isinstance(value, tuple) else [value]:
         written = str(word)
@@ -46,16 +46,16 @@ def test_any_text_is_refused_in_one_line_or_taken_without_anything_dangerous_in_
 
 @pytest.mark.parametrize("text, complaint", [
     ("-x", "begins with a dash"), ("  --help", "begins with a dash"),
-    ("a\nb", "has a line break in it"), ("a\n", "has a line break in it"),
-    ("a\rb", "has a line break in it"), ("a\u2028b", "has a line break in it"),
-    ("a\tb", "has a character in it that cannot be printed (U+0009)"),
-    ("a\0b", "has a character in it that cannot be printed (U+0000)"),
-    ("a\x1b[31mb", "has a character in it that cannot be printed (U+001B)"),
-    ("a\u202eb", "has a character in it that cannot be printed (U+202E)"),
-    ("a\u00a0b", "has a character in it that cannot be printed (U+00A0)"),
+    ("a\nb", "contains a line break"), ("a\n", "contains a line break"),
+    ("a\rb", "contains a line break"), ("a\u2028b", "contains a line break"),
+    ("a\tb", "contains an unprintable character (U+0009)"),
+    ("a\0b", "contains an unprintable character (U+0000)"),
+    ("a\x1b[31mb", "contains an unprintable character (U+001B)"),
+    ("a\u202eb", "contains an unprintable character (U+202E)"),
+    ("a\u00a0b", "contains an unprintable character (U+00A0)"),
     (os.fsdecode(b"caf\xe9"), "is not UTF-8"), ("a\ud800", "is not UTF-8"),
-    ("it's", "has a quote in it"), ('"server"', "has a quote in it"), ("`id`", "has a quote in it"),
-    ("   ", "nothing but blanks"), ("x" * (LONGEST + 1), f"has more than {LONGEST} characters"),
+    ("it's", "contains a quote"), ('"server"', "contains a quote"), ("`id`", "contains a quote"),
+    ("   ", "the value is blank"), ("x" * (LONGEST + 1), f"is longer than {LONGEST} characters"),
 ])
 def test_what_nobody_means_is_refused_by_every_type(text: str, complaint: str) -> None:
     for kind in TYPES:
@@ -65,7 +65,7 @@ def test_what_nobody_means_is_refused_by_every_type(text: str, complaint: str) -
 def test_a_blank_inside_is_refused_by_every_type_but_a_list() -> None:
     for kind in TYPES:
         if not isinstance(kind, (Words, Seconds)):
-            assert "has a blank in it" in refusal(kind, "/var/lib/my mail"), kind
+            assert "contains a space" in refusal(kind, "/var/lib/my mail"), kind
 
 
 def test_every_type_says_what_it_expects_and_what_it_is_to_ocf() -> None:
@@ -99,34 +99,37 @@ def test_what_is_meant_is_taken(kind: Type, text: str, value: Any) -> None:
 
 
 @pytest.mark.parametrize("kind, text, complaint", [
-    (Choice("systemd", "direct"), "Direct", "'Direct' is unknown, where one of systemd, direct is"),
-    (Boolean(), "maybe", "'maybe' is neither, where true or false is expected"),
-    (Words(("server",)), "server ical", "has 'ical' in it, which is unknown"),
-    (Words(("server", "ical")), "server ical server", "names 'server' twice"),
-    (Words(), "server -f", "has '-f' in it, which begins with a dash"),
-    (Words(), ", ,", "names nothing"),
+    (Choice("systemd", "direct"), "Direct", "'Direct' is unknown, expected one of systemd, direct"),
+    (Boolean(), "maybe", "'maybe' is not a boolean, expected true or false"),
+    (Words(("server",)), "server ical", "contains the unknown word 'ical'"),
+    (Words(("server", "ical")), "server ical server", "contains 'server' twice"),
+    (Words(), "server -f", "contains '-f', which begins with a dash"),
+    (Words(), ", ,", "is an empty list"),
     (Path(), "var/lib", "does not begin with a slash"),
-    (Path(), "/var/../etc", "has '..' in it"), (Path(), "/..", "has '..' in it"),
-    (Path(), "/" + "x" * 256, "has a name of more than 255 bytes in it"),
-    (Path(), "/" + "ü" * 128, "has a name of more than 255 bytes in it"),
-    (Name(), "a/b", "has '/' in it"), (Name(), "..", "begins with a dot"),
-    (User(), "1st", "does not begin with a letter"), (User(), "root;id", "has ';' in it"),
-    (User(), "x" * 33, "has more than 32 characters"),
-    (Integer(), "1.5", "is no whole number"), (Integer(), "+5", "is no whole number"),
-    (Integer(), "٣", "is no whole number"), (Integer(), "1_000", "is no whole number"),
+    (Path(), "/var/../etc", "contains '..'"), (Path(), "/..", "contains '..'"),
+    (Path(), "/" + "x" * 256, "contains a name longer than 255 bytes"),
+    (Path(), "/" + "ü" * 128, "contains a name longer than 255 bytes"),
+    (Name(), "a/b", "contains '/'"), (Name(), "..", "begins with a dot"),
+    (User(), "1st", "does not begin with a letter"), (User(), "root;id", "contains ';'"),
+    (User(), "x" * 33, "is longer than 32 characters"),
+    (Integer(), "1.5", "is not a whole number"), (Integer(), "+5", "is not a whole number"),
+    (Integer(), "٣", "is not a whole number"), (Integer(), "1_000", "is not a whole number"),
     (Integer(), "9" * 4000, "is out of range"), (Integer(3, 5), "6", "is out of range"),
     (Port(), "0", "is out of range"), (Port(), "65536", "is out of range"),
-    (Seconds(), "20x", "has an unknown unit"), (Seconds(), "s", "is no time"),
-    (Seconds(), "1e9", "is no time"), (Seconds(), "inf", "has an unknown unit"),
+    (Seconds(), "20x", "has an unknown unit"), (Seconds(), "s", "is not a duration"),
+    (Seconds(), "1e9", "is not a duration"), (Seconds(), "inf", "has an unknown unit"),
     (Seconds(), "9" * 400, "is out of range"), (Seconds(1, 60), "999ms", "is out of range"),
-    (Address(), "192.0.2.1/24", "is no address"), (Address(), "10.1", "is no address"),
-    (Address(), "010.0.0.1", "is no address"), (Address(), "[::1]", "is no address"),
-    (Address(), "fe80::1%eth0", "is no address"), (Address(), "localhost", "is no address"),
-    (Host(), "192.0.2.300", "is no address and no host name"),
-    (Host(), "10.1", "is no address and no host name"), (Host(), "under_score", "is no host name"),
-    (Host(), "a..b", "is no host name"), (Host(), "mail-", "is no host name"),
-    (Host(), "x" * 64, "is no host name"), (Host(), ".", "is no host name"),
-    (Host(), ("a" * 60 + ".") * 5, "is no host name"),
+    (Address(), "192.0.2.1/24", "is not an IP address"),
+    (Address(), "10.1", "is not an IP address"),
+    (Address(), "010.0.0.1", "is not an IP address"), (Address(), "[::1]", "is not an IP address"),
+    (Address(), "fe80::1%eth0", "is not an IP address"),
+    (Address(), "localhost", "is not an IP address"),
+    (Host(), "192.0.2.300", "is not a valid address or host name"),
+    (Host(), "10.1", "is not a valid address or host name"),
+    (Host(), "under_score", "is not a valid host name"),
+    (Host(), "a..b", "is not a valid host name"), (Host(), "mail-", "is not a valid host name"),
+    (Host(), "x" * 64, "is not a valid host name"), (Host(), ".", "is not a valid host name"),
+    (Host(), ("a" * 60 + ".") * 5, "is not a valid host name"),
 ])
 def test_a_wrong_value_is_refused_and_named(kind: Type, text: str, complaint: str) -> None:
     assert complaint in refusal(kind, text)
@@ -189,4 +192,4 @@ def test_a_text_is_shown_on_one_line_of_bounded_length(text: str) -> None:
 
 
 def test_the_byte_that_is_no_utf8_is_shown() -> None:
-    assert refusal(Name(), os.fsdecode(b"caf\xe9")).startswith("'caf\\xe9' is not UTF-8, where ")
+    assert refusal(Name(), os.fsdecode(b"caf\xe9")).startswith("'caf\\xe9' is not UTF-8, expected ")

@@ -1,13 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The time that an action has.
+"""The time budget of an action.
 
-At the timeout Pacemaker kills the agent's whole process group with SIGKILL. No handler runs then,
-and a reason that was already written is lost: the administrator reads "did not complete within
-60s" and nothing about what it waited for. So an agent has to answer before.
+At the timeout, Pacemaker kills the agent's process group with SIGKILL. No signal handler runs, and
+an exit reason that was already written is lost. The administrator only sees "did not complete
+within 60s", not what the agent was waiting for. So the agent must exit before the timeout.
 
-The timeout is divided: the action may use the budget, and a reserve is kept for the answer. The
-watchdog's alarm comes in the middle of the reserve. It ends code that waits without looking at the
-budget.
+The timeout has two parts: the budget, which the action may use, and a reserve for reporting the
+result. An alarm fires in the middle of the reserve and interrupts code that ignores the budget.
 """
 
 from __future__ import annotations
@@ -20,53 +19,53 @@ from mailha.agent import defect
 from mailha.common import errors
 
 SMALLEST_RESERVE = 2.0
-"""Promise: an action ends these seconds before its timeout, or a tenth of it if that is more."""
+"""Promise: an action ends this many seconds (or 10 %, if that is more) before its timeout."""
 
 _ALARM_INTERVAL = 0.2
 """Seconds between two alarms."""
 
 
-def remaining(seconds: float, begun: str, now: float) -> float:
-    """Return what is left of a timeout, at least one second of it.
+def remaining(seconds: float, start_time: str, now: float) -> float:
+    """Return the remaining seconds of a timeout, at least 1.
 
-    begun: when it began, as text; anything but a time before now counts as now. now: in seconds of
-    the same monotonic clock.
+    start_time: when the timeout started, as text. An invalid or future time is treated as now.
+    now: seconds of the same monotonic clock.
     """
     try:
-        spent = now - float(begun)
+        spent = now - float(start_time)
     except ValueError:
         return seconds
     return max(1.0, seconds - spent) if spent > 0 else seconds
 
 
 def reserve(seconds: float) -> float:
-    """Return the part of a timeout that is kept for the answer; never more than half of it."""
+    """Return the seconds reserved for reporting the result, at most half of the timeout."""
     return min(max(SMALLEST_RESERVE, seconds / 10), seconds / 2)
 
 
 class Watchdog:
-    """An alarm that ends an action which has used up its time.
+    """An alarm that interrupts an action when its time is up.
 
-    It raises a failure in the code that is being executed. It repeats that until it is disarmed,
-    because code that retries may treat the first one as an ordinary failure.
+    It raises an error in the running code. It fires repeatedly until it is disarmed, because a
+    retry loop may treat the first error as an ordinary failure.
 
-    failure: what it has raised, None if it has not gone off.
+    failure: the error that it raised, or None if it has not fired.
     """
 
-    def __init__(self, time_up: Callable[[str], errors.MailhaError]) -> None:
-        """time_up: makes the failure; gets the file and line that are being executed."""
+    def __init__(self, make_error: Callable[[str], errors.MailhaError]) -> None:
+        """make_error: creates the error from the file and line that are being executed."""
         self.failure: errors.MailhaError | None = None
-        self._time_up = time_up
+        self._make_error = make_error
         self._is_armed = False
         signal.signal(signal.SIGALRM, self._alarm)
 
     def end_in(self, seconds: float) -> None:
-        """Set the alarm, in seconds from now. It replaces the one before."""
+        """Set the alarm to fire in this many seconds, replacing any earlier alarm."""
         self._is_armed = True
         signal.setitimer(signal.ITIMER_REAL, max(0.001, seconds), _ALARM_INTERVAL)
 
     def disarm(self) -> None:
-        """Stop the alarm. One that comes at this very moment only leaves its failure."""
+        """Stop the alarm. If it fires during this call, the error is recorded but not raised."""
         while True:
             try:
                 self._is_armed = False
@@ -78,5 +77,5 @@ class Watchdog:
     def _alarm(self, number: int, frame: FrameType | None) -> None:
         """Handle the signal."""
         if self._is_armed:
-            self.failure = self.failure or self._time_up(defect.place_of_frame(frame))
+            self.failure = self.failure or self._make_error(defect.place_of_frame(frame))
             raise self.failure

@@ -1,20 +1,19 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What an agent declares, its parameters and its actions, and one call of it.
+"""The declaration of an agent (parameters and actions), and one call of the agent.
 
-An agent is declared once. Meta-data, parsing, defaults, timeouts, man page and tests all read the
-declaration, so no two of them can say different things. A new parameter is one :class:`Parameter`
-in PARAMETERS of the module that declares the agent; its actions find the value in call.parameters.
+Meta-data, parsing, defaults, timeouts, the man page and the tests all read the same declaration, so
+they cannot disagree. To add a parameter, add a :class:`Parameter` to PARAMETERS in the agent's
+module. Actions find its value in call.parameters.
 
-:class:`Call` is the only place that reads the environment. What Pacemaker puts there:
+:class:`Call` is the only place that reads the environment. Pacemaker sets:
 
-* OCF_RESKEY_NAME for the parameters that are set; defaults are the agent's job. An empty one counts
-  as not set, and a name that no parameter has is ignored.
-* OCF_RESKEY_CRM_meta_NAME for the meta-attributes. CRM_meta_interval is there for a recurring
-  monitor only: a probe has none (some callers say 0).
-* OCF_CHECK_LEVEL where the operation has that attribute.
+* OCF_RESKEY_NAME for each parameter that is set. The agent applies the defaults. An empty value
+  counts as not set, and an unknown name is ignored.
+* OCF_RESKEY_CRM_meta_NAME for each meta-attribute. CRM_meta_interval is set only for a recurring
+  monitor. A probe has no interval (some callers pass 0).
+* OCF_CHECK_LEVEL if the operation has that attribute.
 
-And what we put there ourselves: MAILHA_BEGUN in a call that is made for the second time, see
-:mod:`mailha.agent.loading`.
+mailha sets MAILHA_BEGUN when an agent re-executes itself; see :mod:`mailha.agent.loading`.
 """
 
 from __future__ import annotations
@@ -31,10 +30,10 @@ METADATA = "meta-data"
 VALIDATE = "validate-all"
 
 OWN_TIMEOUTS = {METADATA: 10, VALIDATE: 20}
-"""Seconds for the actions that every agent has, which :mod:`mailha.agent.run` answers."""
+"""Timeouts in seconds of the actions that :mod:`mailha.agent.run` implements for every agent."""
 
 _META = "OCF_RESKEY_CRM_meta_"
-"""What the name of a variable with a meta-attribute begins with."""
+"""The prefix of environment variables that hold meta-attributes."""
 
 Handler = Callable[["Call", Machine], None]
 Check = Callable[[Mapping[str, Any]], Iterable[str]]
@@ -42,13 +41,16 @@ Findings = Callable[["Call", Machine], Iterable[errors.MailhaError]]
 
 
 class Agent(NamedTuple):
-    """An agent.
+    """The declaration of a resource agent.
 
-    name: as in ocf:mailha:NAME. short, long: what it is, in one line and in full. parameters: what
-    can be set. actions: without meta-data and validate-all, which every agent has. check: gets the
-    values of the parameters and yields a reason for each contradiction between them, without
-    looking at the node. findings: gets the call and the machine, and yields what on this node
-    prevents a start, for validate-all; what the calling user cannot find out is no finding.
+    name: as in ocf:mailha:NAME.
+    short, long: the one-line and the full description.
+    actions: without meta-data and validate-all, which every agent has.
+    check: receives the parameter values and yields a reason for each conflict between them. It must
+        not inspect the node.
+    findings: for validate-all. It receives the call and the machine, and yields the problems that
+        prevent a start on this node. It skips checks that the calling user is not permitted to
+        make.
     """
 
     name: str
@@ -60,28 +62,30 @@ class Agent(NamedTuple):
     findings: Findings | None = None
 
     def action(self, name: str, level: int = 0) -> Action | None:
-        """Return the action of that name, the one for the check level if there are several."""
-        found = None
+        """Return the action with this name, preferring the one for the check level."""
+        fallback = None
         for action in self.actions:
             if action.name == name:
                 if (action.depth or 0) == level:
                     return action
-                found = found or action
-        return found
+                fallback = fallback or action
+        return fallback
 
     def action_names(self) -> list[str]:
-        """Return the names of all actions, each once, in the order of the declaration."""
+        """Return the names of all actions, without duplicates, in the declared order."""
         return list(dict.fromkeys([*(action.name for action in self.actions), *OWN_TIMEOUTS]))
 
 
 class Parameter(NamedTuple):
     """A parameter of an agent.
 
-    name: as in the cluster's configuration. type: what its value looks like. short, long: what it
-    is for, in one line and in full. default: as text, and advertised as it stands here; empty for
-    none. required: start and validate-all refuse without it. unique_group: no two resources may
-    have the same values in all parameters of one such group. reloadable: whether a change of it
-    needs no restart, because reload-agent or the next action reads it.
+    name: as in the cluster configuration.
+    type: parses and validates the value.
+    short, long: the one-line and the full description.
+    default: as text, exactly as the meta-data show it; empty if there is no default.
+    required: start and validate-all fail if the parameter is not set.
+    unique_group: two resources must not have the same values for all parameters of this group.
+    reloadable: a change needs no restart, because reload-agent or the next action reads the value.
     """
 
     name: str
@@ -94,16 +98,18 @@ class Parameter(NamedTuple):
     reloadable: bool = False
 
     def default_value(self) -> Any:
-        """Return the value of the parameter where it is not set."""
+        """Return the value to use if the parameter is not set."""
         return self.type.parse(self.default) if self.default else self.type.absent
 
 
 class Action(NamedTuple):
     """An action of an agent.
 
-    handler: called with the Call and the machine; returns for success, raises errors.MailhaError
-    for all else. timeout: seconds, as advertised. interval: seconds, for a monitor. depth: the
-    check level that the interval and the timeout are for, None for level 0.
+    handler: called with the Call and the machine. It returns on success and raises
+        errors.MailhaError otherwise.
+    timeout: the advertised timeout in seconds.
+    interval: the advertised interval of a monitor, in seconds.
+    depth: the check level that the interval and the timeout apply to; None for level 0.
     """
 
     name: str
@@ -116,13 +122,18 @@ class Action(NamedTuple):
 class Call:
     """One call of an agent.
 
-    agent: its declaration. action: the name of the action. resource: the resource's name, for a
-    clone with ":N" at the end; empty if it is not set. check_level: how deep a monitor or
-    validate-all looks. node: our name in the cluster, empty outside. in_cluster: whether Pacemaker
-    calls. is_probe: a monitor that asks whether the resource runs here at all. is_recurring: a
-    monitor of a resource that was started here. timeout: seconds after which Pacemaker kills. log:
-    takes the lines for the log. parameters: the value of every declared parameter by name, the
-    default of one that is not set or not valid. problems: what is wrong with them, one reason each.
+    agent: the declaration.
+    action: the name of the action.
+    resource: the resource name, with the suffix ":N" for a clone; empty if it is not set.
+    check_level: OCF_CHECK_LEVEL of a monitor or of validate-all.
+    node: the name of this node in the cluster; empty outside a cluster.
+    in_cluster: True if Pacemaker is the caller.
+    is_probe: True for a monitor that checks whether the resource runs on this node at all.
+    is_recurring: True for a monitor of a resource that was started on this node.
+    timeout: seconds until Pacemaker kills the agent.
+    log: writes the log messages.
+    parameters: all declared parameters by name. An unset or invalid parameter has its default.
+    problems: one reason for each missing or invalid parameter.
     """
 
     def __init__(self, agent: Agent, action: str, environment: Mapping[str, str],
@@ -141,7 +152,7 @@ class Call:
         self.timeout = _number(self.meta("timeout")) / 1000 or float(
             declared.timeout if declared else OWN_TIMEOUTS.get(action, 20))
         if loading.BEGUN in environment:
-            # Pacemaker counts from the first call on.
+            # Pacemaker's timeout started with the first call.
             self.timeout = budget.remaining(self.timeout, environment[loading.BEGUN], monotonic())
         self._deadline = monotonic() + self.timeout - budget.reserve(self.timeout)
         self.log = Output(agent.name, environment)
@@ -153,11 +164,11 @@ class Call:
         return self._environment.get(_META + name, default)
 
     def left(self) -> float:
-        """Return the seconds that are left of the budget; 0 when it is used up."""
+        """Return the remaining seconds of the budget, or 0 if it is used up."""
         return max(0.0, self._deadline - self._monotonic())
 
     def _read_parameters(self) -> dict[str, Any]:
-        """Return the values, and note what is wrong with them."""
+        """Return the parameter values, and add any errors to self.problems."""
         values: dict[str, Any] = {}
         for parameter in self.agent.parameters:
             name = parameter.name
@@ -169,17 +180,17 @@ class Call:
                 except Invalid as error:
                     self.problems.append(f"parameter {name}: {error}")
             elif parameter.required:
-                self.problems.append(f"parameter {name}: not set, where {parameter.type.expected} "
-                                     "is expected")
+                self.problems.append(f"parameter {name}: not set, expected "
+                                     f"{parameter.type.expected}")
             values[name] = parameter.default_value()
         return values
 
 
 def _number(text: str) -> int:
-    """Return the whole number that the text is, 0 if it is none."""
+    """Parse a non-negative integer; return 0 for any other text."""
     return int(text) if text.isascii() and text.isdigit() and len(text) < 16 else 0
 
 
 def take_over_parameters(call: Call, machine: Machine) -> None:
-    """Do the action reload-agent: each action reads the parameters again, so only log it."""
-    call.log.info("the changed parameters are in force")
+    """Handle reload-agent. It only logs, because every action reads the parameters again."""
+    call.log.info("the changed parameters are in effect")

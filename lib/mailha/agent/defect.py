@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Explain an unexpected exception in one line.
+"""Report an unexpected exception in one line.
 
-crm_mon shows one line. It says whose fault it is and where; the traceback goes to the log.
+crm_mon shows only one line. That line names the location, and whether the cause is the machine or a
+bug in the agent. The traceback goes to the log.
 """
 
 from __future__ import annotations
@@ -15,81 +16,82 @@ from mailha.common import errors
 
 _LIBRARY = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 
-# What a machine may lack anywhere in the code, and what to do about it; no defect of the agent.
-_SHORTAGES = {
-    errno.EMFILE: "raise the limit of open files of pacemaker.service",
-    errno.ENFILE: "raise fs.file-max, or find who holds so many files open",
-    errno.ENOMEM: "look at 'free -m' and at the limits of pacemaker.service",
-    errno.EAGAIN: "too many processes: raise the limit, or find who makes them",
-    errno.EIO: "look for disk errors in the kernel's log",
+# Errors of the machine that can occur anywhere, with their remedies. They are not bugs of the
+# agent.
+_SYSTEM_ERRORS = {
+    errno.EMFILE: "raise the open file limit of pacemaker.service",
+    errno.ENFILE: "raise fs.file-max, or find the process that keeps so many files open",
+    errno.ENOMEM: "check 'free -m' and the limits of pacemaker.service",
+    errno.EAGAIN: "too many processes: raise the limit, or find the program that starts them",
+    errno.EIO: "check the kernel log for disk errors",
 }
 
 
 def failure_of(error: BaseException, action: str, log: Output) -> errors.MailhaError:
-    """Return the failure that an exception means for the action.
+    """Convert an exception to the MailhaError that the action reports.
 
-    That is the exception itself where it was raised as one. All else is a defect, or the machine
-    lacks something; the way that it came goes to the log.
+    A MailhaError is returned unchanged. Any other exception is an internal error or a problem of
+    the machine, and its traceback goes to the log.
     """
     if isinstance(error, errors.MailhaError):
         return error
     kind = type(error).__name__
-    place = place_of(error)
+    location = place_of(error)
     if isinstance(error, MemoryError):
-        return errors.Failed(f"{action} got no memory ({kind} at {place}): this machine is short "
-                             "of it, or it is a defect of the agent",
-                             remedy="look at 'free -m' and at the limits of pacemaker.service")
-    _trace(error, log)
+        return errors.Failed(f"{action} ran out of memory ({kind} at {location}): this machine is "
+                             "low on memory, or the agent has a bug",
+                             remedy="check 'free -m' and the limits of pacemaker.service")
+    _log_traceback(error, log)
     if isinstance(error, KeyboardInterrupt):
-        return errors.Failed(f"{action} was interrupted at {place}")
-    if isinstance(error, OSError) and error.errno in _SHORTAGES:
-        return errors.Failed(f"{action} cannot go on at {place}: {error.strerror}",
-                             remedy=_SHORTAGES[error.errno])
+        return errors.Failed(f"{action} was interrupted at {location}")
+    if isinstance(error, OSError) and error.errno in _SYSTEM_ERRORS:
+        return errors.Failed(f"{action} failed at {location}: {error.strerror}",
+                             remedy=_SYSTEM_ERRORS[error.errno])
     text = f": {error}" if str(error) else ""
-    return errors.Failed(f"defect of the agent in {action}: {kind} at {place}{text}",
+    return errors.Failed(f"internal error in {action}: {kind} at {location}{text}",
                          remedy="report it to the authors of mailha, with the log of this node")
 
 
-def _trace(error: BaseException, log: Output) -> None:
-    """Log the way of an exception; the module traceback costs more than a whole monitor."""
+def _log_traceback(error: BaseException, log: Output) -> None:
+    """Log a traceback. Importing the traceback module would cost more than a whole monitor."""
     log.trace("Traceback (most recent call last):")
-    step = error.__traceback__
-    while step is not None:
-        code = step.tb_frame.f_code
-        log.trace(f'  File "{code.co_filename}", line {step.tb_lineno}, in {code.co_name}')
-        step = step.tb_next
+    entry = error.__traceback__
+    while entry is not None:
+        code = entry.tb_frame.f_code
+        log.trace(f'  File "{code.co_filename}", line {entry.tb_lineno}, in {code.co_name}')
+        entry = entry.tb_next
     log.trace(f"{type(error).__name__}: {error}")
 
 
 def place_of(error: BaseException) -> str:
-    """Return file and line of the innermost code of ours that the exception came through."""
-    found = "an unknown place"
-    step = error.__traceback__
-    while step is not None:
-        name = step.tb_frame.f_code.co_filename
-        if _is_ours(name) or found == "an unknown place":
-            found = _place(name, step.tb_lineno)
-        step = step.tb_next
-    return found
+    """Return the file and line of the innermost mailha frame in the traceback."""
+    location = "an unknown place"
+    entry = error.__traceback__
+    while entry is not None:
+        name = entry.tb_frame.f_code.co_filename
+        if _is_in_library(name) or location == "an unknown place":
+            location = _format_location(name, entry.tb_lineno)
+        entry = entry.tb_next
+    return location
 
 
 def place_of_frame(frame: FrameType | None) -> str:
-    """Return file and line of the innermost code of ours that is being executed."""
+    """Return the file and line of the innermost mailha frame on the stack."""
     while frame is not None:
         name = frame.f_code.co_filename
-        if _is_ours(name):
-            return _place(name, frame.f_lineno)
+        if _is_in_library(name):
+            return _format_location(name, frame.f_lineno)
         frame = frame.f_back
     return "an unknown place"
 
 
-def _is_ours(name: str) -> bool:
-    """Return whether a file is of this library; a node has it as resource.d/mailha/../../lib/."""
+def _is_in_library(name: str) -> bool:
+    """Return True if the file belongs to mailha. Installed paths contain "/../../lib/"."""
     return os.path.abspath(name).startswith(_LIBRARY + os.sep)
 
 
-def _place(name: str, line: int) -> str:
-    """Return a place as short as it is unique: mailha/node/packages.py:12."""
-    if _is_ours(name):
+def _format_location(name: str, line: int) -> str:
+    """Return a short, unique location such as mailha/node/packages.py:12."""
+    if _is_in_library(name):
         name = os.path.relpath(name, os.path.dirname(_LIBRARY))
     return f"{name}:{line}"

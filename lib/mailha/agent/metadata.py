@@ -1,13 +1,14 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The meta-data of an agent, built from its declaration.
+"""Generate the meta-data of an agent from its declaration.
 
-Made for three readers at once, and valid for each: the schema of the OCF specification 1.1, which
-fixes the order of the elements and knows four types of content; the one of pcs, which takes
-<version> for the version of the specification and refuses private="1"; and Pacemaker, which calls
-reload-agent only for agents of version 1.1. Timeouts carry their unit, as the checks of
-resource-agents demand.
+The document must be valid for three consumers:
 
-The meta-data are the same on every machine and for every user: nothing is read to make them.
+* The schema of OCF 1.1 fixes the order of the elements and has four content types.
+* The schema of pcs reads <version> as the OCF version and rejects private="1".
+* Pacemaker calls reload-agent only for agents of OCF version 1.1.
+
+Timeouts include their unit, as the checks of resource-agents require. The meta-data do not depend
+on the machine or the user.
 """
 
 from __future__ import annotations
@@ -20,12 +21,10 @@ from mailha.agent.declaration import OWN_TIMEOUTS, Agent, Parameter
 
 OCF_VERSION = "1.1"
 
-# No reader in a cluster needs a document type. ocf-tester does: it validates with
-# "xmllint --valid", which fails for any document without one. The one that it offers, ra-api-1.dtd,
-# is that of OCF 1.0 and knows neither select, reload-agent, unique-group nor reloadable, so that
-# agents written for 1.1 fail there, Pacemaker's own included. Hence the meta-data bring their own.
-# It states no default values: a reader that uses it finds in the document what it would find
-# without.
+# Only ocf-tester needs a document type: it runs "xmllint --valid", which fails without one. The DTD
+# that comes with it, ra-api-1.dtd, is for OCF 1.0 and lacks select, reload-agent, unique-group and
+# reloadable. Agents for OCF 1.1 fail against it, including Pacemaker's agents. So the meta-data
+# include this DTD. It declares no default values, so it does not change what a parser reads.
 DOCTYPE = b"""<!DOCTYPE resource-agent [
 <!ELEMENT resource-agent (version, longdesc, shortdesc, parameters, actions)>
 <!ATTLIST resource-agent name CDATA #REQUIRED version CDATA #IMPLIED>
@@ -64,8 +63,8 @@ def document(agent: Agent) -> bytes:
     for name, timeout in OWN_TIMEOUTS.items():
         _add_action(actions, name, timeout)
     ElementTree.indent(root, "")
-    # No encoding is declared: crmsh decodes the document and hands it to lxml as text, which
-    # refuses text with such a declaration ("Cannot parse meta-data XML"). So it is plain ASCII.
+    # Write ASCII without an encoding declaration. crmsh passes the decoded document to lxml, which
+    # rejects text that declares an encoding ("Cannot parse meta-data XML").
     text = ElementTree.tostring(root, "unicode").encode("ascii", "xmlcharrefreplace")
     return b'<?xml version="1.0"?>\n' + DOCTYPE + text + b"\n"
 

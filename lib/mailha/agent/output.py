@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Write an agent's log lines, and the one reason why it failed.
+"""Write an agent's log messages and its exit reason.
 
-Pacemaker takes as the reason what follows the *last* "ocf-exit-reason:" on stderr, up to the end of
-the line, also when the agent succeeded. So that mark is written once, last, on failure only.
-Where it appears in other text, such as a quoted answer of a server, it is altered.
+Pacemaker uses the rest of the line after the *last* "ocf-exit-reason:" on stderr as the exit
+reason, even if the agent succeeded. So this prefix is written once, last, and only on failure. If
+it occurs in other text, such as a quoted server reply, it is altered.
 
-crm ra validate sorts what is on stderr by "ERROR: ", "WARNING: ", "INFO: " at the beginning.
+crm ra validate classifies the lines on stderr by the prefixes "ERROR: ", "WARNING: " and "INFO: ".
 """
 
 from __future__ import annotations
@@ -20,16 +20,16 @@ from mailha.common import errors
 MARK = "ocf-exit-reason:"
 
 LONGEST = 1000
-"""Characters of a line; a longer one is of no use in crm_mon and bloats the status of the CIB."""
+"""Maximum characters in a line. A longer line is useless in crm_mon and bloats the CIB status."""
 
 KEPT_BY_PACEMAKER = 128
-"""Characters of a reason that crm_mon shows (EXIT_REASON_MAX_LEN of lib/services, seen in 2.0, 2.1
-and 3.0). Pacemaker logs little more, so a longer reason also goes to the system's log, with its
+"""crm_mon shows this many characters of a reason (EXIT_REASON_MAX_LEN in lib/services of Pacemaker
+2.0, 2.1 and 3.0). Pacemaker logs little more, so a longer reason also goes to syslog, with its
 remedy."""
 
-LAST_RESORT = ("the agent failed, and then failed to say why; most likely this machine has no "
-               "memory left, or too many files are open")
-"""What is printed where the reason itself cannot be put into words."""
+LAST_RESORT = ("the agent failed and could not report the reason; this machine is probably out of "
+               "memory or has too many open files")
+"""The exit reason if formatting the real reason fails."""
 
 SOCKET = "/dev/log"
 
@@ -43,9 +43,9 @@ _FACILITIES = {"user": 1, "daemon": 3, "local0": 16, "local1": 17, "local2": 18,
 
 
 class Output:
-    """Writes an agent's messages to stderr and to the system's log.
+    """Writes an agent's messages to stderr and to syslog.
 
-    agent: its name. environment: that of the call. verbose: whether details are wanted, too.
+    agent: the agent's name. environment: the environment of the call. verbose: log debug messages.
     """
 
     def __init__(self, agent: str, environment: Mapping[str, str]) -> None:
@@ -54,57 +54,57 @@ class Output:
         self.verbose = environment.get("HA_debug", "0") not in ("", "0")
         self._in_cluster = bool(environment.get("OCF_RESKEY_CRM_meta_on_node"))
         self._facility = _FACILITIES.get(environment.get("HA_logfacility", "daemon"), 0)
-        mark = environment.get("OCF_EXIT_REASON_PREFIX", MARK)
-        self._mark = mark if mark and mark.isprintable() else MARK
+        prefix = environment.get("OCF_EXIT_REASON_PREFIX", MARK)
+        self._prefix = prefix if prefix and prefix.isprintable() else MARK
 
     def error(self, text: str) -> None:
         """Log why something failed."""
         self._log("ERROR", text)
 
     def warning(self, text: str) -> None:
-        """Log what an administrator should look at."""
+        """Log a problem that an administrator should check."""
         self._log("WARNING", text)
 
     def info(self, text: str) -> None:
-        """Log what has been done or decided."""
+        """Log an action or a decision."""
         self._log("INFO", text)
 
     def debug(self, text: str) -> None:
-        """Log a detail, if somebody wants it."""
+        """Log a detail in verbose mode only."""
         if self.verbose:
             self._log("DEBUG", text)
 
     def trace(self, text: str) -> None:
-        """Log a detail that helps to find a defect; unless verbose to the system's log alone."""
+        """Log a detail that helps to find a bug: to syslog, and in verbose mode also to stderr."""
         if self.verbose:
             self._log("DEBUG", text)
         else:
-            self._to_system_log("DEBUG", self.one_line(text))
+            self._to_syslog("DEBUG", self.one_line(text))
 
     def reason(self, text: str) -> None:
-        """Print the reason of a failure. To be called once, last."""
+        """Print the exit reason. Call this once, as the last output."""
         line = self.one_line(text)
         if len(line) > KEPT_BY_PACEMAKER:
-            self._to_system_log("ERROR", line)
-        complain(f"{self._mark}{line}")
+            self._to_syslog("ERROR", line)
+        complain(f"{self._prefix}{line}")
 
     def one_line(self, text: str) -> str:
-        """Return the text on one line, printable, of bounded length, with no mark in it."""
+        """Return the text as one printable line of limited length, without the reason prefix."""
         line = errors.plain(text[:LONGEST * 8])
-        for mark in (self._mark, MARK):
-            line = line.replace(mark, mark[:-1] + "_")
+        for prefix in (self._prefix, MARK):
+            line = line.replace(prefix, prefix[:-1] + "_")
         return line if len(line) <= LONGEST else line[:LONGEST - 3] + "..."
 
     def _log(self, level: str, text: str) -> None:
-        """Write a line to stderr and to the system's log."""
+        """Write a line to stderr and to syslog."""
         line = self.one_line(text)
         complain(f"{level}: {line}")
-        self._to_system_log(level, line)
+        self._to_syslog(level, line)
 
-    def _to_system_log(self, level: str, line: str) -> None:
-        """Send a line to the system's log if Pacemaker calls.
+    def _to_syslog(self, level: str, line: str) -> None:
+        """Send a line to syslog if Pacemaker is the caller.
 
-        Outside a cluster stderr is an administrator's terminal and enough.
+        Outside a cluster, stderr is the administrator's terminal, which is enough.
         """
         if self._in_cluster and self._facility:
             send(self.one_line(self._tag), level, f"{level}: {line}",
@@ -112,10 +112,10 @@ class Output:
 
 
 def open_standard_files() -> None:
-    """Make sure that 0, 1 and 2 are open.
+    """Make sure that the file descriptors 0, 1 and 2 are open.
 
-    Where one is not, the next file or socket to be opened would get its number, and what is meant
-    for stderr would go there.
+    Otherwise the next file or socket could get one of these numbers and receive the output for
+    stderr.
     """
     while True:
         descriptor = os.open(os.devnull, os.O_RDWR)
@@ -125,7 +125,7 @@ def open_standard_files() -> None:
 
 
 def complain(line: str) -> None:
-    """Write a line to stderr. A closed stderr does not change the answer."""
+    """Write a line to stderr. Errors are ignored, so a closed stderr does not change the result."""
     try:
         os.write(2, line.encode("utf-8", "backslashreplace") + b"\n")
     except OSError:
@@ -133,7 +133,7 @@ def complain(line: str) -> None:
 
 
 def publish(document: bytes) -> None:
-    """Write a document to stdout, where nothing else is ever written. Raises errors.Failed."""
+    """Write a document to stdout, which is used for nothing else. Raises errors.Failed."""
     view = memoryview(document)
     try:
         while view:
@@ -143,13 +143,12 @@ def publish(document: bytes) -> None:
 
 
 def send(tag: str, level: str, text: str, *, facility: int = DAEMON) -> None:
-    """Send a line to the system's log, which is lost if the log cannot take it at once.
+    """Send a line to syslog without blocking. The line is lost if the log socket is full.
 
-    This is not syslog(3), which waits until there is space: a journald that is stopped would then
-    keep a stop from ending, and the power of a node from being switched off.
+    syslog(3) would block, so a stopped journald could delay a stop or a power-off forever.
 
-    tag: the name of the program. level: one of PRIORITIES. text: one printable line; what is no
-    UTF-8 in it is shown as an escape. facility: its number.
+    tag: the program name. level: a key of PRIORITIES. text: one printable line; invalid UTF-8 is
+    escaped. facility: the facility number.
     """
     record = (f"<{facility * 8 + PRIORITIES[level]}>{time.strftime('%b %e %H:%M:%S')} "
               f"{tag}[{os.getpid()}]: {text}")

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Run an agent: from the command line to the exit code.
+"""Run an agent, from the command line to the exit code.
 
-:func:`main` is the only place that ends the process. It calls the handler of the action, and
-answers a failure with the one reason and the exit code.
+:func:`main` is the only place that exits. It calls the handler of the action and turns a failure
+into an exit reason and an exit code.
 """
 
 from __future__ import annotations
@@ -22,21 +22,21 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 
 LOCAL_LEVEL = 10
-"""The check level from which on validate-all fails for what it finds on this node."""
+"""From this check level on, validate-all also fails for problems of this node."""
 
 
 def main(agent: Agent) -> NoReturn:
-    """Do what the command line asks for, and end the process with the exit code of the OCF API."""
+    """Run the requested action and exit with its OCF exit code."""
     output.open_standard_files()
-    # Not sys.exit: the interpreter has nothing left to clean up.
+    # os._exit is enough, because the interpreter has nothing left to clean up.
     os._exit(perform(agent, sys.argv, os.environ))
 
 
 def perform(agent: Agent, argv: Sequence[str], environment: Mapping[str, str]) -> int:
-    """Do what the command line asks for, print the reason if it failed, return the exit code.
+    """Run the requested action, print the reason if it fails, and return the exit code.
 
-    argv: the program and its arguments, of which the first is the action and the others are
-    ignored. environment: with OCF_RESKEY_*.
+    argv: the program and its arguments. The first argument is the action; others are ignored.
+    environment: contains OCF_RESKEY_*.
     """
     action = argv[1] if len(argv) > 1 else ""
     call: Call | None = None
@@ -47,94 +47,93 @@ def perform(agent: Agent, argv: Sequence[str], environment: Mapping[str, str]) -
         if action != VALIDATE and agent.action(action) is None:
             raise _unknown_action(agent, action)
         call = Call(agent, action, environment, time.monotonic)
-        watchdog = Watchdog(functools.partial(_time_up, action, call.timeout))
+        alarm = Watchdog(functools.partial(_timeout_error, action, call.timeout))
         try:
-            watchdog.end_in(call.timeout - budget.reserve(call.timeout) / 2)
+            alarm.end_in(call.timeout - budget.reserve(call.timeout) / 2)
             _dispatch(call)
         finally:
-            watchdog.disarm()
-            if watchdog.failure is not None:
-                # Whatever the handler answered after all: what was cut short in between may have
-                # been the very check on which its answer rests.
-                raise watchdog.failure
+            alarm.disarm()
+            if alarm.failure is not None:
+                # Override the handler's result, because the alarm may have interrupted the check
+                # that the result depends on.
+                raise alarm.failure
         return errors.SUCCESS
-    # The one place that catches everything: an exception that went on from here would end in a
-    # traceback and, at a stop, in a fenced node about which nobody knows why.
+    # The only place that catches everything. An uncaught exception would end in a traceback and,
+    # during a stop, in a node that is fenced without a reason in the log.
     except BaseException as error:
-        return _fail(error, agent, action, environment, call)
+        return _report_failure(error, agent, action, environment, call)
 
 
 def _dispatch(call: Call) -> None:
-    """Call the handler of the action, if the call is in order."""
+    """Validate the call and run the handler of the action."""
     if call.action == VALIDATE:
         _validate_all(call, Machine())
         return
     if os.geteuid() != 0:
-        raise errors.NotRoot(f"{call.action} needs root and was called by the user with id "
-                             f"{os.geteuid()}", remedy="call it as root")
+        raise errors.NotRoot(f"{call.action} must run as root, not as uid {os.geteuid()}",
+                             remedy="call it as root")
     resource = call.resource
-    # Files are named after it, and nothing else tells two resources apart.
+    # The name is part of file names, and it is the only thing that distinguishes two resources.
     if not resource or resource[0] in ".-" or "/" in resource or not resource.isprintable():
-        raise errors.Failed(f"OCF_RESOURCE_INSTANCE is {shown(resource)}, which is no name of a "
-                            "resource", remedy="set it when you call the agent by hand")
+        raise errors.Failed(f"OCF_RESOURCE_INSTANCE is {shown(resource)}, which is not a valid "
+                            "resource name", remedy="set it when you call the agent by hand")
     if call.action == "start":
         _require_parameters(call)
-    # A monitor or a stop that failed for a word in the configuration would take down a service that
-    # serves, or the whole node.
+    # Only warn: a monitor or stop that failed because of a typo in the configuration would take
+    # down a working service or the whole node.
     for problem in call.problems:
-        call.log.warning(f"{problem}; going on as if it were not set")
+        call.log.warning(f"{problem}; continuing as if it were not set")
     action = call.agent.action(call.action, call.check_level)
     assert action is not None
     action.handler(call, Machine())
 
 
 def _unknown_action(agent: Agent, action: str) -> errors.UnknownAction:
-    """Return the error for an action that the agent does not have, or for none ("")."""
-    remedy = f"give one of {', '.join(agent.action_names())}"
+    """Return the error for an unknown or missing ("") action."""
+    remedy = f"use one of {', '.join(agent.action_names())}"
     if not action:
         return errors.UnknownAction(f"usage: {agent.name} ACTION; no action was given",
                                     remedy=remedy)
-    return errors.UnknownAction(f"there is no action {shown(action)}", remedy=remedy)
+    return errors.UnknownAction(f"unknown action {shown(action)}", remedy=remedy)
 
 
-def _time_up(action: str, seconds: float, place: str) -> errors.BudgetSpent:
+def _timeout_error(action: str, seconds: float, location: str) -> errors.BudgetSpent:
     """Return the error for an action that has used up its timeout."""
     return errors.BudgetSpent(
-        f"{action} was not done when the {seconds:g} s that it has were nearly over; it was at "
-        f"{place}",
-        remedy="raise the timeout of the operation if this node is merely slow, else report it as "
-               "a defect of the agent")
+        f"{action} timed out (limit {seconds:g} s) at {location}",
+        remedy="raise the timeout of the operation if this node is just slow, otherwise report a "
+               "bug in the agent")
 
 
-# The answer of an action that failed
+# Reporting a failed action
 
-def _fail(error: BaseException, agent: Agent, action: str, environment: Mapping[str, str],
-          call: Call | None) -> int:
+def _report_failure(error: BaseException, agent: Agent, action: str, environment: Mapping[str, str],
+                    call: Call | None) -> int:
     """Print why the action failed, and return the exit code. Never raises."""
     try:
         log = call.log if call else Output(agent.name, environment)
         failure = defect.failure_of(error, action, log)
         probe = call is not None and call.is_probe
-        code = _permitted(failure.code, action, probe=probe)
+        code = _permitted_code(failure.code, action, probe=probe)
         if code == errors.NOT_RUNNING and probe:
-            # Every node where the resource does not run says so; with a reason, crm_mon would show
-            # it as if it were a fault.
+            # This is the normal result on every node that does not run the resource. With an exit
+            # reason, crm_mon would show it like a fault.
             log.debug(str(failure))
         else:
             log.reason(str(failure))
         return code
-    except BaseException:       # without memory, or where no file can be opened any more
+    except BaseException:       # out of memory or file descriptors
         output.complain(output.MARK + output.LAST_RESORT)
         return errors.ERR_GENERIC
 
 
-def _permitted(code: int, action: str, *, probe: bool) -> int:
-    """Return the exit code for the code of a failure.
+def _permitted_code(code: int, action: str, *, probe: bool) -> int:
+    """Return the code if the action may exit with it, otherwise ERR_GENERIC.
 
-    That is ERR_GENERIC if the action must not end with the failure's own, which was then raised in
-    code that serves several actions. A stop is never "not installed": the service may run all the
-    same. Only a monitor finds something "not running". And nothing but a start or validate-all may
-    say "wrong configuration", at which Pacemaker stops the resource on every node.
+    Code that several actions share can raise an error that does not suit this action. A stop must
+    not report "not installed", because the service may still run. Only a monitor may report "not
+    running". Only start and validate-all may report "not configured", because Pacemaker then stops
+    the resource on every node.
     """
     if code == errors.NOT_RUNNING and action != "monitor":
         return errors.ERR_GENERIC
@@ -145,45 +144,45 @@ def _permitted(code: int, action: str, *, probe: bool) -> int:
     return code
 
 
-# Whether the parameters can be right, and whether this node is fit for them
+# Validation of the parameters and of this node
 
 def _validate_all(call: Call, machine: Machine) -> None:
-    """Do the action validate-all.
+    """Run the action validate-all.
 
-    The OCF specification has it look at the parameters alone at check level 0, and at the machine
-    from level 10 on. crm and pcs ask without a level, on whatever node the administrator sits: they
-    get an error for what can be right nowhere, and only a warning for what on this node prevents a
-    start, because the resource may be meant for another node.
+    According to the OCF specification, check level 0 validates only the parameters, and level 10
+    and above also the machine. crm and pcs call it without a level, on the node where the
+    administrator works. They get an error for a parameter that is invalid on every node. A problem
+    of this node is only a warning, because the resource may be meant for another node.
 
-    Raises errors.WrongParameter, and from check level 10 on the first finding about this node; all
-    of them are logged.
+    All problems are logged. Raises errors.WrongParameter, or from check level 10 on the first
+    problem of this node.
     """
-    problems = _problems(call)
+    problems = _parameter_problems(call)
     for problem in problems:
         call.log.error(problem)
     if problems:
         raise errors.WrongParameter("; ".join(problems))
     local = call.check_level >= LOCAL_LEVEL
-    found = []
+    findings = []
     for finding in _findings(call, machine):
         (call.log.error if local else call.log.warning)(str(finding))
-        found.append(finding)
-    if local and found:
-        raise found[0]
+        findings.append(finding)
+    if local and findings:
+        raise findings[0]
 
 
 def _require_parameters(call: Call) -> None:
-    """Raise errors.WrongParameter, with all reasons, if something is wrong with the parameters."""
-    problems = _problems(call)
+    """Raise errors.WrongParameter, with all reasons, if any parameter is invalid."""
+    problems = _parameter_problems(call)
     if problems:
         raise errors.WrongParameter("; ".join(problems))
 
 
-def _problems(call: Call) -> list[str]:
-    """Return what is wrong with the parameters, contradictions between them included.
+def _parameter_problems(call: Call) -> list[str]:
+    """Return the errors in the parameters, including conflicts between them.
 
-    Contradictions are looked for among valid values only: a default in place of an invalid value
-    would contradict what nobody has written.
+    Conflicts are checked only if all values are valid. Otherwise a default that replaces an invalid
+    value could cause a conflict that is not in the configuration.
     """
     if call.problems or call.agent.check is None:
         return call.problems
@@ -191,7 +190,7 @@ def _problems(call: Call) -> list[str]:
 
 
 def _findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
-    """Yield what on this node prevents a start; a finding that is raised is the last."""
+    """Yield the problems that prevent a start on this node. A raised error is the last one."""
     if call.agent.findings is not None:
         try:
             yield from call.agent.findings(call, machine)

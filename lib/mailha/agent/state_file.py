@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The file in /run by which a resource without a process runs: "it was started in this boot".
+"""The state file in /run that marks a resource without a process as started in this boot.
 
-A power loss takes it away, as it takes everything else that was started.
+The file disappears on a power loss, like everything else that was started.
 
 A stop cannot remove it while /run is read-only. A later probe would then find the resource on two
-nodes, and Pacemaker would restart the healthy mail on the other one. So that stop writes down in
-/var which mark is void.
+nodes, and Pacemaker would restart the healthy mail services on the other node. So in that case the
+stop records in /var that the state file is void.
 """
 
 from __future__ import annotations
@@ -15,16 +15,17 @@ from mailha.node.files import of_resource, pack
 from mailha.node.machine import Machine
 
 VOID_DIRECTORY = "/var/lib/mailha/void-marks"
-"""Holds a file for each resource whose mark could not be removed: when that mark was written. A
-later mark has another time."""
+"""Contains one file for each resource whose state file could not be removed. It holds the
+modification time of that state file, so a state file written later is valid again."""
 
 
 class Mark:
-    """The mark of one resource on this node.
+    """The state file of one resource on this node.
 
-    directory: of the marks of one agent. resource: OCF_RESOURCE_INSTANCE; that of a clone's
-    instance ends in ":0", ":1"..., and each has a mark of its own. Raises errors.Failed for a name
-    that no resource has.
+    directory: holds the state files of one agent.
+    resource: OCF_RESOURCE_INSTANCE. Each clone instance (":0", ":1"...) has a separate file.
+
+    Raises errors.Failed for an invalid resource name.
     """
 
     def __init__(self, machine: Machine, directory: str, resource: str) -> None:
@@ -34,12 +35,12 @@ class Mark:
         self._files = machine.files
 
     def write(self, content: bytes) -> None:
-        """Leave the mark with this content, or replace it. Raises errors.Failed."""
+        """Create or replace the state file. Raises errors.Failed."""
         self._files.make_directory(self._directory, 0o755)
         self._files.write_atomic(self.path, content)
 
     def read(self) -> bytes:
-        """Return the content of the mark. Raises errors.Failed."""
+        """Return the content of the state file. Raises errors.Failed."""
         try:
             return self._files.read(self.path)
         except OSError as error:
@@ -47,42 +48,41 @@ class Mark:
                                 remedy="restart the resource") from None
 
     def is_set(self) -> bool:
-        """Return whether the mark is there and not void.
+        """Return True if the state file exists and is not void.
 
-        Raises errors.Failed if that cannot be found out.
+        Raises errors.Failed if that cannot be determined.
         """
         if not self._files.exists(self.path):
             return False
         try:
-            return self._files.read(self._void) != self._time()
+            return self._files.read(self._void) != self._timestamp()
         except (OSError, errors.Failed):
-            return True     # there is no such file, or /var fails, which stops no mail
+            return True     # not voided, or /var has failed, which must not stop the mail
 
     def clear(self) -> str:
-        """Take the mark away; return a warning if that failed, else an empty text.
+        """Remove the state file. Return a warning if that fails, otherwise "".
 
-        It never raises, because a failed stop fences the node, and nothing runs here that would be
-        worth a power off.
+        Never raises, because a failed stop fences the node, and this resource has no process that
+        would justify a power-off.
         """
         try:
-            # Looked at first: on a read-only file system the kernel refuses to remove a file before
-            # it finds out that there is none.
+            # Check first: on a read-only file system, unlink fails even if the file does not exist.
             if self._files.exists(self.path):
                 self._files.remove(self.path)
         except errors.MailhaError as error:
-            return str(error) if self._make_void() else \
-                f"{error}; until then a probe takes this resource for running on this node"
+            return str(error) if self._invalidate() else \
+                f"{error}; until then, a probe reports this resource as running on this node"
         return ""
 
-    def _make_void(self) -> bool:
-        """Write down that the mark counts for nothing; return whether that was possible."""
+    def _invalidate(self) -> bool:
+        """Record that the state file is void. Return True on success."""
         try:
             self._files.make_directory(VOID_DIRECTORY, 0o755)
-            self._files.write_atomic(self._void, self._time())
+            self._files.write_atomic(self._void, self._timestamp())
         except errors.MailhaError:
             return False
         return True
 
-    def _time(self) -> bytes:
-        """Return when the mark was written, as a file of VOID_DIRECTORY has it."""
+    def _timestamp(self) -> bytes:
+        """Return the modification time of the state file, in the format of VOID_DIRECTORY."""
         return pack([repr(self._files.modified(self.path))])

@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What all other packages use: the errors, and the decoding of text files."""
+"""Code that all other packages use: the error classes and the decoding of text files."""

@@ -1,14 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Everything that can go wrong, as classes that own their OCF exit code.
+"""The error classes, each with its OCF exit code.
 
-A failure is raised where it is known and caught once, at the top of the agent, which prints it as
-the one ``ocf-exit-reason:`` line and ends with its code. Nothing in between calls ``sys.exit``.
+Code raises an error where it detects the problem. The top level of the agent catches it, prints it
+as the ``ocf-exit-reason:`` line and exits with its code. No other code calls ``sys.exit``.
 
-The codes are those of the OCF resource agent API 1.1. What Pacemaker does about them decides which
-class to raise:
+The codes come from the OCF resource agent API 1.1. Choose the class by Pacemaker's reaction:
 
-* 1: it stops and starts the resource, here or, after ``migration-threshold``, on another node;
-* 3, 4, 5: it bans the resource from this node until an administrator cleans up;
+* 1: it restarts the resource on this node or, after ``migration-threshold``, on another node;
+* 3, 4, 5: it bans the resource from this node until an administrator runs a cleanup;
 * 6: it stops the resource on every node.
 """
 
@@ -25,10 +24,10 @@ DEGRADED = 190
 
 
 class MailhaError(Exception):
-    """A finding that ends the action.
+    """A problem that ends the action.
 
     reason: what was found, where, and which rule it breaks.
-    remedy: what the administrator can do about it; may be empty where nothing is to be done.
+    remedy: what the administrator can do about it; empty if there is nothing to do.
     """
 
     code = ERR_GENERIC
@@ -43,15 +42,15 @@ class MailhaError(Exception):
 
 
 class Failed(MailhaError):
-    """The action failed, or its result is unclear: Pacemaker shall recover."""
+    """The action failed, or its result is unclear. Pacemaker recovers the resource."""
 
 
 class BudgetSpent(Failed):
-    """The time that Pacemaker gave the action is used up."""
+    """The action has used up its timeout."""
 
 
 class UnknownAction(MailhaError):
-    """The agent was called with an action that it does not have."""
+    """The agent was called with an action that it does not implement."""
 
     code = ERR_UNIMPLEMENTED
 
@@ -63,11 +62,11 @@ class NotRoot(MailhaError):
 
 
 class NotAllowedHere(MailhaError):
-    """This node must not run the resource; another one may.
+    """This node must not run the resource, but another node may.
 
-    Raised for what is wrong with this node alone: software or unit missing, STONITH not usable,
-    storage unfit, data newer than the software. It is OCF's "not installed": on a probe Pacemaker
-    takes it silently as "not running here", at a start it bans the node.
+    Raised for problems of this node only: missing software or unit, unusable STONITH, unsuitable
+    storage, data newer than the software. The code is OCF's "not installed". After a probe,
+    Pacemaker silently treats it as "not running here". After a start, it bans the node.
     """
 
     code = ERR_INSTALLED
@@ -78,43 +77,43 @@ class NotInstalled(NotAllowedHere):
 
 
 class WrongParameter(MailhaError):
-    """A parameter of the resource that can be right on no node.
+    """A parameter of the resource is invalid on every node.
 
-    Stops the resource everywhere, so it is raised for the text of a parameter only, never for what
-    a node's files or mounts look like, and never from a probe or a monitor.
+    This error stops the resource everywhere. Raise it only for the text of a parameter, never for
+    the state of a node's files or mounts, and never from a probe or a monitor.
     """
 
     code = ERR_CONFIGURED
 
 
 class NotRunning(MailhaError):
-    """The resource is cleanly stopped: a monitor's answer, not a failure."""
+    """The resource is cleanly stopped. This is a normal result of a monitor, not a failure."""
 
     code = NOT_RUNNING
 
 
 class Degraded(MailhaError):
-    """The resource serves, but something about it needs an administrator."""
+    """The resource is running, but it needs an administrator's attention."""
 
     code = DEGRADED
 
 
 def plain(text: str) -> str:
-    """Return a text on one line and printable, for a message."""
+    """Return the text as one printable line, for a message."""
     return printable(" ".join(text.split()))
 
 
 def printable(text: str) -> str:
-    """Return a text or path with an escape ("\\x1b") for each character that cannot be printed."""
+    r"""Replace each unprintable character with an escape sequence such as \x1b."""
     return text if text.isprintable() else "".join(
-        letter if letter.isprintable()
-        # A byte that is no UTF-8.
-        else f"\\x{ord(letter) - 0xDC00:02x}" if 0xDC80 <= ord(letter) <= 0xDCFF
-        else letter.encode("unicode_escape", "surrogatepass").decode("ascii") for letter in text)
+        char if char.isprintable()
+        # A byte that is not valid UTF-8.
+        else f"\\x{ord(char) - 0xDC00:02x}" if 0xDC80 <= ord(char) <= 0xDCFF
+        else char.encode("unicode_escape", "surrogatepass").decode("ascii") for char in text)
 
 
 def listed(names: list[str]) -> str:
-    """Return names as people list them, the first few."""
-    if len(names) > 4:      # "and 1 more" is no shorter than its name
+    """Join names as in "a, b and c". A long list is shortened to "a, b, c and 2 more"."""
+    if len(names) > 4:      # "and 1 more" would be no shorter than the fourth name
         return f"{', '.join(names[:3])} and {len(names) - 3} more"
     return " and ".join([", ".join(names[:-1]), names[-1]] if len(names) > 1 else names)

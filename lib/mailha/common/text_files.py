@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Text that an administrator has typed, in whatever form the editor has saved it.
+"""Read hand-edited text files, in whatever format the editor saved them.
 
-Windows editors add a byte order mark and end lines with CRLF, and PowerShell writes UTF-16. None
-of that is visible, so none of it may change the meaning of a file.
+Windows editors add a byte order mark and end lines with CRLF, and PowerShell writes UTF-16. The
+administrator cannot see these differences, so they must not change the meaning of a file.
 """
 
 from __future__ import annotations
@@ -14,10 +14,10 @@ from typing import Iterator
 from mailha.common import errors
 
 LARGEST = 1 << 20
-"""Bytes in a file of settings."""
+"""Maximum size of a settings file, in bytes."""
 
-_MARKS = re.compile(b"^(?:" + codecs.BOM_UTF8 + b")+", re.MULTILINE)
-"""Files that were concatenated have a byte order mark in the middle, too."""
+_BOMS = re.compile(b"^(?:" + codecs.BOM_UTF8 + b")+", re.MULTILINE)
+"""Matches on every line, because concatenated files also have byte order marks in the middle."""
 
 _QUOTED_OR_COMMENT = re.compile(r"""
     (?<![^\s,]) (?: "([^"]*)" | '([^']*)' | “([^”]*)” | ‘([^’]*)’ ) (?![^\s,])
@@ -25,10 +25,10 @@ _QUOTED_OR_COMMENT = re.compile(r"""
 
 
 def normalize(data: bytes) -> bytes:
-    """Return a file without byte order mark, with LF at the end of lines, and not in UTF-16."""
+    """Convert UTF-16 to UTF-8, remove byte order marks, and convert line endings to LF."""
     if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         data = data.decode("utf-16", "replace").encode()
-    data = re.sub(rb"(?<!\r)\r+\n", b"\n", _MARKS.sub(b"", data))
+    data = re.sub(rb"(?<!\r)\r+\n", b"\n", _BOMS.sub(b"", data))
     return data if b"\n" in data else data.replace(b"\r", b"\n")
 
 
@@ -38,9 +38,10 @@ def decode(data: bytes, invalid: str = "replace") -> str:
 
 
 def load(path: str, limit: int = LARGEST) -> bytes:
-    """Return the content of a file that a command line names; "-" is the standard input.
+    """Read a file that was named on the command line; "-" is the standard input.
 
-    Raises errors.Failed, also for more than limit bytes; the rest is not read.
+    Raises errors.Failed if the file is unreadable or larger than limit bytes. It never reads
+    further than the limit.
     """
     try:
         with open(0 if path == "-" else path, "rb", closefd=path != "-") as file:
@@ -51,7 +52,7 @@ def load(path: str, limit: int = LARGEST) -> bytes:
 
 
 def require_size(path: str, data: bytes, limit: int) -> bytes:
-    """Return the content of a file. Raises errors.Failed for more than limit bytes."""
+    """Return the data unchanged. Raises errors.Failed if they exceed limit bytes."""
     if len(data) > limit:
         raise errors.Failed(f"{path} is larger than the limit of {limit >> 20} MiB",
                             remedy="check that it is the right file")
@@ -59,32 +60,34 @@ def require_size(path: str, data: bytes, limit: int) -> bytes:
 
 
 def value(text: str) -> str:
-    """Return a value without the quotes around its words, and without a comment after it.
+    """Remove the quotes around the words of a value, and a trailing comment.
 
-    A comment begins with a blank and "#", unless a digit follows: "Outlet #2" is a name. Never use
-    this for a password.
+    A comment begins with a space and "#", unless a digit follows: "Outlet #2" is a name. Never use
+    this function for a password.
     """
     return _QUOTED_OR_COMMENT.sub(lambda match: match[match.lastindex] if match.lastindex else "",
                                   text.strip()).strip()
 
 
 def names(text: str) -> list[str]:
-    """Return the entries of a list that has one on each line."""
+    """Parse a list with one entry per line."""
     lines = [value(line) for line in text.splitlines() if not line.lstrip().startswith("#")]
     return [line for line in lines if line]
 
 
 def settings(data: bytes, path: str, title: str) -> dict[str, str]:
-    """Return the lines "name: answer" of a file. title: what messages call the file.
+    """Parse the "name: answer" lines of a file. title: the name of the file in messages.
 
-    Of lines with the very same name the last one counts: scripts append to the file. Quotes and
-    a comment are removed from every answer but a password, of which they may be a part.
-    Raises errors.Failed, also for "Load" next to "load".
+    If a name is repeated with the same spelling, the last line wins, because scripts append to the
+    file. Quotes and comments are removed, except from passwords, which may contain them.
+
+    Raises errors.Failed for an invalid line, or if names that differ only in case ("Load" and
+    "load") have different answers.
     """
     answers = {}
     seen: dict[str, tuple[int, str, str]] = {}
-    for number, name, written in pairs(decode(data, "surrogateescape"), title):
-        answer = written if name.lower().endswith("password") else value(written)
+    for number, name, raw in pairs(decode(data, "surrogateescape"), title):
+        answer = raw if name.lower().endswith("password") else value(raw)
         if re.search("[\udc80-\udcff]", answer):
             raise errors.Failed(f"line {number} of {title} is not in UTF-8",
                                 remedy=f"save {path} as UTF-8")
@@ -98,7 +101,7 @@ def settings(data: bytes, path: str, title: str) -> dict[str, str]:
 
 
 def pairs(text: str, title: str) -> Iterator[tuple[int, str, str]]:
-    """Yield number, name and answer of each line that is no comment. Raises errors.Failed."""
+    """Yield (line number, name, answer) for each line except comments. Raises errors.Failed."""
     for number, line in enumerate(text.splitlines(), 1):
         if line.strip() not in ("", "---") and not line.lstrip().startswith("#"):   # as in YAML
             match = re.fullmatch(r"\s*([a-z0-9_.@/\\-]+):\s*(.*?)\s*", line, re.IGNORECASE)
