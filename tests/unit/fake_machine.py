@@ -167,7 +167,7 @@ class FakeFiles:
     def make_directory(self, path: str, mode: int = 0o755) -> None:
         if self._is_directory(path):
             return
-        self._may_write("make directory", path)
+        self._may_write("create directory", path)
         while path not in ("", "/"):
             if not self._is_directory(path):
                 self.modes[path] = mode
@@ -176,7 +176,7 @@ class FakeFiles:
 
     def lock(self, path: str) -> Optional[FakeLock]:
         """locked_by_others: paths whose lock another process holds."""
-        self._may_write("make the lock", path)
+        self._may_write("create the lock file", path)
         self.content.setdefault(path, b"")
         if path in self.locked or path in self.locked_by_others:
             return None
@@ -263,12 +263,12 @@ class FakeChildren:
         else:
             if answer.takes > timeout:
                 self._machine.clock.sleep(timeout)
-                raise ChildTimedOut(f"`{' '.join(argv)}` did not end within {timeout:g} s",
+                raise ChildTimedOut(f"`{' '.join(argv)}` timed out after {timeout:g} s",
                                     command=argv)
             self._machine.clock.sleep(answer.takes)
             finished = Finished(answer.code, answer.stdout, answer.stderr)
         if finished.code not in accept:
-            raise ChildFailed(f"`{' '.join(argv)}` ended with code {finished.code}: "
+            raise ChildFailed(f"`{' '.join(argv)}` exited with code {finished.code}: "
                               f"{finished.stderr.decode(errors='replace').strip()}", command=argv,
                               exit_code=finished.code, stdout=finished.stdout,
                               stderr=finished.stderr)
@@ -278,7 +278,7 @@ class FakeChildren:
         name = getattr(function, "__name__", "function")
         if name in self.hanging or "*" in self.hanging:
             self._machine.clock.sleep(timeout)
-            raise ChildTimedOut(f"{name} did not end within {timeout:g} s", command=[name])
+            raise ChildTimedOut(f"{name} timed out after {timeout:g} s", command=[name])
         try:
             return bytes(function())
         except errors.MailhaError as error:

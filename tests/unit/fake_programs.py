@@ -297,7 +297,7 @@ class FakeSockets:
                 found.setdefault(endpoint, []).append(inode)
         return found
 
-    def owned_inodes(self, pid: int, wanted: Optional[Set[int]] = None) -> Set[int]:
+    def owned_inodes(self, pid: int, targets: Optional[Set[int]] = None) -> Set[int]:
         running = self._machine.processes.table.get(pid)
         return set(running.open.values()) if running else set()
 
@@ -318,8 +318,8 @@ class FakeSockets:
             script = running.program.listens[own]
             if script.mood == "hangs":
                 self._machine.clock.sleep(timeout)
-                raise ConnectionFailed(f"cannot connect to {describe(endpoint)}: no answer in "
-                                       "time", "timeout")
+                raise ConnectionFailed(f"cannot connect to {describe(endpoint)}: timed out",
+                                       "timeout")
             if script.mood != "refuses":
                 return FakeConnection(self._machine, running, endpoint, script)
         there = not isinstance(endpoint, str) or self._machine.files.exists(endpoint)
@@ -393,5 +393,5 @@ class FakeConnection:
     def _silence(self, timeout: float) -> None:
         assert math.isfinite(timeout) and timeout > 0
         self._machine.clock.sleep(timeout)
-        raise ConnectionFailed(f"no answer from {describe(self._endpoint)} within {timeout:g} s",
+        raise ConnectionFailed(f"no reply from {describe(self._endpoint)} within {timeout:g} s",
                                "timeout")

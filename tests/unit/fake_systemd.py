@@ -142,9 +142,9 @@ class FakeSystemd:
         self.calls.append(("start", unit))
         found = self._known(unit)
         if found.load == "masked":
-            raise UnitMasked(f"systemd refuses: Unit {unit} is masked.")
+            raise UnitMasked(f"systemd refused the request: Unit {unit} is masked.")
         if self.manager_state == "stopping":
-            raise UnitError("systemd refuses: Transaction is destructive.")
+            raise UnitError("systemd refused the request: Transaction is destructive.")
         number = self._new_job(found, "start")
         if not found.queued:
             self._do_start(found)
@@ -217,7 +217,7 @@ class FakeSystemd:
 
     def _check(self, timeout: Optional[float]) -> None:
         if not self.is_running:
-            raise SystemdUnavailable("cannot ask systemd: it is not running here")
+            raise SystemdUnavailable("cannot query systemd: it is not running on this node")
         clock = self._machine.clock
         wait = self.timeout if timeout is None else timeout
         if self.unavailable or clock.monotonic() + wait < self.unavailable_until:
@@ -229,7 +229,7 @@ class FakeSystemd:
     def _known(self, name: str) -> FakeUnit:
         unit = self._units.get(name)
         if unit is None or unit.load == "not-found":
-            raise NoSuchUnit(f"systemd refuses: Unit {name} not found.")
+            raise NoSuchUnit(f"systemd refused the request: Unit {name} not found.")
         return unit
 
     def _drop_ins(self) -> Dict[str, Dict[str, bytes]]:

@@ -62,7 +62,7 @@ def test_group_that_is_gone_or_never_was_is_empty(tmp_path: Path, layout: str, p
 
 
 def test_without_any_hierarchy_nothing_is_called_empty(tmp_path: Path) -> None:
-    with pytest.raises(errors.Failed, match="no control groups.*mount cgroup2"):
+    with pytest.raises(errors.Failed, match="cannot find the control groups.*mount cgroup2"):
         Cgroups(str(tmp_path)).populated(GROUP)
 
 
@@ -70,5 +70,5 @@ def test_unreadable_group_is_not_called_empty(tmp_path: Path) -> None:
     group = build(tmp_path, "unified")
     (group / "cgroup.events").unlink()
     (group / "cgroup.events").mkdir()
-    with pytest.raises(errors.Failed, match="cannot tell"):
+    with pytest.raises(errors.Failed, match="cannot list the processes"):
         Cgroups(str(tmp_path)).populated(GROUP)

@@ -104,7 +104,7 @@ def test_failure_names_the_command_the_code_and_the_last_words() -> None:
     with pytest.raises(ChildFailed) as caught:
         RUN(["sh", "-c", "echo out; echo first >&2; echo 'last\tword' >&2; echo >&2; exit 7"],
             timeout=60)
-    assert str(caught.value).endswith("ended with code 7: last word")
+    assert str(caught.value).endswith("exited with code 7: last word")
     assert "\n" not in str(caught.value)
     assert (caught.value.exit_code, caught.value.stdout) == (7, b"out\n")
     assert caught.value.code == errors.ERR_GENERIC
@@ -176,7 +176,7 @@ def test_bounded_function_that_hangs_is_left_at_the_deadline() -> None:
         return b""
 
     before = time.monotonic()
-    with pytest.raises(ChildTimedOut, match="hang did not end within 0.2 s"):
+    with pytest.raises(ChildTimedOut, match="hang timed out after 0.2 s"):
         BOUNDED(hang, timeout=0.2)
     assert time.monotonic() - before < 30
 

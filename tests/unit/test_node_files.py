@@ -101,7 +101,7 @@ def test_directory_is_not_made_over_a_file(tmp_path: Path) -> None:
     (tmp_path / "x").write_bytes(b"")
     with pytest.raises(errors.Failed):
         Files(str(tmp_path)).make_directory("/x/y")
-    with pytest.raises(errors.Failed, match="a file is there"):
+    with pytest.raises(errors.Failed, match="a file with that name exists"):
         Files(str(tmp_path)).make_directory("/x")
 
 

@@ -80,7 +80,7 @@ def test_real_links_are_resolved_in_a_child(tmp_path: Path) -> None:
                          accept=lambda mount: True) == str(tmp_path.resolve() / "real/missing")
 
 
-@pytest.mark.parametrize("number, remedy", [(errno.EACCES, "ask as root"),
+@pytest.mark.parametrize("number, remedy", [(errno.EACCES, "run as root"),
                                             (errno.EIO, "namei -l /x")])
 def test_who_may_not_read_is_told_to_ask_as_root(monkeypatch: pytest.MonkeyPatch, number: int,
                                                  remedy: str) -> None:
@@ -98,7 +98,7 @@ def test_a_silent_disk_is_named() -> None:
     machine.children.hanging.add("*")
     with pytest.raises(paths.DiskSilent) as caught:
         paths.resolve(machine, "/var/lib/kopano", timeout=3)
-    assert caught.value.reason == "'/var/lib/kopano' did not answer within 3 s"
+    assert caught.value.reason == "'/var/lib/kopano' did not respond within 3 s"
 
 
 def test_what_is_left_of_a_refused_path_is_known(tmp_path: Path) -> None:

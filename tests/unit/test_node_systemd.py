@@ -101,7 +101,7 @@ def test_a_job_that_ends_between_two_looks_has_changed_its_unit(
 def test_fewer_units_than_asked_for_is_no_answer(
         systemd: Systemd, monkeypatch: pytest.MonkeyPatch) -> None:
     command(monkeypatch, SHOW)
-    with pytest.raises(SystemdUnavailable, match="2 units when asked for 1"):
+    with pytest.raises(SystemdUnavailable, match="2 units instead of 1"):
         systemd.units(["a.service"])
 
 
@@ -144,7 +144,7 @@ def test_without_systemctl_nothing_is_tried_again(
 def test_no_systemd_at_all_is_reported_at_once(tmp_path: Path) -> None:
     systemd = Systemd(str(tmp_path), timeout=600)
     before = time.monotonic()
-    with pytest.raises(SystemdUnavailable, match="not running here"):
+    with pytest.raises(SystemdUnavailable, match="not running on this node"):
         systemd.units(["a.service"])
     assert not systemd.running() and time.monotonic() - before < 300
 

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""This machine.
+"""Access to the local machine.
 
-Everything that mailha learns from the machine or does to it goes through one object,
-:class:`mailha.node.machine.Machine`, so that a test can put another one in its place.
+mailha reads and changes the machine only through :class:`mailha.node.machine.Machine`, so that
+tests can replace it with a fake.
 """

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Which control groups have processes.
+"""Find the processes in control groups.
 
-systemd puts every process of a unit in the unit's control group, and nothing but a deliberate act
-of root takes one out. So it shows what systemd's own state hides: a unit that is "active (exited)"
-with all daemons dead, or one that is "inactive" with a child left behind (KillMode=process).
+systemd puts every process of a unit into the unit's control group, and only root can move it out.
+So the control group shows what the unit state hides: a unit that is "active (exited)" although all
+its daemons are dead, or an "inactive" unit with a leftover child (KillMode=process).
 """
 
 from __future__ import annotations
@@ -13,16 +13,16 @@ import os
 
 from mailha.common import errors
 
-# A group that vanishes while we look gives ENODEV; a threaded one lists its processes in its
-# parent and answers EOPNOTSUPP (Documentation/admin-guide/cgroup-v2.rst, "Threads").
+# Reading a group that is being removed fails with ENODEV. A threaded group fails with EOPNOTSUPP,
+# and its parent lists its processes (Documentation/admin-guide/cgroup-v2.rst, "Threads").
 _GONE = (errno.ENOENT, errno.ENODEV, errno.EOPNOTSUPP)
 
 
 class Cgroups:
-    """The hierarchy in which systemd keeps its units: unified, hybrid or the old one.
+    """The cgroup hierarchy of systemd: unified, hybrid or legacy.
 
-    A path is a unit's ControlGroup as systemd says it ("/system.slice/x.service"). An empty path
-    is what systemd says for a unit that has none: nothing is in it.
+    A path is a unit's ControlGroup property ("/system.slice/x.service"). systemd reports an empty
+    path for a unit without a control group; that path is treated as an empty group.
     """
 
     def __init__(self, root: str = "") -> None:
@@ -31,43 +31,43 @@ class Cgroups:
         self._unified = True
 
     def populated(self, path: str) -> bool:
-        """Return whether a live process is in the group or below it; zombies do not count.
+        """Return True if the group or a subgroup has a running process. Zombies do not count.
 
-        False also when the group is gone. Raises errors.Failed when that cannot be read.
+        Returns False if the group does not exist. Raises errors.Failed if it cannot be read.
         """
         base = self._base or self._find_base()
         if not path.strip("/"):
             return False
         if not self._unified:
             return bool(self.processes(path))
-        data = self._content(f"{base}/{path.strip('/')}/cgroup.events")
+        data = self._read(f"{base}/{path.strip('/')}/cgroup.events")
         return b"populated 1" in data
 
     def processes(self, path: str) -> list[int]:
-        """Return the pids in the group and all groups below it, sorted; empty when it is gone."""
+        """Return the sorted pids in the group and its subgroups; [] if it does not exist."""
         base = self._base or self._find_base()
         if not path.strip("/"):
             return []
-        found: set[int] = set()
-        waiting = [f"{base}/{path.strip('/')}"]
-        while waiting:
-            directory = waiting.pop()
-            data = self._content(directory + "/cgroup.procs")
-            # 0 stands for a process of another pid namespace: it has no number here.
-            found.update(int(line) for line in data.split() if line != b"0")
+        pids: set[int] = set()
+        pending = [f"{base}/{path.strip('/')}"]
+        while pending:
+            directory = pending.pop()
+            data = self._read(directory + "/cgroup.procs")
+            # 0 stands for a process in another pid namespace, which has no pid in ours.
+            pids.update(int(line) for line in data.split() if line != b"0")
             try:
-                # As for find(1): with 2 links it has no directory below it, and most have none.
+                # Like find(1), skip a directory with 2 links: it has no subdirectories.
                 if os.stat(directory).st_nlink != 2:
                     with os.scandir(directory) as entries:
-                        waiting += [entry.path for entry in entries
+                        pending += [entry.path for entry in entries
                                     if entry.is_dir(follow_symlinks=False)]
             except OSError as error:
                 if error.errno not in _GONE:
                     raise self._failure(directory, error) from None
-        return sorted(found)
+        return sorted(pids)
 
     def number(self, path: str) -> int:
-        """Return the number that the kernel gives for the group of a socket; 0 if it has none."""
+        """Return the cgroup id, as the kernel reports it for sockets; 0 if there is none."""
         base = self._base or self._find_base()
         if not self._unified or not path.strip("/"):
             return 0
@@ -78,17 +78,17 @@ class Cgroups:
 
     def _find_base(self) -> str:
         """Find where systemd's hierarchy is mounted, as systemd.io/CGROUP_DELEGATION describes."""
-        for directory, mark, unified in (("", "cgroup.controllers", True),
-                                         ("/unified", "cgroup.controllers", True),
-                                         ("/systemd", "cgroup.procs", False)):
-            if os.access(f"{self._mount}{directory}/{mark}", os.F_OK):
+        for directory, marker, unified in (("", "cgroup.controllers", True),
+                                           ("/unified", "cgroup.controllers", True),
+                                           ("/systemd", "cgroup.procs", False)):
+            if os.access(f"{self._mount}{directory}/{marker}", os.F_OK):
                 self._base, self._unified = self._mount + directory, unified
                 return self._base
-        raise errors.Failed(f"no control groups of systemd under {self._mount}",
+        raise errors.Failed(f"cannot find the control groups of systemd under {self._mount}",
                             remedy="mount cgroup2 there, or boot with systemd")
 
-    def _content(self, path: str) -> bytes:
-        """Return a file of the hierarchy, empty when its group is gone."""
+    def _read(self, path: str) -> bytes:
+        """Read a file of the hierarchy; return b"" if its group does not exist."""
         try:
             with open(path, "rb") as file:
                 return file.read()
@@ -99,15 +99,15 @@ class Cgroups:
 
     @staticmethod
     def _failure(path: str, error: OSError) -> errors.Failed:
-        return errors.Failed(f"cannot tell which processes are in {path}: {error.strerror}")
+        return errors.Failed(f"cannot list the processes in {path}: {error.strerror}")
 
 
 def usual(unit: str) -> str:
-    """Return the control group in which systemd puts a service that names no slice of its own.
+    """Return the default control group of a service, which applies if it does not set Slice=.
 
-    If that group is populated, it is the unit's; else systemd has to be asked (ControlGroup). The
-    instances of a template share a slice (systemd.unit(5)), in whose name all but letters and
-    digits is escaped.
+    If this group is populated, it belongs to the unit. Otherwise the caller must query the unit's
+    ControlGroup property. The instances of a template share a slice (systemd.unit(5)), in whose
+    name special characters are escaped.
     """
     prefix, is_instance, _ = unit.partition("@")
     if not is_instance:

@@ -1,14 +1,15 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Run programs and functions in child processes, each with a deadline.
 
-Everything that mailha lets another program do goes through :class:`Children`. A child gets its own
-session, so that its whole group can be killed at the deadline, and so that a daemon which signals
-its own process group (kopano-server up to 8.7 does when it cannot bind) never hits the agent. It
-inherits no open file, no environment and no standard output of ours: a daemon that keeps the
-agent's output open makes Pacemaker wait for it.
+mailha starts all other programs through :class:`Children`. Each child runs in a new session, for
+two reasons. Its whole process group can be killed at the deadline. And a daemon that signals its
+process group cannot hit the agent (kopano-server up to 8.7 does that when it cannot bind).
 
-A forked child never returns into the caller's code: it ends with os._exit, so that no handler, no
-`finally` and no buffered output of the parent runs a second time.
+A child does not inherit open files, the environment or stdout, because Pacemaker waits for a daemon
+that keeps the agent's output open.
+
+A forked child never returns to the caller's code. It exits with os._exit, so that the parent's
+handlers, `finally` blocks and buffered output do not run twice.
 """
 
 from __future__ import annotations
@@ -25,30 +26,31 @@ from mailha.common import errors
 
 ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
                "LC_ALL": "C", "SYSTEMD_BUS_TIMEOUT": "1h"}
-"""What a child gets unless it is given an environment of its own. By itself systemctl gives up
-after 25 s, on a busy machine too early; how long it may take is said where it is called."""
+"""The default environment of a child. systemctl normally gives up after 25 s, which is too early on
+a busy machine, so the caller sets the timeout instead."""
 
 LARGEST_OUTPUT = 64 << 20
-"""Bytes beyond which a program that goes on printing is killed, before it takes all memory."""
+"""A program that prints more than this many bytes is killed, before it uses up all memory."""
 
-_LOOK = 0.1
-"""Seconds between two looks at a program that has not closed its output."""
+_POLL_INTERVAL = 0.1
+"""Seconds between two checks of a program that has not closed its output."""
 
 _GRACE = 0.5
-"""Seconds for which the output of a program that has ended is still read: a grandchild may hold it
-open for ever."""
+"""Seconds to keep reading after a program has exited. A grandchild may keep the pipe open
+forever."""
 
 _RESULT, _EXCEPTION = b"+", b"-"
-"""What a function in a child answers begins with one of these."""
+"""The first byte of the result that a function in a child sends to the parent."""
 
 
 class ChildFailed(errors.Failed):
-    """A child could not be started or did not end as it should.
+    """A child could not be started, or it failed.
 
-    command: its argument list. exit_code: the child's, negative for a signal, None when it never
-    ended (`code` is what the agent ends with, as in every MailhaError). errno: of the
-    failure to start it, or of the OSError in a bounded function; else 0. stdout, stderr: what it
-    wrote.
+    command: its argument list.
+    exit_code: its exit code; negative for a signal, None if it did not exit. (`code` is the exit
+        code of the agent, as in every MailhaError.)
+    errno: from the failed start, or from an OSError in a forked function; otherwise 0.
+    stdout, stderr: its output.
     """
 
     def __init__(self, reason: str, *, command: Sequence[str], exit_code: int | None = None,
@@ -63,15 +65,15 @@ class ChildFailed(errors.Failed):
 
 
 class ChildTimedOut(ChildFailed):
-    """A child did not end in its time and was killed, or cannot even be killed (state D)."""
+    """A child timed out and was killed, or cannot be killed (state D)."""
 
 
 class ChildMissing(ChildFailed):
-    """There is no such program here, or it may not be executed."""
+    """The program does not exist or is not executable."""
 
 
 class Finished(NamedTuple):
-    """What a child left: its exit code and all that it wrote."""
+    """The exit code and the output of a child."""
 
     code: int
     stdout: bytes = b""
@@ -79,21 +81,23 @@ class Finished(NamedTuple):
 
 
 class Children:
-    """Starts programs and functions in children."""
+    """Runs programs and functions in child processes."""
 
     def run(self, argv: Sequence[str], *, timeout: float, stdin: bytes = b"",
             environment: Mapping[str, str] | None = None,
             accept: Sequence[int] = (0,)) -> Finished:
-        """Run a program to its end and return what it left.
+        """Run a program, wait for it, and return its exit code and output.
 
-        argv[0] is looked up on the PATH of the child's environment, which is ENVIRONMENT unless
-        given. Raises ChildMissing, ChildTimedOut, and ChildFailed when the exit code is not among
-        accept or no child can be made. Secrets go through stdin, never through argv.
+        argv[0] is searched in the PATH of the child's environment, which defaults to ENVIRONMENT.
+        Pass secrets through stdin, never through argv.
+
+        Raises ChildMissing or ChildTimedOut. Raises ChildFailed if the child cannot be started or
+        its exit code is not in accept.
         """
         deadline = time.monotonic() + timeout
         command = [str(argument) for argument in argv]
         try:
-            # In memory, so that nobody has to wait until the program takes it.
+            # Use an in-memory file, because a write to a pipe blocks until the program reads.
             with open(os.memfd_create("stdin"), "w+b") as file:
                 file.write(stdin)
                 file.seek(0)
@@ -102,18 +106,18 @@ class Children:
                     env=dict(ENVIRONMENT if environment is None else environment), cwd="/",
                     start_new_session=True)
         except (OSError, ValueError, subprocess.SubprocessError) as error:
-            raise _not_started(command, error) from None
+            raise _start_error(command, error) from None
         try:
             stdout, stderr, is_killed = _communicate(child, deadline)
         except BaseException:
             _kill(child.pid)
             raise
         if is_killed:
-            what = f"did not end within {timeout:g} s" if time.monotonic() >= deadline else \
+            problem = f"timed out after {timeout:g} s" if time.monotonic() >= deadline else \
                 f"printed more than {LARGEST_OUTPUT >> 20} MB"
             stuck = "; it hangs in the kernel and cannot be killed"
             raise ChildTimedOut(
-                f"{name_of(command)} {what}{stuck if child.returncode is None else ''}",
+                f"{name_of(command)} {problem}{stuck if child.returncode is None else ''}",
                 command=command, stdout=stdout, stderr=stderr)
         code = child.returncode
         if code not in accept:
@@ -122,12 +126,13 @@ class Children:
         return Finished(code, stdout, stderr)
 
     def bounded(self, function: Callable[[], bytes], *, timeout: float) -> bytes:
-        """Run function() in a forked child and return the bytes that it returns.
+        """Run function() in a forked child and return its result.
 
-        For everything that may touch a dead file system: a process that waits for a dead NFS
-        server cannot be killed, so it must not be ours. Raises ChildTimedOut, then without
-        waiting for the child any longer, and ChildFailed with the text of any exception that the
-        function raised (its errno too, when it was an OSError).
+        Use this for any access to a file system that may be dead. A process that waits for a dead
+        NFS server cannot be killed, so the agent must not wait itself.
+
+        Raises ChildTimedOut at the timeout, without waiting for the child. If the function raises
+        an exception, raises ChildFailed with its text (and the errno of an OSError).
         """
         name = getattr(function, "__name__", "function")
         deadline = time.monotonic() + timeout
@@ -138,33 +143,34 @@ class Children:
         except OSError as error:
             for descriptor in pipe:
                 os.close(descriptor)
-            raise _not_started([name], error) from None
+            raise _start_error([name], error) from None
         if pid == 0:
-            _answer(function, writer, timeout)
+            _run_in_child(function, writer, timeout)
         os.close(writer)
-        answer = _read_answer(reader, deadline)
-        if answer is None:
+        result = _read_result(reader, deadline)
+        if result is None:
             _kill(pid)
             _wait(pid, 0.05)
-            raise ChildTimedOut(f"{name} did not end within {timeout:g} s", command=[name],
-                                remedy="look for a dead file system: a process in state D")
+            raise ChildTimedOut(f"{name} timed out after {timeout:g} s", command=[name],
+                                remedy="check for a dead file system (a process in state D)")
         code = _wait(pid, _GRACE)
-        if answer[:1] == _RESULT:
-            return answer[1:]
-        if answer[:1] == _EXCEPTION:
-            number, _, text = answer[1:].partition(b" ")
+        if result[:1] == _RESULT:
+            return result[1:]
+        if result[:1] == _EXCEPTION:
+            number, _, text = result[1:].partition(b" ")
             raise ChildFailed(text.decode("utf-8", "backslashreplace"), command=[name],
                               exit_code=1, errno=int(number))
-        raise ChildFailed(f"{name} {ending(code or 0)} without an answer", command=[name],
+        raise ChildFailed(f"{name} {ending(code or 0)} without a result", command=[name],
                           exit_code=code)
 
     def spawn_detached(self, argv: Sequence[str], *, environment: Mapping[str, str],
                        output: str | None = None) -> int:
-        """Start a daemon in a session of its own and return its pid.
+        """Start a daemon in a new session, with exactly the given environment, and return its pid.
 
-        output: a file that its standard output and error are appended to (made with mode 0640),
-        else they go to /dev/null. Its environment is exactly the one given. Returns when the
-        program has been executed; raises ChildMissing or ChildFailed.
+        output: the file to append its stdout and stderr to (created with mode 0640); default
+        /dev/null.
+
+        Returns as soon as the program has been executed. Raises ChildMissing or ChildFailed.
         """
         command = [str(argument) for argument in argv]
         try:
@@ -177,25 +183,25 @@ class Children:
             finally:
                 os.close(target)
         except (OSError, ValueError, subprocess.SubprocessError) as error:
-            raise _not_started(command, error) from None
-        # It outlives us, which Popen would complain about.
+            raise _start_error(command, error) from None
+        # The daemon outlives this process. Without a return code, Popen would warn about that.
         child.returncode = 0
         return child.pid
 
 
 def name_of(command: Sequence[str]) -> str:
-    """Return the command for a message: one line, cut where it is long."""
+    """Format a command for a message: on one line, and truncated if it is long."""
     text = errors.plain(" ".join(command))
     return f"`{text}`" if len(text) <= 120 else f"`{text[:117]}...`"
 
 
 def ending(code: int) -> str:
-    """Return in words how a child ended."""
-    return f"was killed by signal {-code}" if code < 0 else f"ended with code {code}"
+    """Describe an exit code for a message."""
+    return f"was killed by signal {-code}" if code < 0 else f"exited with code {code}"
 
 
 def _last_line(output: bytes) -> str:
-    """Return ": " and the last line that says something; "" when there is none."""
+    """Return ": " and the last non-empty line, or "" if there is none."""
     for line in reversed(output.decode("utf-8", "backslashreplace").splitlines()):
         text = errors.plain(line)
         if text:
@@ -203,31 +209,31 @@ def _last_line(output: bytes) -> str:
     return ""
 
 
-def _not_started(command: Sequence[str], error: Exception) -> ChildFailed:
-    """Return the failure that says why the child could not be started."""
+def _start_error(command: Sequence[str], error: Exception) -> ChildFailed:
+    """Return the error for a child that could not be started."""
     number = getattr(error, "errno", None) or 0
     text = getattr(error, "strerror", None) or str(error)
     if number in (errno.ENOENT, errno.EACCES, errno.ENOEXEC, errno.ENOTDIR, errno.ELOOP):
         return ChildMissing(f"cannot execute {command[0] if command else ''!r}: {text}",
                             command=command, errno=number,
-                            remedy="install it, or put it where PATH finds it")
-    remedies = {errno.EAGAIN: "too many processes: raise the limit or find who makes them",
-                errno.ENOMEM: "no memory left: find who takes it",
+                            remedy="install it, or put it into a directory in PATH")
+    remedies = {errno.EAGAIN: "too many processes: raise the limit or find what starts them",
+                errno.ENOMEM: "out of memory: find the process that uses it",
                 errno.EMFILE: "too many open files: raise the limit"}
     return ChildFailed(f"cannot start {name_of(command)}: {text}", command=command, errno=number,
                        remedy=remedies.get(number, ""))
 
 
 def _communicate(child: subprocess.Popen[bytes], deadline: float) -> tuple[bytes, bytes, bool]:
-    """Read a program until it ends or has to be killed; return its outputs, and whether it was.
+    """Read a program's output until it exits or is killed. Return (stdout, stderr, is_killed).
 
-    Its returncode stays None if it cannot be killed (state D).
+    child.returncode stays None if the program cannot be killed (state D).
     """
     is_killed = False
     while child.returncode is None and not is_killed:
         try:
-            left = max(0.0, deadline - time.monotonic())
-            return (*child.communicate(timeout=min(_LOOK, left)), False)
+            remaining = max(0.0, deadline - time.monotonic())
+            return (*child.communicate(timeout=min(_POLL_INTERVAL, remaining)), False)
         except subprocess.TimeoutExpired as error:
             printed = len(error.stdout or b"") + len(error.stderr or b"")
             if child.poll() is None and (time.monotonic() >= deadline
@@ -244,27 +250,27 @@ def _communicate(child: subprocess.Popen[bytes], deadline: float) -> tuple[bytes
                 pipe.close()
 
 
-def _answer(function: Callable[[], bytes], writer: int, timeout: float) -> NoReturn:
-    """Be the child of Children.bounded."""
+def _run_in_child(function: Callable[[], bytes], writer: int, timeout: float) -> NoReturn:
+    """Run the function in the forked child, write the result to the pipe, and exit."""
     try:
         try:
-            for each in set(signal.Signals) - {signal.SIGKILL, signal.SIGSTOP}:
-                signal.signal(each, signal.SIG_DFL)
+            for signal_number in set(signal.Signals) - {signal.SIGKILL, signal.SIGSTOP}:
+                signal.signal(signal_number, signal.SIG_DFL)
             os.setsid()
-            # Should the parent be killed, this ends us too, once we can end at all.
+            # If the parent is killed, the alarm ends this child as soon as it leaves state D.
             signal.alarm(int(timeout) + 2)
-            _let_go(writer)
-            answer = _RESULT + bytes(function())
+            _close_inherited(writer)
+            result = _RESULT + bytes(function())
         except MemoryError:
-            answer = _EXCEPTION + b"%d no memory left" % errno.ENOMEM
+            result = _EXCEPTION + b"%d out of memory" % errno.ENOMEM
         except errors.MailhaError as error:
-            answer = _EXCEPTION + b"0 " + _one_line(str(error))
+            result = _EXCEPTION + b"0 " + _one_line(str(error))
         except Exception as error:
             number = error.errno or 0 if isinstance(error, OSError) else 0
-            answer = _EXCEPTION + b"%d %s" % (number,
+            result = _EXCEPTION + b"%d %s" % (number,
                                               _one_line(f"{type(error).__name__}: {error}"))
         with open(writer, "wb") as pipe:
-            pipe.write(answer)
+            pipe.write(result)
     finally:
         os._exit(0)
 
@@ -273,11 +279,11 @@ def _one_line(text: str) -> bytes:
     return " ".join(text.split()).encode("utf-8", "backslashreplace")
 
 
-def _let_go(writer: int) -> None:
-    """Close every file of the parent but the pipe to it; the standard ones become /dev/null.
+def _close_inherited(writer: int) -> None:
+    """Close all inherited files except the pipe, and redirect 0, 1 and 2 to /dev/null.
 
-    A child that hangs in the kernel would otherwise hold the agent's output, for which Pacemaker
-    waits, and every lock that the agent has.
+    Otherwise a child that hangs in the kernel would hold the agent's locks and its output, for
+    which Pacemaker waits.
     """
     null = os.open("/dev/null", os.O_RDWR)
     for standard in range(3):
@@ -286,28 +292,28 @@ def _let_go(writer: int) -> None:
         if int(name) > 2 and int(name) != writer:
             try:
                 os.close(int(name))
-            except OSError:         # that of the list itself
+            except OSError:         # the descriptor that listdir used
                 pass
 
 
-def _read_answer(reader: int, deadline: float) -> bytes | None:
-    """Return all that comes through the pipe, None if its end does not come in time; close it."""
+def _read_result(reader: int, deadline: float) -> bytes | None:
+    """Read the pipe to its end and close it. Return None if the deadline passes first."""
     data = b""
     try:
         while select.select([reader], [], [], max(0.0, deadline - time.monotonic()))[0]:
-            piece = os.read(reader, 1 << 17)
-            if not piece:
+            chunk = os.read(reader, 1 << 17)
+            if not chunk:
                 return data
-            data += piece
+            data += chunk
         return None
     finally:
         os.close(reader)
 
 
 def _kill(pid: int) -> None:
-    """Kill a child and, when it has come so far as to have one, its group.
+    """Kill a child, and its process group if it has already created one.
 
-    It has not been waited for yet, so the number is still its own.
+    The child has not been reaped yet, so its pid cannot have been reused.
     """
     for kill in (os.killpg, os.kill):
         try:
@@ -317,11 +323,11 @@ def _kill(pid: int) -> None:
 
 
 def _wait(pid: int, seconds: float) -> int | None:
-    """Return the code of a forked child that ends in time, None when it does not (state D)."""
+    """Return the exit code of a forked child, or None if it does not exit in time (state D)."""
     deadline = time.monotonic() + seconds
     while True:
-        found, status = os.waitpid(pid, os.WNOHANG)
-        if found:
+        reaped, status = os.waitpid(pid, os.WNOHANG)
+        if reaped:
             return os.waitstatus_to_exitcode(status)
         if time.monotonic() > deadline:
             return None

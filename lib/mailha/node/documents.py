@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Dataclasses as JSON: records in files, and answers of another node.
+"""Convert dataclasses to and from JSON, for records in files and replies from another node.
 
-A later release may add members, so those that a class does not have are ignored.
+Unknown keys are ignored, because a later release may add fields.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ _PLAIN: dict[type[Any], tuple[type[Any], ...]] = {
     str: (str,), bool: (bool,), int: (int,), float: (int, float)}
 
 
-def load(kind: type[T], members: Any) -> T:
-    """Return an instance of a dataclass from what json.loads() has made. Raises TypeError."""
-    result: T = _convert(kind, members)
+def load(kind: type[T], data: Any) -> T:
+    """Build a dataclass instance from the result of json.loads(). Raises TypeError."""
+    result: T = _convert(kind, data)
     return result
 
 
@@ -52,18 +52,18 @@ def _convert(kind: Any, value: Any) -> Any:
     if container is dict and isinstance(value, dict):
         return {name: _convert(arguments[1], item) for name, item in value.items()}
     if isinstance(kind, type) and dataclasses.is_dataclass(kind) and isinstance(value, dict):
-        return kind(**{member.name: _convert(_type_of(kind, member.name), value[member.name])
-                       for member in dataclasses.fields(kind) if member.name in value})
+        return kind(**{field.name: _convert(_type_of(kind, field.name), value[field.name])
+                       for field in dataclasses.fields(kind) if field.name in value})
     if isinstance(value, _PLAIN.get(kind, ())):
         return value
-    raise TypeError(f"{value!r} is no {kind}")
+    raise TypeError(f"{value!r} is not of type {kind}")
 
 
 @functools.lru_cache(maxsize=None)
 def _type_of(kind: type[Any], name: str) -> Any:
-    """Return the type of a member. typing.get_type_hints() fails for "X | None" in Python 3.9."""
+    """Return the type of a field. typing.get_type_hints() fails for "X | None" in Python 3.9."""
     owner = next(base for base in kind.__mro__ if name in getattr(base, "__annotations__", {}))
     text, optional, _ = owner.__annotations__[name].partition(" | None")
-    plain = typing.get_type_hints(type("Holder", (), {"__annotations__": {name: text}}),
-                                  vars(sys.modules[owner.__module__]))[name]
-    return typing.Optional[plain] if optional else plain
+    hint = typing.get_type_hints(type("Holder", (), {"__annotations__": {name: text}}),
+                                 vars(sys.modules[owner.__module__]))[name]
+    return typing.Optional[hint] if optional else hint

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What DRBD 8.4 and 9 say of the disks that they mirror."""
+"""Read the replication state from DRBD 8.4 and 9."""
 
 from __future__ import annotations
 
@@ -11,28 +11,30 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 
 PROGRESS = "/proc/drbd"
-"""Where DRBD 8.4 says how fast it copies."""
+"""The file in which DRBD 8.4 reports the sync progress."""
 RESOURCES = "/sys/kernel/debug/drbd/resources"
-"""Where DRBD 9 does: a file of the same form for each disk and each other node."""
+"""DRBD 9 has a file of the same format below this directory for each volume and peer."""
 
 ROUNDED = 300
-"""Seconds. An estimate that changes all the time is none."""
+"""The estimated end of a sync is rounded up to this many seconds, so that it stays stable."""
 
 STATUS = ("drbdsetup", "status", "all", "--statistics")
 
 UP_TO_DATE = "UpToDate"
 
 STAND_ALONE = "StandAlone"
-"""The state of a connection that DRBD no longer tries to make, as after a split brain."""
+"""The connection state in which DRBD no longer tries to connect, for example after a split
+brain."""
 
 DIFFER = "the copies differ"
 
 
 class Mirror(NamedTuple):
-    """A resource. own, peer: states of its disks here, and of those on other nodes, if known.
+    """The state of a DRBD resource.
 
-    done: how far the slowest is copied, in percent, "" if none is being copied. out_of_sync: the
-    KiB that DRBD knows to differ.
+    own, peer: the disk states on this node and, if known, on the other nodes.
+    done: the progress of the slowest sync in percent; "" if no sync is running.
+    out_of_sync: the KiB that are known to differ.
     """
 
     own: list[str]
@@ -44,17 +46,17 @@ class Mirror(NamedTuple):
 
     @property
     def is_up_to_date(self) -> bool:
-        """Return whether no other copy can be newer than this node's, as far as DRBD knows."""
+        """True if DRBD knows that no other copy can be newer than the local one."""
         return set(self.own) == {UP_TO_DATE}
 
     @property
     def is_ahead(self) -> bool:
-        """Return whether this node's copy is good, and a connected node's is not."""
+        """True if the local copy is up to date and the copy on a connected peer is not."""
         return self.is_up_to_date and any(state != UP_TO_DATE for state in self.peer)
 
     @property
     def behind(self) -> str:
-        """Return why another node could not take over, "" if it could."""
+        """The reason why the peer cannot take over, or "" if it can."""
         if len(self.peer) < len(self.own):
             return STAND_ALONE if self.stands_alone else "not connected"
         if {*self.own, *self.peer} == {UP_TO_DATE}:
@@ -63,10 +65,10 @@ class Mirror(NamedTuple):
             next(state for state in (*self.own, *self.peer) if state != UP_TO_DATE)
 
 
-def parse(said: str) -> dict[str, Mirror]:
+def parse(output: str) -> dict[str, Mirror]:
     """Return the resources in the output of STATUS, by name."""
     resources = {}
-    for section in re.split(r"^(?=\S)", said, flags=re.MULTILINE):
+    for section in re.split(r"^(?=\S)", output, flags=re.MULTILINE):
         head = re.match(r"(\S+) role:(\w+)", section)
         if head:
             peer = re.findall(r"\bpeer-disk:(\w+)", section)
@@ -75,7 +77,7 @@ def parse(said: str) -> dict[str, Mirror]:
                 peer=[state for state in peer if state != "DUnknown"],
                 done=min(re.findall(r"\bdone:([\d.]+)", section), key=float, default=""),
                 is_primary=head[2] == "Primary",
-                # DRBD 8.4 has no line for the other node then.
+                # In StandAlone, DRBD 8.4 prints no line for the peer.
                 stands_alone=f"connection:{STAND_ALONE}" in section
                 or not re.search(r"^ +\S+ (role|connection):", section, re.MULTILINE),
                 out_of_sync=sum(map(int, re.findall(r"\bout-of-sync:(\d+)", section))))
@@ -83,39 +85,40 @@ def parse(said: str) -> dict[str, Mirror]:
 
 
 def status(machine: Machine, timeout: float) -> dict[str, Mirror]:
-    """Return all resources by name, none where DRBD does not run. Raises errors.Failed."""
-    said = machine.children.run(STATUS, timeout=timeout, accept=range(256))
-    return parse(said.stdout.decode("utf-8", "replace"))
+    """Return all resources by name; {} if DRBD is not running. Raises errors.Failed."""
+    result = machine.children.run(STATUS, timeout=timeout, accept=range(256))
+    return parse(result.stdout.decode("utf-8", "replace"))
 
 
 def trouble(machine: Machine, mirror: Mirror) -> str:
-    """Return why there is no good second copy, as in "no second copy until about 14:30", or "".
+    """Describe a replication problem, such as "no second copy until about 14:30"; "" if none.
 
-    Blocks that 'drbdadm verify' has found to differ leave both disks UpToDate.
+    Both disks stay UpToDate even if 'drbdadm verify' has found blocks that differ.
     """
     if not mirror.behind:
         return f"{DIFFER} in {mirror.out_of_sync} KiB" if mirror.out_of_sync else ""
-    moment = _ready(machine) if mirror.done else ""
-    return f"no second copy until about {moment}" if moment else f"no second copy: {mirror.behind}"
+    finish = _estimated_finish(machine) if mirror.done else ""
+    return f"no second copy until about {finish}" if finish else f"no second copy: {mirror.behind}"
 
 
-def _ready(machine: Machine) -> str:
-    """Return when the last disk is going to be copied, "" if DRBD does not know."""
+def _estimated_finish(machine: Machine) -> str:
+    """Return the estimated end time of the slowest sync, or "" if DRBD has no estimate."""
     files = [PROGRESS, *(f"{RESOURCES}/{resource}/connections/{node}/{volume}/proc_drbd"
                          for resource in machine.files.names(RESOURCES)
                          for node in machine.files.names(f"{RESOURCES}/{resource}/connections")
                          for volume in machine.files.names(
                              f"{RESOURCES}/{resource}/connections/{node}") if volume.isdigit())]
-    left = []
+    remaining = []
     for file in files:
         try:
-            said = machine.files.read(file).decode("utf-8", "replace")
+            text = machine.files.read(file).decode("utf-8", "replace")
         except (OSError, errors.Failed):
-            continue        # that of the other release
-        left += [int(hours) * 3600 + int(minutes) * 60 + int(seconds) for hours, minutes, seconds
-                 in re.findall(r"\bfinish: (\d+):(\d+):(\d+)", said)]
-    if not left:
+            continue        # a file of the other DRBD version
+        remaining += [int(hours) * 3600 + int(minutes) * 60 + int(seconds)
+                      for hours, minutes, seconds
+                      in re.findall(r"\bfinish: (\d+):(\d+):(\d+)", text)]
+    if not remaining:
         return ""
     now = machine.clock.wall()
-    end = -(-(now + max(left)) // ROUNDED) * ROUNDED
+    end = -(-(now + max(remaining)) // ROUNDED) * ROUNDED
     return time.strftime("%H:%M" if end - now < 86400 else "%A, %H:%M", time.localtime(end))

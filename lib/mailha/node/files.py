@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Small files of this machine, read whole and written atomically, and locks on them.
+"""Read, atomically write and lock small local files.
 
-Only for paths that cannot hang: /run, /proc, /sys, /etc. What may be on a dead file system is
-touched in a child (:func:`mailha.node.paths.touch`).
+Use this module only for paths that cannot hang: /run, /proc, /sys, /etc. Access a path that may be
+on a dead file system from a child process (:func:`mailha.node.paths.access_in_child`).
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from mailha.common import errors
 
 _REMEDIES = {errno.ENOSPC: "free space on that file system",
              errno.EDQUOT: "raise the quota or free space",
-             errno.EROFS: "remount it read-write and find out why it is not",
+             errno.EROFS: "remount it read-write and find out why it was read-only",
              errno.EACCES: "run as root",
-             errno.EPERM: "run as root, and see whether the file is immutable (lsattr)",
-             errno.EIO: "look for disk errors in the kernel's log",
-             errno.EMFILE: "raise the limit of open files",
+             errno.EPERM: "run as root, and check whether the file is immutable (lsattr)",
+             errno.EIO: "check the kernel log for disk errors",
+             errno.EMFILE: "raise the open file limit",
              errno.ENOENT: "create its directory"}
 
-_FLOCK = struct.Struct("hhqqi")     # struct flock where files may be larger than 2 GiB
+_FLOCK = struct.Struct("hhqqi")     # struct flock with 64-bit offsets
 _WRITE_LOCK = _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
 _NO_LOCKS = (errno.EINVAL, errno.ENOSYS, errno.EOPNOTSUPP)
 
@@ -37,31 +37,31 @@ class Files:
         self._root = root
 
     def read(self, path: str, limit: int = 1 << 20) -> bytes:
-        """Return the whole file.
+        """Return the content of the file.
 
-        Raises OSError (FileNotFoundError...) as it comes, because what a missing file means is
-        the caller's to say, and errors.Failed when the file is larger than limit bytes.
+        An OSError is passed on, because only the caller knows what a missing file means. Raises
+        errors.Failed if the file is larger than limit bytes.
         """
         descriptor = os.open(self._root + path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
         with open(descriptor, "rb") as file:
             if stat.S_ISFIFO(os.fstat(descriptor).st_mode):
-                # It would look empty to us, and others would wait in it for ever.
-                raise OSError(errno.EINVAL, "it is no file but a FIFO", path)
+                # A FIFO would look empty here, but other programs would block on it forever.
+                raise OSError(errno.EINVAL, "it is a FIFO, not a regular file", path)
             data = file.read(limit + 1)
         if len(data) > limit:
             raise errors.Failed(f"{path} is larger than {limit} bytes",
-                                remedy="look what wrote it")
+                                remedy="find out which program wrote it")
         return data
 
     def write_atomic(self, path: str, data: bytes, mode: int = 0o644) -> None:
-        """Replace the file by the data, see :func:`write_atomic`. Raises errors.Failed."""
+        """Replace the file atomically; see :func:`write_atomic`. Raises errors.Failed."""
         try:
             write_atomic(self._root + path, data, mode)
         except OSError as error:
             raise failure("write", path, error) from None
 
     def remove(self, path: str) -> bool:
-        """Remove the file; return False if it was not there. Raises errors.Failed."""
+        """Remove the file; return False if it did not exist. Raises errors.Failed."""
         try:
             os.unlink(self._root + path)
         except FileNotFoundError:
@@ -71,31 +71,31 @@ class Files:
         return True
 
     def exists(self, path: str) -> bool:
-        """Return whether something is there; a link that leads nowhere counts.
+        """Return True if the path exists, even as a dangling symbolic link.
 
-        Raises errors.Failed when that cannot be found out.
+        Raises errors.Failed if that cannot be determined.
         """
         try:
             os.lstat(self._root + path)
         except (FileNotFoundError, NotADirectoryError):
             return False
         except OSError as error:
-            raise failure("look at", path, error) from None
+            raise failure("access", path, error) from None
         return True
 
     def modified(self, path: str) -> float | None:
-        """Return when the file was last written, in seconds since 1970; None if it is not there."""
+        """Return the modification time in seconds since 1970; None if the file does not exist."""
         try:
             return os.stat(self._root + path).st_mtime
         except (FileNotFoundError, NotADirectoryError):
             return None
         except OSError as error:
-            raise failure("look at", path, error) from None
+            raise failure("access", path, error) from None
 
     def link(self, path: str) -> str:
-        """Return where the symbolic link points, as it is written; "" if there is no link there.
+        """Return the unresolved target of a symbolic link; "" if the path is not a link.
 
-        Raises errors.Failed when that cannot be found out.
+        Raises errors.Failed if that cannot be determined.
         """
         try:
             return os.readlink(self._root + path)
@@ -107,15 +107,15 @@ class Files:
     def block_device(self, path: str) -> str:
         """Return the number ("8:17") of the block device at the path, "" if there is none."""
         try:
-            found = os.stat(self._root + path)
+            info = os.stat(self._root + path)
         except OSError:
             return ""
-        if not stat.S_ISBLK(found.st_mode):
+        if not stat.S_ISBLK(info.st_mode):
             return ""
-        return f"{os.major(found.st_rdev)}:{os.minor(found.st_rdev)}"
+        return f"{os.major(info.st_rdev)}:{os.minor(info.st_rdev)}"
 
     def is_device(self, path: str) -> bool:
-        """Return whether the path leads to a device, such as /dev/null, which nobody may remove."""
+        """Return True if the path is a device such as /dev/null, which must not be removed."""
         try:
             mode = os.stat(self._root + path).st_mode
         except OSError:
@@ -123,7 +123,7 @@ class Files:
         return stat.S_ISBLK(mode) or stat.S_ISCHR(mode)
 
     def names(self, path: str) -> list[str]:
-        """Return the names in the directory, sorted; empty if it is not there."""
+        """Return the sorted names in the directory; [] if it does not exist."""
         try:
             return sorted(os.listdir(self._root + path))
         except (FileNotFoundError, NotADirectoryError):
@@ -132,9 +132,9 @@ class Files:
             raise failure("list", path, error) from None
 
     def make_directory(self, path: str, mode: int = 0o755) -> None:
-        """Make the directory and those above it, each with exactly this mode if it is new.
+        """Create the directory and its missing parents with exactly this mode.
 
-        One that exists stays as it is. Raises errors.Failed.
+        Existing directories are not changed. Raises errors.Failed.
         """
         missing = []
         while path not in ("", "/") and not os.path.isdir(self._root + path):
@@ -146,32 +146,32 @@ class Files:
                 os.chmod(self._root + directory, mode)
             except FileExistsError:
                 if not os.path.isdir(self._root + directory):
-                    raise errors.Failed(f"cannot make directory {directory}: a file is there",
-                                        remedy="move it away") from None
+                    raise errors.Failed(f"cannot create directory {directory}: a file with that "
+                                        "name exists", remedy="move the file away") from None
             except OSError as error:
-                raise failure("make directory", directory, error) from None
+                raise failure("create directory", directory, error) from None
 
     def is_locked(self, path: str) -> bool:
-        """Return whether another process holds a lock (fcntl) on the file; see :func:`holder`.
+        """Return True if another process holds an fcntl lock on the file.
 
-        Raises errors.Failed when that cannot be found out.
+        Raises errors.Failed if that cannot be determined.
         """
         try:
             return holder(self._root + path) is not None
         except OSError as error:
-            raise failure("look at the lock of", path, error) from None
+            raise failure("check the lock on", path, error) from None
 
     def lock(self, path: str) -> FileLock | None:
-        """Return a lock on the file, which is made if missing; None if another process holds it.
+        """Lock the file, creating it if needed. Return None if another process holds the lock.
 
-        The lock is the kernel's (fcntl): it ends with the process that holds it, however that
-        ends, so it is never stale; and unlike flock(2) it is not inherited by a forked child, which
-        may hang on a dead disk for hours. Raises errors.Failed.
+        This is an fcntl lock. The kernel releases it when the process ends, so it is never stale.
+        Unlike with flock(2), a forked child, which may hang on a dead disk for hours, does not
+        inherit it. Raises errors.Failed.
         """
         try:
             descriptor = os.open(self._root + path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
         except OSError as error:
-            raise failure("make the lock", path, error) from None
+            raise failure("create the lock file", path, error) from None
         try:
             fcntl.lockf(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError as error:
@@ -189,21 +189,22 @@ class FileLock:
         self._descriptor = descriptor
 
     def release(self) -> None:
-        """Release the lock; a second time does nothing."""
+        """Release the lock. A second call does nothing."""
         if self._descriptor >= 0:
             os.close(self._descriptor)
             self._descriptor = -1
 
 
 def write_atomic(path: str, data: bytes, mode: int = 0o644) -> None:
-    """Replace a file by the data: after a crash there is the old file or the new one.
+    """Replace a file atomically, so that a crash leaves either the old or the new content.
 
-    mode: exactly this, whatever the umask (Pacemaker's is 026). Raises OSError; nothing is left
-    behind then.
+    mode: applied exactly, regardless of the umask (Pacemaker's is 026).
+
+    Raises OSError, after removing the temporary file.
     """
     directory, name = os.path.split(path)
     temporary = f"{directory}/.{name}.{os.getpid()}.new"
-    _unlink(temporary)              # that of a process with this number which was killed
+    _unlink(temporary)              # left over from a killed process with the same pid
     try:
         descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
         with open(descriptor, "wb") as file:
@@ -215,7 +216,7 @@ def write_atomic(path: str, data: bytes, mode: int = 0o644) -> None:
     except OSError:
         _unlink(temporary)
         raise
-    # The name is on the disk when the directory is.
+    # Sync the directory to make the rename durable.
     descriptor = os.open(directory or "/", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)
@@ -224,7 +225,7 @@ def write_atomic(path: str, data: bytes, mode: int = 0o644) -> None:
 
 
 def _unlink(path: str) -> None:
-    """Remove a file that may be there."""
+    """Remove a file, ignoring errors."""
     try:
         os.unlink(path)
     except OSError:
@@ -232,67 +233,69 @@ def _unlink(path: str) -> None:
 
 
 def holder(path: str) -> int | None:
-    """Return the pid of the process that holds a lock (fcntl) on a file, None if nobody does.
+    """Return the pid of the process that holds an fcntl lock on a file, or None.
 
-    The kernel is asked without taking the lock. So no pid file is needed, and a process that has
-    ended, however it did, holds nothing.
+    This queries the kernel without taking the lock. No pid file is needed, and a process that has
+    ended never holds a lock.
 
-    0 is a process of another pid namespace. A lock of our own process is not seen; a file that is
-    not there, and one on a file system without locks, is locked by nobody. Raises OSError.
+    The pid is 0 for a process in another pid namespace. The result is None for a lock of this
+    process, a missing file, and a file system without locks. Raises OSError.
     """
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
     except (FileNotFoundError, NotADirectoryError):
         return None
     try:
-        answer = fcntl.fcntl(descriptor, fcntl.F_GETLK, _WRITE_LOCK)
+        result = fcntl.fcntl(descriptor, fcntl.F_GETLK, _WRITE_LOCK)
     except OSError as error:
         if error.errno in _NO_LOCKS:
             return None
         raise
     finally:
         os.close(descriptor)
-    kind, _, _, _, pid = _FLOCK.unpack(answer)
+    kind, _, _, _, pid = _FLOCK.unpack(result)
     return None if kind == fcntl.F_UNLCK else int(pid)
 
 
 FORMAT = "format 1"
-"""The first line of a file of ours. Who changes what follows it reads the old format, too."""
+"""The first line of mailha's state files. Code that changes the format must still read the old
+one."""
 
 
 def pack(lines: Iterable[str], *, end: bool = True) -> bytes:
-    """Return the content of a file of ours: its format, the lines, and the line "end".
+    """Return the content of a state file: the format line, the given lines, and the line "end".
 
-    end: False for the few files in /run that have never had that line.
+    end: False for the few files in /run that have never had the line "end".
     """
     return "\n".join([FORMAT, *lines, *(["end"] if end else []), ""]).encode(
         "utf-8", "surrogateescape")
 
 
 def unpack(content: bytes, *, end: bool = True) -> list[str]:
-    """Return the lines that pack() was given. Raises ValueError, which says what is damaged."""
+    """Return the lines that were passed to pack(). Raises ValueError if the content is damaged."""
     lines = content.decode("utf-8", "surrogateescape").split("\n")
     if lines[0] != FORMAT:
         raise ValueError(f"its first line is not '{FORMAT}'")
     if lines[-2 if end else -1:] != (["end", ""] if end else [""]):
-        raise ValueError("it has no end")
+        raise ValueError("it is truncated")
     return lines[1:-2 if end else -1]
 
 
 def of_resource(directory: str, resource: str) -> str:
-    """Return the path of the file in a directory that belongs to a resource of the cluster.
+    """Return the path of a cluster resource's file in a directory.
 
-    resource: OCF_RESOURCE_INSTANCE; the number of a clone's instance (":0") is part of it. Raises
-    errors.Failed for a name that no resource has, and that might lead out of the directory.
+    resource: OCF_RESOURCE_INSTANCE, including the instance number of a clone (":0").
+
+    Raises errors.Failed for an invalid resource name, which could lead out of the directory.
     """
     if not resource or resource.startswith(".") or "/" in resource or "\0" in resource:
-        raise errors.Failed(f"'{resource}' is no name of a resource",
-                            remedy="use one that 'crm_resource --list' shows; an agent that is "
-                                   "called by hand takes it from OCF_RESOURCE_INSTANCE")
+        raise errors.Failed(f"'{resource}' is not a valid resource name",
+                            remedy="use a name from 'crm_resource --list'; if you call an agent "
+                                   "by hand, set OCF_RESOURCE_INSTANCE")
     return f"{directory}/{resource}"
 
 
 def failure(verb: str, path: str, error: OSError) -> errors.Failed:
-    """Return the error that says what could not be done with a path, why, and the remedy."""
+    """Return the error "cannot VERB PATH: cause", with a remedy for the errno."""
     return errors.Failed(f"cannot {verb} {path}: {error.strerror}",
                          remedy=_REMEDIES.get(error.errno or 0, ""))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The one object that stands for this machine."""
+"""The object that represents the local machine."""
 
 from __future__ import annotations
 
@@ -14,16 +14,17 @@ from mailha.node.systemd import Systemd
 
 
 class Machine:
-    """This machine, or a copy of one's files in a directory.
+    """The local machine, or a copy of a machine's files in a directory.
 
-    root: the directory in which /proc, /sys, /run and the files are looked up. Tests build a small
-    tree and name it here; everything else leaves it at "/". Signals, sockets and child processes
-    are those of the running kernel whatever root says.
-
-    clock: time. processes: those of our own pid namespace. cgroups: which
-    control groups have processes. systemd: the service manager. sockets: listeners, local
-    addresses and connections. children: child processes, each with a deadline. files: small
-    files, read whole and written atomically.
+    root: the directory that contains /proc, /sys, /run and all other files. Only tests use a root
+        other than "/". Signals, sockets and child processes always use the running kernel.
+    clock: the monotonic and the wall clock.
+    processes: the processes in our pid namespace.
+    cgroups: the processes in each control group.
+    systemd: the service manager.
+    sockets: listeners, local addresses and connections.
+    children: runs child processes, each with a deadline.
+    files: reads and atomically writes small files.
     """
 
     def __init__(self, root: str = "/") -> None:
@@ -38,17 +39,17 @@ class Machine:
 
 
 class Clock:
-    """The machine's clocks. Deadlines use monotonic(): the wall clock jumps."""
+    """The machine's clocks. Deadlines use monotonic(), because the wall clock can jump."""
 
     def monotonic(self) -> float:
-        """Return seconds that never run backwards; only differences mean anything."""
+        """Return seconds that never run backwards. Only differences are meaningful."""
         return time.monotonic()
 
     def wall(self) -> float:
-        """Return seconds since 1970. For records that people read, never for a deadline."""
+        """Return seconds since 1970. Use this for timestamps, never for a deadline."""
         return time.time()
 
     def sleep(self, seconds: float) -> None:
-        """Wait; nothing happens when seconds is not positive."""
+        """Sleep; return immediately if seconds is not positive."""
         if seconds > 0:
             time.sleep(seconds)

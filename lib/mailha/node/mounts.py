@@ -1,14 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What is mounted where, from the kernel's table alone.
+"""Find out what is mounted where, using only the kernel's mount table.
 
-Not one call here touches the path that it is asked about. stat, statfs, realpath, df, findmnt and
-mountpoint all hang, some of them unkillably, when the path or one of its parents is on a dead
-server; reading /proc/self/mountinfo does not.
+No function here accesses the path in question. stat, statfs, realpath, df, findmnt and mountpoint
+all hang, some of them unkillably, if the path or one of its parents is on a dead server. Reading
+/proc/self/mountinfo does not hang.
 
-Paths are taken as they are written. A symbolic link in one of the parents leads elsewhere, and
-following it would touch the file system. A caller that has to know resolves the path first with
-:func:`mailha.node.paths.resolve`, which only ever follows links on file systems that have been
-accepted.
+Symbolic links are not resolved, because that would access the file system. If they matter, resolve
+the path first with :func:`mailha.node.paths.resolve`, which follows links only on accepted file
+systems.
 """
 
 from __future__ import annotations
@@ -21,20 +20,20 @@ from mailha.node.machine import Machine
 TABLE = "/proc/self/mountinfo"
 
 LARGEST = 32 * 1024 * 1024
-"""Bytes that are read of the table; 20,000 mounts make 2 MB."""
+"""Maximum size of the table in bytes. 20,000 mounts take 2 MB."""
 
 DELETED = "//deleted"
-"""What the kernel appends to a path that has been removed."""
+"""The suffix that the kernel appends to a removed path."""
 
 
 class MountTableDamaged(errors.Failed):
-    """The kernel's table of mounts cannot be read or understood."""
+    """The kernel's mount table cannot be read or parsed."""
 
 
 def mounts(machine: Machine, process: str = "self") -> Table:
-    """Return the mounts of our mount namespace, or of that in which another process lives.
+    """Return the mount table of this process, or of another process.
 
-    process: its number. Raises MountTableDamaged.
+    process: its pid. Raises MountTableDamaged.
     """
     path = TABLE if process == "self" else f"/proc/{process}/mountinfo"
     try:
@@ -44,67 +43,66 @@ def mounts(machine: Machine, process: str = "self") -> Table:
 
 
 def mount_of(machine: Machine, path: str) -> Mount:
-    """Return the mount on which a path lies. Raises as :meth:`Table.find`."""
+    """Return the mount that contains the path. For errors, see :meth:`MountTable.find`."""
     return mounts(machine).find(path)
 
 
 def is_mountpoint(machine: Machine, path: str) -> bool:
-    """Return whether something is visibly mounted at exactly this path.
+    """Return True if a visible mount is at exactly this path.
 
-    Raises as :meth:`Table.find`.
+    Raises the same errors as :meth:`MountTable.find`.
     """
     return mount_of(machine, path).mount_point == lexical(path)
 
 
 def lexical(path: str) -> str:
-    """Return an absolute path without empty and "." parts.
+    """Return an absolute path without empty and "." components.
 
-    Raises errors.Failed for a relative path and for "..": what ".." means depends on whether the
-    part before it is a symbolic link, and looking would touch the path.
+    Raises errors.Failed for a relative path and for "..". The meaning of ".." depends on whether
+    the preceding component is a symbolic link, and checking that would access the path.
     """
     parts = path.split("/")
     if not path.startswith("/") or "\0" in path:
-        raise errors.Failed(f"'{path}' is no absolute path", remedy="write it from / on")
+        raise errors.Failed(f"'{path}' is not an absolute path", remedy="begin it with /")
     if ".." in parts:
-        raise errors.Failed(f"'{path}' has '..' in it", remedy="write it without '..'")
+        raise errors.Failed(f"'{path}' contains '..'", remedy="write it without '..'")
     return "/" + "/".join(part for part in parts if part not in ("", "."))
 
 
 def is_at_or_below(path: str, directory: str) -> bool:
-    """Return whether a path, as it is written, is a directory or lies in it."""
+    """Return True if the path is the directory or is below it. Links are not resolved."""
     return (path + "/").startswith(directory.rstrip("/") + "/")
 
 
-def overlap(one: str, other: str) -> bool:
-    """Return whether two paths, as they are written, are the same, or one lies in the other."""
-    return is_at_or_below(one, other) or is_at_or_below(other, one)
+def overlap(first: str, second: str) -> bool:
+    """Return True if the paths are equal or one contains the other. Links are not resolved."""
+    return is_at_or_below(first, second) or is_at_or_below(second, first)
 
 
 def unreadable(path: str, error: OSError) -> MountTableDamaged:
-    """Return why the table of mounts in a file of /proc cannot be read, as an error to raise."""
+    """Return the error for a mountinfo file that cannot be read."""
     return MountTableDamaged(f"cannot read {path}: {error.strerror}",
                              remedy="mount /proc" if path == TABLE else
-                             "see whether the process still lives")
+                             "check whether the process is still running")
 
 
 class Table:
-    """The mounts of one mount namespace at one moment.
+    """A snapshot of the mounts in one mount namespace.
 
-    text: that of a mountinfo file. A caller that asks about several paths of one moment keeps the
-    table.
+    text: the content of a mountinfo file. Keep the table to look up several paths consistently.
 
-    The table is walked, not searched for the longest prefix: a mount on /srv hides an older one on
-    /srv/mail, which stays in the table and which findmnt -T still names. So each mount is found
-    from the one that it is mounted on (the parent id), beginning at the root, as the kernel does
-    it. Only the lines of the mount points on the way to a path have to be understood.
+    A longest-prefix search would be wrong: a mount on /srv hides an older mount on /srv/mail, which
+    stays in the table and which findmnt -T still reports. So a lookup starts at the root and
+    follows the parent ids, as the kernel does. Only the lines for the mount points along the path
+    are parsed.
     """
 
     def __init__(self, text: bytes) -> None:
         self._lines: dict[str, list[bytes]] = {}
-        self._mounts: dict[str, list[Mount]] = {}       # the lines that have been understood
+        self._mounts: dict[str, list[Mount]] = {}       # cache of parsed lines
         for line in filter(None, text.split(b"\n")):
             fields = line.split(b" ", 5)
-            point = _text(fields[4]) if len(fields) > 5 else ""
+            point = _unescape(fields[4]) if len(fields) > 5 else ""
             self._lines.setdefault(point, []).append(line)
 
     def __iter__(self) -> Iterator[Mount]:
@@ -116,7 +114,7 @@ class Table:
         return frozenset(self._lines)
 
     def at(self, path: str) -> list[Mount]:
-        """Return all that is mounted at exactly this path, visible or hidden by a later mount.
+        """Return all mounts at exactly this path, including those hidden by a later mount.
 
         Raises MountTableDamaged.
         """
@@ -127,71 +125,75 @@ class Table:
         return self._mounts[path]
 
     def find(self, path: str) -> Mount:
-        """Return the mount that is visible at a path, the path being taken as it is written.
+        """Return the mount that is visible at a path. Links are not resolved.
 
-        Raises MountTableDamaged, and errors.Failed for a path that is not absolute or has "..".
+        Raises MountTableDamaged, or errors.Failed if the path is relative or contains "..".
         """
         return self.way(path)[-1]
 
     def way(self, path: str) -> list[Mount]:
-        """Return the mounts that the kernel passes on its way to a path, from that of / on.
+        """Return the mounts that the kernel traverses to reach a path, starting at /.
 
-        Of mounts stacked on one directory, all are passed. Raises as :meth:`find`.
+        This includes all mounts that are stacked on one directory. Raises the same errors as
+        :meth:`find`.
         """
         path = lexical(path)
-        here = self.at("/")
-        identifiers = {mount.identifier for mount in here}
-        # The root's own parent is outside of our view, or the root itself.
-        way = [mount for mount in here
-               if mount.parent == mount.identifier or mount.parent not in identifiers][-1:]
-        if not way:
+        root_mounts = self.at("/")
+        identifiers = {mount.identifier for mount in root_mounts}
+        # The parent of the root mount is either not in the table or the root mount itself.
+        chain = [mount for mount in root_mounts
+                 if mount.parent == mount.identifier or mount.parent not in identifiers][-1:]
+        if not chain:
             raise MountTableDamaged(f"{TABLE} has no mount at '/'",
-                                    remedy="do not run in a chroot that is no mount point")
-        way = _onward(way, here)
+                                    remedy="do not run in a chroot that is not a mount point")
+        chain = _extend_chain(chain, root_mounts)
         prefix = ""
         for part in filter(None, path.split("/")):
             prefix += "/" + part
-            way = _onward(way, self.at(prefix))
-        return way
+            chain = _extend_chain(chain, self.at(prefix))
+        return chain
 
     def passed(self, path: str) -> list[Mount]:
-        """Return the visible mounts on the way to a path, which looking at the path touches.
+        """Return the visible mounts along a path. An access to the path touches all of them.
 
-        Raises as :meth:`find`.
+        Raises the same errors as :meth:`find`.
         """
-        way = self.way(path)
-        return [mount for mount, covering in zip(way, way[1:])
-                if mount.mount_point != covering.mount_point] + way[-1:]
+        chain = self.way(path)
+        return [mount for mount, covering in zip(chain, chain[1:])
+                if mount.mount_point != covering.mount_point] + chain[-1:]
 
     def below(self, path: str) -> list[Mount]:
-        """Return the mounts that are visible somewhere below a path, without the one at the path.
+        """Return the visible mounts below a path, without the mount at the path itself.
 
-        A hidden one, on which no path leads any more, is not among them. Raises as :meth:`find`.
+        Raises the same errors as :meth:`find`.
         """
         start = lexical(path).rstrip("/") + "/"
-        found = ((point, self.find(point)) for point in sorted(self._lines)
-                 if point.startswith(start) and point != start)
-        return [mount for point, mount in found if mount.mount_point == point]
+        candidates = ((point, self.find(point)) for point in sorted(self._lines)
+                      if point.startswith(start) and point != start)
+        return [mount for point, mount in candidates if mount.mount_point == point]
 
 
-def _onward(way: list[Mount], here: list[Mount]) -> list[Mount]:
-    """Return the way with what is mounted where it ends, each mount covered by the next."""
+def _extend_chain(chain: list[Mount], candidates: list[Mount]) -> list[Mount]:
+    """Append the candidates that are stacked on the last mount of the chain, lowest first."""
     while True:
-        current = way[-1].identifier
-        covering = [mount for mount in here if mount.parent == current != mount.identifier]
+        current = chain[-1].identifier
+        covering = [mount for mount in candidates if mount.parent == current != mount.identifier]
         if not covering:
-            return way
-        here = [mount for mount in here if mount not in covering]
-        way = [*way, covering[-1]]
+            return chain
+        candidates = [mount for mount in candidates if mount not in covering]
+        chain = [*chain, covering[-1]]
 
 
 class Mount:
     """One line of /proc/self/mountinfo (proc_pid_mountinfo(5)).
 
-    identifier and parent: ids of this mount and of the one that it is mounted on. device: "8:1".
-    root: the directory of the file system that is visible here, "/" unless it is a bind mount or a
-    subvolume. mount_point: where it is visible. fstype: "ext4", "nfs4", "fuse.sshfs". source: the
-    device or server. Texts that are not UTF-8 are kept with surrogates, as os.fsdecode does.
+    identifier, parent: the ids of this mount and of its parent mount.
+    device: for example "8:1".
+    root: the mounted directory of the file system; "/" except for a bind mount or a subvolume.
+    fstype: for example "ext4", "nfs4" or "fuse.sshfs".
+    source: the device or server.
+
+    Invalid UTF-8 is preserved as surrogates, as os.fsdecode does.
     """
 
     __slots__ = ("identifier", "parent", "device", "root", "mount_point", "options", "fstype",
@@ -205,55 +207,56 @@ class Mount:
             self.identifier = int(fields[0])
             self.parent = int(fields[1])
             self.device = fields[2].decode("ascii")
-            self.root = _text(fields[3])
-            self.mount_point = _text(fields[4])
-            self.options = _text(fields[5])
-            self.fstype = _text(fields[dash + 1])
-            self.source = _text(fields[dash + 2])
-            self.super_options = _text(fields[dash + 3])
+            self.root = _unescape(fields[3])
+            self.mount_point = _unescape(fields[4])
+            self.options = _unescape(fields[5])
+            self.fstype = _unescape(fields[dash + 1])
+            self.source = _unescape(fields[dash + 2])
+            self.super_options = _unescape(fields[dash + 3])
         except (ValueError, IndexError):
-            raise MountTableDamaged(f"{TABLE} has a line that is no mount: {line[:200]!r}",
+            raise MountTableDamaged(f"{TABLE} has an invalid line: {line[:200]!r}",
                                     remedy="mount /proc") from None
 
     @property
     def read_only(self) -> bool:
-        """Whether nothing can be written here: this mount or the whole file system is read-only.
+        """True if this mount or the whole file system is read-only.
 
-        An image such as squashfs is mounted "rw" and is read-only in its own options alone.
+        An image such as squashfs is mounted "rw" and has "ro" only in its superblock options.
         """
         return "ro" in self.options.split(",") or "ro" in self.super_options.split(",")
 
     @property
     def deleted(self) -> bool:
-        """Whether the directory that is mounted here, or the mount point itself, was removed."""
+        """True if the mounted directory or the mount point was removed."""
         return self.root.endswith(DELETED) or self.mount_point.endswith(DELETED)
 
     def __repr__(self) -> str:
         return f"<Mount {self.mount_point!r} {self.fstype} {self.source!r}>"
 
 
-def _text(field: bytes) -> str:
+def _unescape(field: bytes) -> str:
     """Undo the kernel's octal escapes (space, tab, line feed, backslash, hash)."""
     if b"\\" in field:
         parts = field.split(b"\\")
-        plain = [parts[0]]
+        decoded = [parts[0]]
         for part in parts[1:]:
             digits = part[:3]
             if len(digits) == 3 and digits.isdigit() and int(digits, 8) < 256:
-                plain.append(bytes((int(digits, 8),)) + part[3:])
+                decoded.append(bytes((int(digits, 8),)) + part[3:])
             else:
-                plain.append(b"\\" + part)
-        field = b"".join(plain)
+                decoded.append(b"\\" + part)
+        field = b"".join(decoded)
     return field.decode("utf-8", "surrogateescape")
 
 
-# What each type of file system is, as far as mail that must not be lost is concerned
+# File system types, classified by their suitability for storing mail
 
 class Kind(NamedTuple):
-    """What file systems of one kind have in common.
+    """A class of file system types.
 
-    words: what such a file system is, after "it is". local: whether it answers from this machine or
-    from its block devices, so that looking at it waits for no server.
+    words: the description for messages, which follows "it is".
+    local: True if it uses only this machine and its block devices, so an access never waits for a
+        server.
     """
 
     name: str
@@ -263,23 +266,21 @@ class Kind(NamedTuple):
 
 DISK = Kind("disk", "a file system on a block device", True)
 CLUSTER = Kind("cluster", "a cluster file system on a block device", True)
-POOL = Kind("pool", "a file system with disks of its own", True)
-MEMORY = Kind("memory", "kept in memory and lost with the power", True)
-IMAGE = Kind("image", "an image that nobody can write to", True)
-FOREIGN = Kind("foreign", "a file system without the owners, links and locks of Unix", True)
-OVERLAY = Kind("overlay", "layers of other file systems, where a file changes its identity when it "
-               "is first written to", False)
+POOL = Kind("pool", "a file system that manages its disks itself", True)
+MEMORY = Kind("memory", "kept in memory and lost on a power failure", True)
+IMAGE = Kind("image", "a read-only image", True)
+FOREIGN = Kind("foreign", "a file system without Unix owners, links and locks", True)
+OVERLAY = Kind("overlay", "an overlay file system, where the first write to a file changes its "
+               "inode", False)
 NFS = Kind("nfs", "a network file system", False)
 NETWORK = Kind("network", "a network file system", False)
-FUSE = Kind("fuse", "served by a program (FUSE), which may fetch it from anywhere and may hang",
-            False)
-AUTOMOUNT = Kind("automount", "a trigger of the automounter, on which anything may be mounted at "
-                 "the next look", False)
-KERNEL = Kind("kernel", "no place for files but a view into the kernel", False)
-UNKNOWN = Kind("unknown", "of no type that is known to be fit for mail", False)
+FUSE = Kind("fuse", "a FUSE file system, which may be remote and may hang", False)
+AUTOMOUNT = Kind("automount", "an automount point, where the next access may mount anything", False)
+KERNEL = Kind("kernel", "a kernel pseudo file system that cannot store files", False)
+UNKNOWN = Kind("unknown", "of a type that is not known to be suitable for mail", False)
 
-# A list of the types that are known to be right, not of those that are known to be wrong: new
-# network file systems come every year, and what is not listed here is refused.
+# A type that is not listed here is rejected. A list of only the unsuitable types would not work,
+# because new network file systems appear every year.
 _KINDS = {
     DISK: "ext2 ext3 ext4 xfs btrfs f2fs jfs nilfs2 reiserfs",
     CLUSTER: "gfs2 ocfs2",
@@ -299,13 +300,14 @@ _KINDS = {
 }
 
 KIND_OF = {name: kind for kind, names in _KINDS.items() for name in names.split()}
-"""The kind of each known type. Use :func:`kind_of`, which knows FUSE's own names too."""
+"""The kind of each known type. Use :func:`kind_of`, which also handles FUSE subtypes."""
 
 
 def kind_of(fstype: str) -> Kind:
-    """Return the kind of a file system by the type that the kernel's table gives it.
+    """Return the kind of a file system, given its type in the mount table.
 
-    "fuse.nfs" and "fuseblk" are FUSE, whatever follows the dot: the program chooses the name.
+    "fuseblk" and every "fuse.*" (even "fuse.nfs") are FUSE, because the program chooses the
+    subtype.
     """
     if fstype.startswith("fuse."):
         return FUSE
@@ -313,9 +315,9 @@ def kind_of(fstype: str) -> Kind:
 
 
 def is_local(mount: Mount) -> bool:
-    """Return whether the mount is of a type that is known to need no server.
+    """Return True if the type of the mount is known to need no server.
 
-    A list of the types that need one would be wrong with every new network file system.
+    An unknown type counts as remote, because it may be a new network file system.
     """
     kind = kind_of(mount.fstype)
     return kind.local or kind is OVERLAY

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Which version of a package is installed, and which of two versions is the older one.
+"""Query and compare the versions of installed packages.
 
-Versions are compared for the sake of the data, which is not quite the order of a package manager.
-An epoch ("1:10.0.6") exists to make a lower number count as newer, which is exactly the downgrade
-that must be noticed: it is read and ignored. The packager's revision ("-0+deb12u1") rebuilds the
-same software, so it decides nothing either.
+The comparison protects the data, so it differs from a package manager's order in two ways. The
+epoch ("1:10.0.6") is ignored, because it makes a lower version count as newer and would hide
+exactly the downgrade that must be detected. The package revision ("-0+deb12u1") is ignored, because
+it only marks a rebuild of the same software.
 """
 
 from __future__ import annotations
@@ -17,52 +17,53 @@ from mailha.node.machine import Machine
 
 _DPKG = ("dpkg-query", "-W", "-f", "${db:Status-Status} ${Version}\\n")
 _RPM = ("rpm", "-q", "--qf", "installed %{VERSION}-%{RELEASE}\\n")
-# In each of these states of dpkg the files of that version are in place.
-_IN_PLACE = frozenset(("installed", "unpacked", "half-configured", "triggers-awaited",
-                       "triggers-pending"))
+# In these dpkg states, the files of the reported version are on disk.
+_INSTALLED_STATES = frozenset(("installed", "unpacked", "half-configured", "triggers-awaited",
+                               "triggers-pending"))
 
 
 class VersionUnreadable(errors.Failed):
-    """A text that should be a version is none."""
+    """A text is not a valid version."""
 
 
 class PackagesSilent(errors.Failed):
-    """A database of packages does not answer, which says nothing about any package."""
+    """A package database does not respond, so the state of the package is unknown."""
 
 
 def version(machine: Machine, package: str, timeout: float) -> Version | None:
-    """Return the version of a package; None if no database knows it, or there is none.
+    """Return the installed version of a package, or None if neither dpkg nor rpm has it.
 
-    timeout: seconds for all databases together. Raises errors.NotInstalled for a package whose
-    installation was broken off, and PackagesSilent if a database does not answer: that happens on
-    a node that is short of memory or time, which must not ban it.
+    timeout: seconds for both databases together.
+
+    Raises errors.NotInstalled if the installation was interrupted. Raises PackageQueryFailed if a
+    database does not respond. That happens on an overloaded node, and must not ban the node.
     """
     deadline = machine.clock.monotonic() + timeout
-    silent = None
-    for number, query in enumerate((_DPKG, _RPM)):
-        share = max(0.1, (deadline - machine.clock.monotonic()) / (2 - number))
+    last_error = None
+    for index, query in enumerate((_DPKG, _RPM)):
+        share = max(0.1, (deadline - machine.clock.monotonic()) / (2 - index))
         try:
-            found = _ask(machine, (*query, package), package, share)
+            installed = _query(machine, (*query, package), package, share)
         except ChildFailed as error:
-            silent = error
+            last_error = error
             continue
-        if found is not None:
-            return found
-    if silent is not None:
-        raise PackagesSilent(f"the version of {package} cannot be found out: {silent.reason}",
-                             remedy=silent.remedy or "see whether the node is overloaded")
+        if installed is not None:
+            return installed
+    if last_error is not None:
+        raise PackagesSilent(f"cannot determine the version of {package}: {last_error.reason}",
+                             remedy=last_error.remedy or "check whether the node is overloaded")
     return None
 
 
-def _ask(machine: Machine, query: tuple[str, ...], package: str, timeout: float
-         ) -> Version | None:
-    """Return the version that one database has, or None. Raises ChildFailed without an answer."""
+def _query(machine: Machine, query: tuple[str, ...], package: str, timeout: float
+           ) -> Version | None:
+    """Return the version in one database, or None. Raises ChildFailed if the query fails."""
     try:
         finished = machine.children.run(query, timeout=timeout)
     except ChildMissing:
         return None
     except ChildFailed as error:
-        # Both say 1 for a package that they do not know.
+        # Both dpkg-query and rpm exit with 1 for an unknown package.
         if error.exit_code == 1:
             return None
         raise
@@ -70,8 +71,8 @@ def _ask(machine: Machine, query: tuple[str, ...], package: str, timeout: float
         state, _, text = line.strip().partition(" ")
         if state == "half-installed":
             raise errors.NotInstalled(f"the package {package} {text} is half installed",
-                                      remedy="repeat its installation")
-        if state in _IN_PLACE:
+                                      remedy="reinstall it")
+        if state in _INSTALLED_STATES:
             try:
                 return Version(text)
             except errors.MailhaError:
@@ -82,11 +83,11 @@ def _ask(machine: Machine, query: tuple[str, ...], package: str, timeout: float
 class Version:
     """A version such as "8.7.25.0-0+123.1" or "1:10.0.6+maria~deb12".
 
-    Versions compare by the numbers of the software itself, number by number (4.10 is newer than
-    4.9); letters compare as Debian does, so that "11.0~beta" is older than "11.0". Versions that
-    differ only in epoch, packaging or a ".0" at the end are equal; the text still tells them apart.
+    Only the upstream version is compared, number by number (4.10 is newer than 4.9). Other
+    characters compare as in Debian, so "11.0~beta" is older than "11.0". Versions that differ only
+    in the epoch, the revision or a trailing ".0" are equal, although their text differs.
 
-    Raises VersionUnreadable if there is not even one number at the beginning.
+    Raises VersionUnreadable if the text does not begin with a number.
     """
 
     def __init__(self, text: str) -> None:
@@ -94,23 +95,23 @@ class Version:
         match = re.fullmatch(r"(?:([0-9]+):)?([0-9][A-Za-z0-9.+~^_]*)(-[A-Za-z0-9.+~^_-]*)?",
                              self.text, re.ASCII)
         if match is None or len(self.text) > 256:
-            raise VersionUnreadable(f"'{self.text[:80]}' is no version",
-                                    remedy="expected is something like 8.7.25.0-0+123.1")
+            raise VersionUnreadable(f"'{self.text[:80]}' is not a valid version",
+                                    remedy="expected a version such as 8.7.25.0-0+123.1")
         self.software = match.group(2)
         self._key = _key(self.software)
 
     @property
     def release(self) -> tuple[int, int]:
-        """The first two numbers: what an administrator calls a new release is a change in them."""
+        """The major and the minor version. A change in either counts as a new release."""
         numbers = [int(number) for number in re.findall(r"[0-9]+", self.software)[:2]]
         return numbers[0], numbers[1] if len(numbers) > 1 else 0
 
     def older(self, other: Version) -> bool:
-        """Return whether this software is older than the other one."""
+        """Return True if this version is older than the other one."""
         return self._key < other._key
 
     def newer_release(self, other: Version) -> bool:
-        """Return whether this software is of a newer release than the other one."""
+        """Return True if this version belongs to a newer release than the other one."""
         return self.release > other.release
 
     def __eq__(self, other: object) -> bool:
@@ -130,30 +131,30 @@ class Version:
 
 
 _DOT = (ord(".") + 256, 0)
-"""What _key makes of the dot before a number."""
+"""The weights that _key assigns to a dot before a number."""
 
 
 def _key(software: str) -> tuple[tuple[tuple[int, ...], int], ...]:
-    """Return what makes versions comparable: pairs of letters and number, as dpkg compares them.
+    """Return the sort key of a version: pairs of text and number, in the order of dpkg.
 
-    "~" sorts before the end, the end before letters, and letters before everything else.
+    "~" sorts first, then the end of the text, then alphabetic characters, then all others.
     """
     pairs: list[tuple[tuple[int, ...], int]] = []
-    for letters, digits in re.findall(r"([^0-9]*)([0-9]*)", software):
-        if not letters and not digits:
+    for text, digits in re.findall(r"([^0-9]*)([0-9]*)", software):
+        if not text and not digits:
             break
-        weights = [-1 if letter == "~" else ord(letter) if letter.isalpha() else ord(letter) + 256
-                   for letter in letters]
+        weights = [-1 if char == "~" else ord(char) if char.isalpha() else ord(char) + 256
+                   for char in text]
         pair = (tuple([*weights, 0]), int(digits or 0))
         if pair[0] != _DOT:
             _drop_zeros(pairs)
         pairs.append(pair)
     _drop_zeros(pairs)
-    # Where this version ends, another one may go on: with "~" that is older, else newer.
+    # The end marker: a version that continues with "~" is older, any other longer one is newer.
     return tuple([*pairs, ((0,), 0)])
 
 
 def _drop_zeros(pairs: list[tuple[tuple[int, ...], int]]) -> None:
-    """Drop ".0" from the end: what a package calls 8.7.25.0 calls itself 8.7.25."""
+    """Drop trailing ".0" parts, because package version 8.7.25.0 reports itself as 8.7.25."""
     while len(pairs) > 1 and pairs[-1] == (_DOT, 0):
         pairs.pop()

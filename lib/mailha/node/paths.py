@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Look at paths that may be on a dead disk or server.
+"""Access paths that may be on a dead disk or server.
 
-stat and readlink hang, some of them unkillably, on a path that has a dead server somewhere in it.
-So whatever touches a path happens in a child with a deadline (:func:`touch`), because a local disk
-can die too. And symbolic links are followed without ever touching a file system that has not been
-accepted: the path is walked part by part, a part is looked at only after the mount on which it lies
-has been found in the kernel's table and accepted, and a part on which something is mounted is never
-looked at, since it is a directory.
+stat and readlink hang, some of them unkillably, if any part of the path is on a dead server. A
+local disk can die too. So every access runs in a child with a deadline (:func:`access_in_child`).
+
+Symbolic links are resolved one component at a time, without accessing any file system that the
+caller has not accepted. A component is read only after its mount has been found in the mount table
+and accepted. A mount point is never read, because it is known to be a directory.
 """
 
 from __future__ import annotations
@@ -25,17 +25,17 @@ from mailha.node.mounts import Mount, Table
 
 MOST_LINKS = 40
 LONGEST = 4095
-"""The kernel's own limits: links in a path (MAXSYMLINKS), and bytes of one (PATH_MAX)."""
+"""Kernel limits: symbolic links in a path (MAXSYMLINKS), and bytes in a path (PATH_MAX)."""
 
 
 class DiskSilent(errors.Failed):
-    """A path did not answer in time: its disk or its server is dead or badly overloaded."""
+    """An access to a path timed out, because its disk or server is dead or badly overloaded."""
 
 
 class NotAccepted(errors.Failed):
-    """The path leads onto a mount that must not be touched.
+    """The path leads to a mount that must not be accessed.
 
-    path: how far it was followed; rest: what is left of it from there on; mount: what is there.
+    path: the part that was resolved. rest: the remaining part. mount: the rejected mount.
     """
 
     def __init__(self, path: str, mount: Mount, rest: str = "") -> None:
@@ -47,121 +47,118 @@ class NotAccepted(errors.Failed):
         self.rest = rest
 
     def __reduce__(self) -> tuple[type[NotAccepted], tuple[str, Mount, str]]:
-        """Tell pickle how to make it again."""
+        """Return the constructor arguments for pickle."""
         return type(self), (self.path, self.mount, self.rest)
 
 
 class Endless(errors.Failed):
-    """The symbolic links of the path lead in a circle or through too many others, or it is longer
-    than a path can be: nothing can ever be there."""
+    """The path cannot exist: it is too long, or has a link loop or too many symbolic links."""
 
 
 def touch(machine: Machine, path: str, work: Callable[[], bytes], timeout: float) -> bytes:
-    """Run work() in a child and return its bytes; path: what it touches, for the message.
+    """Run work() in a child and return its result. path: the accessed path, for the message.
 
-    Raises DiskSilent after timeout seconds, and commands.ChildFailed if work() raises.
+    Raises DiskTimedOut after timeout seconds, and commands.ChildFailed if work() raises.
     """
     try:
         return machine.children.bounded(work, timeout=timeout)
     except ChildTimedOut:
-        raise DiskSilent(f"'{path}' did not answer within {timeout:g} s",
-                         remedy="look for a dead disk or server below it: "
-                                "'ps -eo pid,stat,wchan,args' shows who waits in state D") from None
+        raise DiskSilent(f"'{path}' did not respond within {timeout:g} s",
+                         remedy="check its disk or server: 'ps -eo pid,stat,wchan,args' shows the "
+                                "processes that hang in state D") from None
 
 
 def resolve(machine: Machine, path: str, *, timeout: float,
             accept: Callable[[Mount], bool] = mounts.is_local) -> str:
-    """Return the path without symbolic links; what does not exist is left as it is written.
+    """Resolve the symbolic links in a path. Components that do not exist are left unchanged.
 
-    accept: returns whether a mount may be touched. timeout: seconds.
+    accept: returns True if a mount may be accessed. timeout: in seconds.
 
-    Raises NotAccepted for the first mount on the way that may not be touched, Endless for a loop,
-    errors.Failed for an unreadable part or a wrong path, and DiskSilent if the disk does not
-    answer.
+    Raises MountRejected for the first mount that is not accepted, PathUnresolvable for a loop,
+    errors.Failed for an unreadable component or an invalid path, and DiskTimedOut if the disk does
+    not respond.
     """
     mounts.lexical(path)
-    found = resolve_each(machine, [path], timeout=timeout, accept=accept,
-                         table=mounts.mounts(machine))[path]
-    if isinstance(found, errors.MailhaError):
-        raise found
-    return found
+    result = resolve_each(machine, [path], timeout=timeout, accept=accept,
+                          table=mounts.mounts(machine))[path]
+    if isinstance(result, errors.MailhaError):
+        raise result
+    return result
 
 
 def resolve_each(machine: Machine, paths: Sequence[str], *, timeout: float,
                  accept: Callable[[Mount], bool], table: Table
                  ) -> dict[str, str | errors.MailhaError]:
-    """Return what :func:`resolve` does for each of several paths, or the error that it raises.
+    """Resolve several paths in one child. Return the result or the error for each path."""
 
-    One child follows all of them.
-    """
-
-    def readlink(here: str) -> str:
-        return os.readlink(machine.root + here)
+    def readlink(path: str) -> str:
+        return os.readlink(machine.root + path)
 
     def work() -> bytes:
-        found: dict[str, str | errors.MailhaError] = {}
+        results: dict[str, str | errors.MailhaError] = {}
         directories: dict[str, str] = {}
         for path in paths:
-            # Thousands of partitions lie in a few directories.
+            # Cache the parent directories: thousands of partitions share only a few.
             directory, _, name = path.rpartition("/")
             try:
                 if directory not in directories:
                     directories[directory] = follow(table, directory or "/", accept, readlink)
-                found[path] = follow(table, name, accept, readlink, directories[directory])
+                results[path] = follow(table, name, accept, readlink, directories[directory])
             except NotAccepted as refused:
                 refused.rest += f"/{name}" if directory not in directories else ""
-                found[path] = refused
+                results[path] = refused
             except errors.MailhaError as error:
-                found[path] = error
-        return pickle.dumps(found)
+                results[path] = error
+        return pickle.dumps(results)
 
     try:
-        found: dict[str, str | errors.MailhaError] = pickle.loads(
+        results: dict[str, str | errors.MailhaError] = pickle.loads(
             touch(machine, paths[0], work, timeout))
-        return found
+        return results
     except errors.MailhaError as error:
         return dict.fromkeys(paths, error)
 
 
 def follow(table: Table, path: str, accept: Callable[[Mount], bool],
            readlink: Callable[[str], str], start: str = "") -> str:
-    """Return where a path leads; ``..`` in a link is followed as the kernel does it.
+    """Resolve a path in this process. ``..`` in a link is handled as the kernel handles it.
 
-    start: a directory, itself without links, from which the path leads; "" for an absolute path.
-    Raises NotAccepted, Endless and errors.Failed as :func:`resolve`.
+    start: the resolved directory that a relative path starts from; "" for an absolute path.
+
+    Raises MountRejected, PathUnresolvable and errors.Failed, as :func:`resolve` does.
     """
     if len(os.fsencode(path)) > LONGEST:
         raise _too_long(path)
-    waiting = (path if start else mounts.lexical(path)).split("/")
-    done = start.rstrip("/")
+    pending = (path if start else mounts.lexical(path)).split("/")
+    resolved = start.rstrip("/")
     links = 0
-    while waiting:
-        part = waiting.pop(0)
+    while pending:
+        part = pending.pop(0)
         if part in ("", "."):
             continue
         if part == "..":
-            done = done.rpartition("/")[0]
+            resolved = resolved.rpartition("/")[0]
             continue
-        here = f"{done}/{part}"
-        mount = table.find(here)
+        current = f"{resolved}/{part}"
+        mount = table.find(current)
         if not accept(mount):
-            raise NotAccepted(here, mount, "/".join(waiting))
-        target = "" if mount.mount_point == here else _target(here, readlink)
+            raise NotAccepted(current, mount, "/".join(pending))
+        target = "" if mount.mount_point == current else _link_target(current, readlink)
         if not target:
-            done = here
+            resolved = current
             continue
         links += 1
         if links > MOST_LINKS:
-            raise Endless(f"'{path}' has more than {MOST_LINKS} symbolic links in it",
-                          remedy=f"look at the links with 'namei -l {shlex.quote(path)}'")
-        waiting = target.split("/") + waiting
+            raise Endless(f"'{path}' has more than {MOST_LINKS} levels of symbolic links",
+                          remedy=f"check the links with 'namei -l {shlex.quote(path)}'")
+        pending = target.split("/") + pending
         if target.startswith("/"):
-            done = ""
-    return done or "/"
+            resolved = ""
+    return resolved or "/"
 
 
-def _target(path: str, readlink: Callable[[str], str]) -> str:
-    """Return where a link points; empty if the path is no link or does not exist."""
+def _link_target(path: str, readlink: Callable[[str], str]) -> str:
+    """Return the target of a link; "" if the path is not a link or does not exist."""
     try:
         return readlink(path)
     except OSError as error:
@@ -169,11 +166,11 @@ def _target(path: str, readlink: Callable[[str], str]) -> str:
             return ""
         if error.errno == errno.ENAMETOOLONG:
             raise _too_long(path) from None
-        remedy = "ask as root" if error.errno == errno.EACCES else \
-            f"look at it with 'namei -l {shlex.quote(path)}'"
+        remedy = "run as root" if error.errno == errno.EACCES else \
+            f"check it with 'namei -l {shlex.quote(path)}'"
         raise errors.Failed(f"cannot read '{path}': {error.strerror}", remedy=remedy) from None
 
 
 def _too_long(path: str) -> Endless:
-    """Return the error for a path that the kernel would not take."""
-    return Endless(f"'{path}' is longer than a path can be", remedy="correct it where it is named")
+    """Return the error for a path that exceeds the kernel's length limit."""
+    return Endless(f"the path '{path}' is too long", remedy="correct it in the configuration")

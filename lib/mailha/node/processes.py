@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Processes, as /proc shows them.
+"""Read processes from /proc.
 
-A process is known by its pid and its start time together: pids are used again, after a reboot even
-within seconds, and a stale pid file then names another process (pacemaker pull request 1147).
-A process may vanish between two reads; that is an answer (None), never an exception.
+A process is identified by its pid together with its start time. Pids are reused, after a reboot
+even within seconds, so a stale pid file can name another process (Pacemaker pull request 1147). If
+a process disappears between two reads, the result is None, never an exception.
 """
 
 from __future__ import annotations
@@ -17,16 +17,16 @@ from typing import Iterable, Iterator, Sequence
 from mailha.common import errors
 
 DELETED = " (deleted)"
-"""What the kernel appends to the path of a program whose file has been removed."""
+"""The suffix that the kernel appends to the path of a removed executable."""
 
 _GONE = (errno.ENOENT, errno.ESRCH)
 
 
 class Processes:
-    """The processes of our own pid namespace.
+    """The processes in our pid namespace.
 
-    Those of containers are in /proc too, but do not count: a mail server in a container belongs to
-    somebody else and must never be killed from here.
+    Processes of containers also appear in /proc, but are ignored. A mail server in a container is
+    not managed by this node and must never be killed.
     """
 
     def __init__(self, root: str = "") -> None:
@@ -34,54 +34,54 @@ class Processes:
         self._namespace: str | None = None
 
     def read(self, pid: int) -> Process | None:
-        """Return the process, None when there is none (also for pid 0, negative and absurd ones).
+        """Return the process, or None if it does not exist or the pid is invalid.
 
-        A thread's number is not a process and gives None: a pid file that points at one is stale.
+        A thread id also gives None, because a pid file that points to a thread is stale.
         """
         if pid <= 0:
             return None
-        found = parse_stat(self._content(pid, "stat"))
-        if found is None or found[4]:
+        fields = parse_stat(self._read_file(pid, "stat"))
+        if fields is None or fields[4]:
             return None
-        command, state, parent, start_time, _ = found
+        command, state, parent, start_time, _ = fields
         return Process(pid, start_time, state, parent, command, self._executable(pid), self)
 
     def all(self) -> Iterator[Process]:
         """Yield every process of our pid namespace, zombies and kernel threads included."""
         for pid in self._pids():
-            if self._is_ours(pid):
+            if self._is_in_namespace(pid):
                 process = self.read(pid)
                 if process is not None:
                     yield process
 
     def find(self, executable: str) -> list[Process]:
-        """Return the live processes that run this program, in any state but zombie."""
+        """Return the processes that run this program, except zombies."""
         return self.find_each([executable])[executable]
 
     def find_each(self, executables: Iterable[str]) -> dict[str, list[Process]]:
-        """Return what find() does, for each of several programs.
+        """Return the result of find() for each of several programs.
 
-        A program counts as running also after an upgrade removed its file ("(deleted)"), and when
-        a Python interpreter has it as its script.
+        A process also matches if an upgrade has removed its file ("(deleted)"), or if it is a
+        Python interpreter that runs the program as a script.
         """
-        found: dict[str, list[Process]] = {executable: [] for executable in executables}
+        matches: dict[str, list[Process]] = {executable: [] for executable in executables}
         for pid in self._pids():
-            # For all but a few processes this link is the only thing that is read.
+            # For most processes, only this link needs to be read.
             program = self._executable(pid)
-            if program not in found and not (program and is_interpreter(program)):
+            if program not in matches and not (program and is_interpreter(program)):
                 continue
             process = self.read(pid)
-            if process is None or not process.alive or not self._is_ours(pid):
+            if process is None or not process.alive or not self._is_in_namespace(pid):
                 continue
-            for executable in found:
+            for executable in matches:
                 if process.runs(executable):
-                    found[executable].append(process)
-        return found
+                    matches[executable].append(process)
+        return matches
 
     def find_java(self, mains: Iterable[str]) -> dict[str, list[Process]]:
-        """Return, by word, the live processes of Java with that word on the command line.
+        """Return, for each word, the running Java processes that have it on the command line.
 
-        All Java services run the same program; their class or application tells them apart.
+        All Java services run the same executable and differ only in their class or application.
         """
         java = self.find_named(["java"])
         return {main: [process for process in java
@@ -89,24 +89,24 @@ class Processes:
                 for main in mains}
 
     def find_named(self, names: Sequence[str]) -> list[Process]:
-        """Return the live processes whose program has one of these file names, wherever it lies."""
-        found = (self.read(pid) for pid in self._pids()
-                 # For all but a few processes this link is the only thing that is read.
-                 if self._executable(pid).rpartition("/")[2] in names and self._is_ours(pid))
-        return [process for process in found if process is not None and process.alive]
+        """Return the running processes whose executable has one of these base names."""
+        processes = (self.read(pid) for pid in self._pids()
+                     # For most processes, only this link needs to be read.
+                     if self._executable(pid).rpartition("/")[2] in names
+                     and self._is_in_namespace(pid))
+        return [process for process in processes if process is not None and process.alive]
 
     def is_same(self, process: Process) -> bool:
-        """Return whether this process still lives: same pid, same start time, no zombie."""
-        now = self.read(process.pid)
-        return now is not None and now.start_time == process.start_time and now.alive
+        """Return True if this process still runs: same pid, same start time, not a zombie."""
+        current = self.read(process.pid)
+        return current is not None and current.start_time == process.start_time and current.alive
 
     def signal(self, process: Process, number: int) -> bool:
-        """Send the signal to this process; return False when it is already gone.
+        """Send a signal to the process. Return False if the process has already exited.
 
-        Raises errors.Failed when the kernel refuses. A pid that was given to another process in
-        the meantime is never hit: the pidfd is opened first and the start time compared after,
-        so nothing can slip in between. Kernels before 5.3 have no pidfd; there the check and the
-        kill follow each other directly.
+        The signal cannot hit another process that reuses the pid, because the pidfd is opened
+        before the start time is compared. Kernels before 5.3 have no pidfd, so kill() directly
+        follows the check. Raises errors.Failed if the kernel refuses.
         """
         try:
             descriptor = os.pidfd_open(process.pid)
@@ -138,18 +138,18 @@ class Processes:
         return max(0.0, time.clock_gettime(time.CLOCK_BOOTTIME) - process.start_time / ticks)
 
     def arguments_of(self, pid: int) -> list[str]:
-        """Return the argument list of a pid; empty when gone, a zombie or a kernel thread."""
-        data = self._content(pid, "cmdline")
+        """Return the arguments of a pid; [] for an exited process, a zombie or a kernel thread."""
+        data = self._read_file(pid, "cmdline")
         if not data:
             return []
         return [os.fsdecode(part) for part in data[:-1 if data[-1] == 0 else None].split(b"\0")]
 
     def cgroup_of(self, pid: int) -> str:
-        """Return the control group of a pid, "" when it is gone."""
-        return parse_cgroup(self._content(pid, "cgroup"))
+        """Return the control group of a pid; "" if the process has exited."""
+        return parse_cgroup(self._read_file(pid, "cgroup"))
 
     def directory_of(self, pid: int) -> str:
-        """Return the working directory of a pid, "" when it is gone or hides it."""
+        """Return the working directory of a pid; "" if the process has exited or denies access."""
         try:
             return os.readlink(f"{self._proc}/{pid}/cwd")
         except OSError:
@@ -162,8 +162,8 @@ class Processes:
             raise errors.Failed(f"cannot list processes: {self._proc}: {error.strerror}",
                                 remedy="mount /proc") from None
 
-    def _content(self, pid: int, name: str) -> bytes:
-        """Return a small file of /proc/PID, empty when the process is gone or hides it."""
+    def _read_file(self, pid: int, name: str) -> bytes:
+        """Read a file in /proc/PID; return b"" if the process has exited or denies access."""
         path = f"{self._proc}/{pid}/{name}"
         try:
             with open(path, "rb") as file:
@@ -174,15 +174,15 @@ class Processes:
             raise errors.Failed(f"cannot read {path}: {error.strerror}") from None
 
     def _executable(self, pid: int) -> str:
-        """Return the path of the program, empty where it cannot be read."""
+        """Return the path of the executable; "" if it cannot be read."""
         try:
             path = os.readlink(f"{self._proc}/{pid}/exe")
         except OSError:
             return ""
         return path[:-len(DELETED)] if path.endswith(DELETED) else path
 
-    def _is_ours(self, pid: int) -> bool:
-        """Return whether the process is in our own pid namespace; True where that is unknown."""
+    def _is_in_namespace(self, pid: int) -> bool:
+        """Return True if the process is in our pid namespace, or if that is unknown."""
         if self._namespace is None:
             try:
                 self._namespace = os.readlink(f"{self._proc}/self/ns/pid")
@@ -195,12 +195,14 @@ class Processes:
 
 
 class Process:
-    """One process as it was when it was read.
+    """A snapshot of one process.
 
-    pid, parent: numbers. start_time: clock ticks since boot. state: the letter of proc(5) ("R",
-    "S", "D", "T", "t", "Z", "X"). command: the kernel's short name. executable: path of the
-    program, without the " (deleted)" that an upgrade of its package leaves; "" for kernel
-    threads, zombies and where it may not be read.
+    pid, parent: process ids.
+    start_time: clock ticks since boot.
+    state: as in proc(5): "R", "S", "D", "T", "t", "Z" or "X".
+    command: the kernel's short name.
+    executable: the path of the program, without the suffix " (deleted)" that a package upgrade
+        causes. It is "" for kernel threads and zombies, and if it cannot be read.
     """
 
     __slots__ = ("pid", "start_time", "state", "parent", "command", "executable", "_source",
@@ -219,33 +221,34 @@ class Process:
 
     @property
     def arguments(self) -> list[str]:
-        """The argument list, read once, when first asked for; empty for kernel threads."""
+        """The argument list, read on first use; empty for kernel threads."""
         if self._arguments is None:
             self._arguments = self._source.arguments_of(self.pid)
         return self._arguments
 
     @property
     def alive(self) -> bool:
-        """False for a zombie: it holds nothing and only waits for its parent."""
+        """False for a zombie, which holds no resources and only waits for its parent."""
         return self.state not in ("Z", "X", "x")
 
     @property
     def stopped(self) -> bool:
-        """True while SIGSTOP holds it: SIGTERM then waits, only SIGKILL or SIGCONT act."""
+        """True while stopped by SIGSTOP. SIGTERM stays pending; only SIGKILL and SIGCONT work."""
         return self.state == "T"
 
     def cgroup(self) -> str:
-        """Return its control group as systemd names it ("/system.slice/x.service"), "" if gone."""
+        """Return its control group ("/system.slice/x.service"); "" if it has exited."""
         return self._source.cgroup_of(self.pid)
 
     def directory(self) -> str:
-        """Return its working directory, "" if it is gone or hides it."""
+        """Return its working directory; "" if it has exited or denies access."""
         return self._source.directory_of(self.pid)
 
     def runs(self, executable: str) -> bool:
-        """Return whether this is the program, or an interpreter that runs it as a script.
+        """Return True if the process runs this program, directly or as an interpreter's script.
 
-        executable: with all links followed, as the kernel names it; a script's name need not be.
+        executable: the path with all links resolved, as the kernel reports it. The script path on
+        the command line may contain links.
         """
         if self.executable == executable or not is_interpreter(self.executable):
             return self.executable == executable
@@ -258,12 +261,12 @@ class Process:
 
 
 def is_interpreter(executable: str) -> bool:
-    """Return whether the program is a Python interpreter (kopano-search is a Python script)."""
+    """Return True if the program is a Python interpreter (kopano-search is a Python script)."""
     return executable.rpartition("/")[2].startswith("python")
 
 
 def script_of(arguments: list[str]) -> str:
-    """Return the script of an interpreter's command line: its first argument that is no option."""
+    """Return the script on an interpreter's command line: the first non-option argument."""
     skip = False
     for argument in arguments[1:]:
         if skip:
@@ -278,12 +281,12 @@ def script_of(arguments: list[str]) -> str:
 
 
 def parse_stat(data: bytes) -> tuple[str, str, int, int, bool] | None:
-    """Return (command, state, parent, start time, is a thread) from /proc/PID/stat.
+    """Parse /proc/PID/stat into (command, state, parent, start time, is a thread).
 
-    None if it is damaged. The command stands in parentheses and may hold spaces and
-    parentheses itself, so the last closing one counts (proc(5)). /proc answers for the number of a
-    thread too, though it does not list it; a thread has no exit signal (CLONE_THREAD in the
-    kernel's fork.c).
+    Returns None if the data are malformed. The command is in parentheses and may contain spaces and
+    parentheses, so it ends at the last ")" (proc(5)). /proc does not list thread ids, but they can
+    be opened. A thread is recognized by its missing exit signal (CLONE_THREAD in the kernel's
+    fork.c).
     """
     opening, closing = data.find(b"("), data.rfind(b")")
     fields = data[closing + 1:].split()
@@ -299,9 +302,9 @@ def parse_stat(data: bytes) -> tuple[str, str, int, int, bool] | None:
 
 
 def parse_cgroup(data: bytes) -> str:
-    """Return the control group from /proc/PID/cgroup: the unified one, else name=systemd.
+    """Return the control group from /proc/PID/cgroup: the unified one, otherwise name=systemd.
 
-    Where the unified hierarchy is mounted but unused, every process is at its "/" while
+    If the unified hierarchy is mounted but unused, every process is in its root "/", and
     name=systemd has the right group.
     """
     unified = named = ""
@@ -316,9 +319,9 @@ def parse_cgroup(data: bytes) -> str:
 
 
 def configuration_of(arguments: Sequence[str], default: str, option: str = "-c") -> str:
-    """Return the file that a command line names with the option or --config, else the default.
+    """Return the file that a command line passes with the option or --config, or the default.
 
-    In all of getopt's ways: "-c FILE", "-cFILE", and "-dc FILE" behind options without a value.
+    Handles all getopt forms: "-c FILE", "-cFILE", and "-dc FILE" after options without a value.
     """
     for index, argument in enumerate(arguments):
         if argument == "--config" and index + 1 < len(arguments):
@@ -327,11 +330,11 @@ def configuration_of(arguments: Sequence[str], default: str, option: str = "-c")
             return argument[len("--config="):]
         if not argument.startswith("-") or argument.startswith("--"):
             continue
-        before, found, named = argument[1:].partition(option[1:])
-        if not found or before and not before.isalpha():
+        before, flag, value = argument[1:].partition(option[1:])
+        if not flag or before and not before.isalpha():
             continue
-        if named.startswith("/"):
-            return named
-        if not named and index + 1 < len(arguments):
+        if value.startswith("/"):
+            return value
+        if not value and index + 1 < len(arguments):
             return arguments[index + 1]
     return default

@@ -1,10 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Listeners, local addresses and connections.
 
-Who listens, and which addresses are here, is asked from the kernel, not by connecting: a connection
-costs the service a process or a log line, and a port that takes connections may belong to another
-program. The kernel's answer opens no connection and looks up no name, so it can neither disturb a
-service nor hang on one.
+This module queries the kernel for listeners and addresses instead of connecting. A connection costs
+the service a process or a log line, and an open port may belong to another program. The query opens
+no connection and resolves no name, so it cannot disturb a service or hang on one.
 """
 
 from __future__ import annotations
@@ -25,9 +24,9 @@ Endpoint = Union[tuple[str, int], str]
 """A numeric address and a port, or the path of a unix socket."""
 
 ANYWHERE = "any"
-"""Any address: where only the port of a service is fixed."""
+"""Matches any address, for services that have only a fixed port."""
 
-# The flags of a socket that takes connections (__SO_ACCEPTCON of linux/net.h, the only one shown).
+# The flags of a listening socket: __SO_ACCEPTCON in linux/net.h, the only flag that /proc shows.
 _ACCEPTS = b"00010000"
 _LISTENS = b" " + _ACCEPTS + b" "
 
@@ -46,9 +45,10 @@ class Sockets:
             raise errors.Failed(f"cannot list listening sockets: {error}") from None
 
     def unix_listeners(self) -> dict[str, list[int]]:
-        """Return the inodes of listening unix sockets by path; abstract ones begin with "@".
+        """Return the inodes of listening unix sockets by path. Abstract paths begin with "@".
 
-        A path may have several: a socket whose file was replaced listens on, unreachable.
+        A path can have several inodes, because a socket whose file was replaced keeps listening,
+        although clients cannot reach it.
         """
         path = self._proc + "/net/unix"
         try:
@@ -57,23 +57,24 @@ class Sockets:
         except OSError as error:
             raise errors.Failed(f"cannot list unix sockets: {path}: {error.strerror}",
                                 remedy="mount /proc") from None
-        found: dict[str, list[int]] = {}
+        inodes: dict[str, list[int]] = {}
         for line in table.split(b"\n"):
             # Most lines are connections and need not be split.
             if _LISTENS in line:
                 fields = line.split(None, 7)
                 if len(fields) == 8 and fields[3] == _ACCEPTS:
-                    found.setdefault(os.fsdecode(fields[7]), []).append(int(fields[6]))
-        return found
+                    inodes.setdefault(os.fsdecode(fields[7]), []).append(int(fields[6]))
+        return inodes
 
-    def owned_inodes(self, pid: int, wanted: set[int] | None = None) -> set[int]:
-        """Return the inodes of the sockets that the process holds; empty when it is gone.
+    def owned_inodes(self, pid: int, targets: set[int] | None = None) -> set[int]:
+        """Return the inodes of the sockets that the process holds; empty if it has exited.
 
-        wanted: stop as soon as all of these are found. Raises errors.Failed when this user may not
-        see them, because "it owns none" would be a false answer.
+        targets: stop as soon as all these inodes are found.
+
+        Raises errors.Failed if permission is denied, because an empty result would be wrong.
         """
         directory = f"{self._proc}/{pid}/fd"
-        found: set[int] = set()
+        inodes: set[int] = set()
         try:
             descriptors = os.listdir(directory)
             for descriptor in descriptors:
@@ -82,20 +83,20 @@ class Sockets:
                 except FileNotFoundError:
                     continue
                 if target.startswith("socket:["):
-                    found.add(int(target[8:-1]))
-                    if wanted is not None and wanted <= found:
+                    inodes.add(int(target[8:-1]))
+                    if targets is not None and targets <= inodes:
                         break
         except OSError as error:
             if error.errno not in (errno.ENOENT, errno.ESRCH):
-                raise errors.Failed(f"cannot see the sockets of process {pid}: {error.strerror}",
+                raise errors.Failed(f"cannot list the sockets of process {pid}: {error.strerror}",
                                     remedy="run as root") from None
-        return found
+        return inodes
 
     def local_addresses(self) -> set[str]:
-        """Return every address of this machine that can be bound now, as the kernel writes it.
+        """Return all local addresses that can be bound now, in canonical form.
 
-        The kernel's table is asked and no bind() tried: with net.ipv4.ip_nonlocal_bind, usual on
-        nodes with floating addresses, bind() takes addresses that are not here.
+        This reads the kernel's table instead of trying bind(). With net.ipv4.ip_nonlocal_bind,
+        which is common on nodes with floating addresses, bind() also accepts non-local addresses.
         """
         try:
             return _addresses()
@@ -103,24 +104,24 @@ class Sockets:
             raise errors.Failed(f"cannot list local addresses: {error}") from None
 
     def connect(self, endpoint: Endpoint, timeout: float) -> ClientSocket:
-        """Return a connection to ("192.0.2.1", 143) or to a unix socket's path.
+        """Connect to ("192.0.2.1", 143) or to the path of a unix socket.
 
-        Numeric addresses only, "localhost" included: names ask servers that may be dead. Raises
-        ConnectionFailed, whose cause says what happened.
+        Only numeric addresses and "localhost" are allowed, because a name server may be down.
+        Raises ConnectionFailed.
         """
         return connect(endpoint, timeout)
 
 
-# Addresses: how they are written, and what a listener on one of them serves
+# Address formats, and the addresses that a listener serves
 
 _MAPPED = bytes(10) + b"\xff\xff"
 
 
 def canonical(address: str) -> str:
-    """Return the address in the one way that the kernel writes it; "" when it is not numeric.
+    """Return the address in canonical form; "" if it is not numeric.
 
-    An IPv4-mapped IPv6 address becomes the IPv4 address, because it serves IPv4 clients. The
-    scope of a link-local address ("%eth0") is dropped.
+    An IPv4-mapped IPv6 address becomes the IPv4 address, because it serves IPv4 clients. The scope
+    of a link-local address ("%eth0") is dropped.
     """
     text = address.partition("%")[0].strip("[]")
     for family in (AF_INET, AF_INET6):
@@ -135,13 +136,14 @@ def canonical(address: str) -> str:
 
 
 def listens(listener: TcpListener, host: str, port: int) -> bool:
-    """Return whether the listener takes connections to host and port.
+    """Return True if the listener accepts connections to host and port.
 
-    host: a numeric address, "localhost" (either family will do: a machine may have no IPv6),
-    ANYWHERE, or a wildcard as in configurations: "*", "" or "0.0.0.0" (all IPv4), "::" (all IPv6).
+    host: a numeric address, "localhost" (IPv4 or IPv6, because a machine may lack IPv6),
+    ANY_ADDRESS, or a wildcard from a configuration file: "*", "" or "0.0.0.0" (all IPv4), "::" (all
+    IPv6).
 
-    A listener on "::" takes IPv4 too unless it is for IPv6 only; one on "::ffff:192.0.2.1" takes
-    IPv4 alone.
+    A listener on "::" also accepts IPv4, unless it is IPv6-only. A listener on "::ffff:192.0.2.1"
+    accepts only IPv4.
     """
     if listener.port != port:
         return False
@@ -149,49 +151,50 @@ def listens(listener: TcpListener, host: str, port: int) -> bool:
         return True
     if host == "localhost":
         return listens(listener, "127.0.0.1", port) or listens(listener, "::1", port)
-    wanted = canonical("0.0.0.0" if host in ("*", "") else host)
-    if not wanted:
+    target = canonical("0.0.0.0" if host in ("*", "") else host)
+    if not target:
         return False
-    own = canonical(listener.address)
-    if own == wanted:
+    bound = canonical(listener.address)
+    if bound == target:
         return True
-    if ":" in wanted:
-        return own == "::"
-    return own == "0.0.0.0" or (own == "::" and not listener.only6)
+    if ":" in target:
+        return bound == "::"
+    return bound == "0.0.0.0" or (bound == "::" and not listener.only6)
 
 
 def is_local(address: str, local: set[str]) -> bool:
-    """Return whether a service here can bind the address.
+    """Return True if a service on this machine can bind the address.
 
-    local: what Sockets.local_addresses() returned. A wildcard can always be bound; of 127.0.0.0/8
-    every address as soon as one is here.
+    local: the result of Sockets.local_addresses().
+
+    A wildcard can always be bound. All of 127.0.0.0/8 can be bound if 127.0.0.1 is configured.
     """
     if address in ("*", "", ANYWHERE):
         return True
-    wanted = canonical("127.0.0.1" if address == "localhost" else address)
-    if wanted in ("0.0.0.0", "::") or wanted in local:
+    target = canonical("127.0.0.1" if address == "localhost" else address)
+    if target in ("0.0.0.0", "::") or target in local:
         return True
-    return wanted.startswith("127.") and "127.0.0.1" in local
+    return target.startswith("127.") and "127.0.0.1" in local
 
 
 def addresses_of(children: Children, name: str, timeout: float) -> list[str]:
-    """Return the numeric addresses of a host name, each once.
+    """Resolve a host name to its numeric addresses, without duplicates.
 
-    In a child, because the resolver has long timeouts of its own. Raises errors.Failed, whose
-    reason says why there are none.
+    The lookup runs in a child, because the resolver has long timeouts. Raises errors.Failed if no
+    address is found.
     """
     try:
-        said = children.run(["getent", "ahosts", "--", name], timeout=timeout).stdout
+        output = children.run(["getent", "ahosts", "--", name], timeout=timeout).stdout
     except ChildFailed as error:
         raise errors.Failed("unknown host name" if error.exit_code == 2 else error.reason) from None
-    words = [line.split() for line in said.decode("ascii", "replace").splitlines()]
-    found = list(dict.fromkeys(each[0] for each in words if each and canonical(each[0])))
-    if not found:
+    rows = [line.split() for line in output.decode("ascii", "replace").splitlines()]
+    addresses = list(dict.fromkeys(row[0] for row in rows if row and canonical(row[0])))
+    if not addresses:
         raise errors.Failed("it has no address")
-    return found
+    return addresses
 
 
-# A connection to a service, with a deadline on everything
+# Client connections, with a timeout on every operation
 
 _CAUSES = {errno.ECONNREFUSED: "refused", errno.ECONNRESET: "reset", errno.EPIPE: "reset",
            errno.ENOENT: "missing", errno.ETIMEDOUT: "timeout", errno.EHOSTUNREACH: "unreachable",
@@ -199,11 +202,11 @@ _CAUSES = {errno.ECONNREFUSED: "refused", errno.ECONNRESET: "reset", errno.EPIPE
 
 
 class ConnectionFailed(errors.Failed):
-    """A service did not answer as a service does.
+    """A connection to a service failed.
 
-    cause: "refused" (nobody listens), "missing" (no such unix socket), "timeout" (no answer),
-    "reset" (cut), "closed" (ended before the answer was complete), "unreachable", "flood" (more
-    than the limit without a line end), "other".
+    cause: "refused" (nothing listens), "missing" (the unix socket does not exist), "timeout",
+    "reset", "closed" (before the reply was complete), "unreachable", "flood" (a line exceeds the
+    limit), or "other".
     """
 
     def __init__(self, reason: str, cause: str) -> None:
@@ -212,7 +215,7 @@ class ConnectionFailed(errors.Failed):
 
 
 def connect(endpoint: Endpoint, timeout: float) -> ClientSocket:
-    """Return a connection; "localhost" means 127.0.0.1 and, when that is refused, ::1."""
+    """Connect to an endpoint. For "localhost", try 127.0.0.1 and, if that is refused, ::1."""
     if not isinstance(endpoint, str) and endpoint[0] == "localhost":
         deadline = time.monotonic() + timeout
         try:
@@ -224,7 +227,7 @@ def connect(endpoint: Endpoint, timeout: float) -> ClientSocket:
         try:
             return _connect(("::1", endpoint[1]), max(0.001, deadline - time.monotonic()))
         except ConnectionFailed as error:
-            # Without IPv6 the second failure says nothing; the first one does.
+            # On a machine without IPv6, only the first error is meaningful.
             raise (error if error.cause in ("timeout", "reset") else first) from None
     return _connect(endpoint, timeout)
 
@@ -235,7 +238,7 @@ def _connect(endpoint: Endpoint, timeout: float) -> ClientSocket:
     if isinstance(endpoint, str):
         family, address = AF_UNIX, endpoint
     else:
-        # A scope ("fe80::1%eth0") is the kernel's to read, so the text goes on as it is.
+        # Pass the text on unchanged, to keep a scope such as "fe80::1%eth0".
         if not canonical(endpoint[0]):
             raise ConnectionFailed(f"cannot connect to {describe(endpoint)}: not a numeric "
                                    "address", "other")
@@ -245,13 +248,13 @@ def _connect(endpoint: Endpoint, timeout: float) -> ClientSocket:
     try:
         connection = socket(family, SOCK_STREAM | SOCK_CLOEXEC, 0)
         while True:
-            connection.settimeout(_left(deadline))
+            connection.settimeout(_time_left(deadline))
             try:
                 connection.connect(address)
                 return ClientSocket(connection, describe(endpoint))
             except BlockingIOError:
-                # The queue of a unix socket is full: the service takes no connections now.
-                time.sleep(min(0.02, _left(deadline)))
+                # The backlog of the unix socket is full, so wait and retry.
+                time.sleep(min(0.02, _time_left(deadline)))
     except (OSError, OverflowError, ValueError) as error:
         if connection is not None:
             connection.close()
@@ -259,9 +262,9 @@ def _connect(endpoint: Endpoint, timeout: float) -> ClientSocket:
 
 
 class ClientSocket:
-    """A stream to a service. Use it in a with block: it is closed at the end.
+    """A stream connection to a service. Use it in a with block, which closes it.
 
-    Every failure is a ConnectionFailed; its cause says what happened.
+    Every failure raises ConnectionFailed.
     """
 
     def __init__(self, connected: socket, name: str) -> None:
@@ -270,28 +273,28 @@ class ClientSocket:
         self._buffer = b""
 
     def send(self, data: bytes, timeout: float = 5.0) -> None:
-        """Send all of it; the service may be slow to take it, but not slower than the timeout."""
+        """Send all the data within the timeout."""
         try:
-            self._socket.settimeout(_left(time.monotonic() + timeout))
+            self._socket.settimeout(_time_left(time.monotonic() + timeout))
             self._socket.sendall(data)
         except OSError as error:
             raise _failure(f"cannot send to {self._name}", error) from None
 
     def receive(self, limit: int, timeout: float) -> bytes:
-        """Return what comes next, at most limit bytes; b"" when the service has closed."""
+        """Receive at most limit bytes; return b"" if the service has closed the connection."""
         if self._buffer:
             data, self._buffer = self._buffer[:limit], self._buffer[limit:]
             return data
         try:
-            self._socket.settimeout(_left(time.monotonic() + timeout))
+            self._socket.settimeout(_time_left(time.monotonic() + timeout))
             return self._socket.recv(limit)
         except OSError as error:
-            raise _failure(f"no answer from {self._name} within {timeout:g} s", error) from None
+            raise _failure(f"no reply from {self._name} within {timeout:g} s", error) from None
 
     def receive_line(self, timeout: float, limit: int = 65536) -> bytes:
-        """Return the next line without its end (LF or CRLF).
+        """Return the next line without its line ending (LF or CRLF).
 
-        timeout: for the whole line, however slowly it trickles in.
+        timeout: applies to the whole line, even if it arrives in several parts.
         """
         deadline = time.monotonic() + timeout
         while b"\n" not in self._buffer:
@@ -299,19 +302,19 @@ class ClientSocket:
                 raise ConnectionFailed(f"{self._name} sent {len(self._buffer)} bytes without a "
                                        "line end", "flood")
             try:
-                self._socket.settimeout(_left(deadline))
-                piece = self._socket.recv(16384)
+                self._socket.settimeout(_time_left(deadline))
+                chunk = self._socket.recv(16384)
             except OSError as error:
                 raise _failure(f"no line from {self._name} within {timeout:g} s", error) from None
-            if not piece:
+            if not chunk:
                 raise ConnectionFailed(f"{self._name} closed the connection after "
                                        f"{self._buffer[:80]!r}", "closed")
-            self._buffer += piece
+            self._buffer += chunk
         line, _, self._buffer = self._buffer.partition(b"\n")
         return line[:-1] if line.endswith(b"\r") else line
 
     def close(self) -> None:
-        """Close the connection; a second time does nothing."""
+        """Close the connection. A second call does nothing."""
         self._socket.close()
 
     def __enter__(self) -> ClientSocket:
@@ -329,36 +332,36 @@ def describe(endpoint: Endpoint) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-def _left(deadline: float) -> float:
-    """Return the seconds until the deadline. Raises SocketTimeout when there are none."""
-    left = deadline - time.monotonic()
-    if left <= 0:
+def _time_left(deadline: float) -> float:
+    """Return the seconds until the deadline. Raises SocketTimeout if it has passed."""
+    remaining = deadline - time.monotonic()
+    if remaining <= 0:
         raise SocketTimeout("timed out")
-    return left
+    return remaining
 
 
 def _failure(subject: str, error: Exception) -> ConnectionFailed:
-    """Return the error that says what could not be done with a connection, and why."""
+    """Convert a socket error to ConnectionFailed. subject: the start of the message."""
     if isinstance(error, SocketTimeout):
-        return ConnectionFailed(f"{subject}: no answer in time", "timeout")
+        return ConnectionFailed(f"{subject}: timed out", "timeout")
     number = getattr(error, "errno", None)
     text = getattr(error, "strerror", None) or str(error)
     return ConnectionFailed(f"{subject}: {text}", _CAUSES.get(number or 0, "other"))
 
 
-# Paths of unix sockets, of which the kernel takes 107 bytes (unix(7), sun_path)
+# Unix socket paths longer than the kernel's limit of 107 bytes (unix(7), sun_path)
 
 def connect_unix(connection: socket, path: str) -> None:
     """Connect to the socket at a path of any length; raises OSError as connect(2) does."""
-    _use(path, connection.connect)
+    _call_with_short_path(path, connection.connect)
 
 
 def bind(listener: socket, path: str) -> None:
-    """Make the socket at a path of any length; raises OSError as bind(2) does."""
-    _use(path, listener.bind)
+    """Bind the socket to a path of any length; raises OSError as bind(2) does."""
+    _call_with_short_path(path, listener.bind)
 
 
-def _use(path: str, call: Callable[[str], None]) -> None:
+def _call_with_short_path(path: str, call: Callable[[str], None]) -> None:
     """Call connect(2) or bind(2) with a short path of the same socket."""
     short, directory = through_directory(path)
     try:
@@ -368,19 +371,19 @@ def _use(path: str, call: Callable[[str], None]) -> None:
 
 
 def through_directory(path: str) -> tuple[str, int]:
-    """Return a short path of the same socket, and the descriptor of its directory.
+    """Return a short path to the same socket, and a descriptor of its directory.
 
-    The path is valid until the caller closes the descriptor. Raises OSError if the directory is not
-    there.
+    The path is valid until the caller closes the descriptor. Raises OSError if the directory does
+    not exist.
     """
     directory, _, name = path.rpartition("/")
     descriptor = os.open(directory or "/", os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     return f"/proc/self/fd/{descriptor}/{name}", descriptor
 
 
-# The kernel's answers over netlink: listeners (sock_diag) and addresses (rtnetlink)
+# Netlink queries: listeners (sock_diag) and addresses (rtnetlink)
 
-# Layouts and numbers are those of the kernel's
+# The layouts and constants come from the kernel's
 # include/uapi/linux/{netlink,inet_diag,sock_diag,rtnetlink,if_addr}.h.
 NETLINK_ROUTE, NETLINK_SOCK_DIAG = 0, 4
 NLMSG_ERROR, NLMSG_DONE = 2, 3
@@ -397,11 +400,13 @@ _NETLINK_TIMEOUT = 2.0
 
 
 class TcpListener(NamedTuple):
-    """A TCP socket in LISTEN: family 4 or 6, address as text, port, the socket's inode.
+    """A TCP socket in the state LISTEN.
 
-    only6: a family 6 socket that does not also take IPv4 connections (IPV6_V6ONLY). group: the
-    number of the control group in which it was made, which is the inode of its directory; 0 where
-    the kernel does not say (before 5.8). waiting: connections that are not accepted yet.
+    family: 4 or 6.
+    only6: True for an IPv6 socket that does not accept IPv4 connections (IPV6_V6ONLY).
+    group: the id (directory inode) of the control group that created the socket; 0 before kernel
+        5.8.
+    waiting: the number of connections that have not been accepted yet.
     """
 
     family: int
@@ -416,31 +421,31 @@ class TcpListener(NamedTuple):
 def _listeners() -> list[TcpListener]:
     """Return all TCP listeners of this network namespace, IPv4 and IPv6.
 
-    Raises OSError where the kernel has no sock_diag or forbids it.
+    Raises OSError if the kernel lacks or forbids sock_diag.
     """
-    found = []
+    listeners = []
     with netlink(NETLINK_SOCK_DIAG) as connection:
         for family in (AF_INET, AF_INET6):
             request = pack("=BBBBI48x", family, IPPROTO_TCP, 0, 0, 1 << TCP_LISTEN)
             for kind, payload in dump(connection, SOCK_DIAG_BY_FAMILY, request):
                 if kind == SOCK_DIAG_BY_FAMILY:
-                    found.append(parse_listener(payload))
-    return found
+                    listeners.append(parse_listener(payload))
+    return listeners
 
 
 def _addresses() -> set[str]:
     """Return all usable addresses of this network namespace. Raises OSError without rtnetlink."""
     with netlink(NETLINK_ROUTE) as connection:
-        found = {parse_address(payload)
-                 for kind, payload in dump(connection, RTM_GETADDR, pack("=B7x", 0))
-                 if kind == RTM_NEWADDR}
-    return found - {""}
+        addresses = {parse_address(payload)
+                     for kind, payload in dump(connection, RTM_GETADDR, pack("=B7x", 0))
+                     if kind == RTM_NEWADDR}
+    return addresses - {""}
 
 
 def parse_listener(payload: bytes) -> TcpListener:
-    """Return the listener in a struct inet_diag_msg. Raises errors.Failed when it is damaged."""
+    """Parse a struct inet_diag_msg. Raises errors.Failed if it is malformed."""
     if len(payload) < 72:
-        raise errors.Failed("damaged socket from netlink")
+        raise errors.Failed("malformed socket from netlink")
     family = payload[0]
     port = unpack_from(">H", payload, 4)[0]
     waiting, inode = unpack_from("=I8xI", payload, 56)
@@ -456,13 +461,13 @@ def parse_listener(payload: bytes) -> TcpListener:
 
 
 def parse_address(payload: bytes) -> str:
-    """Return the address in a struct ifaddrmsg, "" when no service can bind it (yet).
+    """Return the address in a struct ifaddrmsg; "" if a service cannot bind it (yet).
 
-    An IPv6 address that duplicate address detection has not cleared cannot be bound; a
-    server that tries dies of it.
+    An IPv6 address cannot be bound until it has passed duplicate address detection. A server that
+    tries to bind it earlier exits with an error.
     """
     if len(payload) < 8:
-        raise errors.Failed("damaged address from netlink")
+        raise errors.Failed("malformed address from netlink")
     family, flags = payload[0], payload[2]
     address = local = b""
     for kind, value in attributes(payload, 8, len(payload)):
@@ -491,23 +496,23 @@ def netlink(protocol: int) -> socket:
 
 
 def dump(connection: socket, kind: int, request: bytes) -> list[tuple[int, bytes]]:
-    """Ask for a whole table; return (type, payload) of its rows.
+    """Request a whole table and return (type, payload) for each row.
 
-    A table that changed while it was read (NLM_F_DUMP_INTR) may lack rows, so it is read again.
-    Raises OSError with the kernel's error number.
+    If the table changes during the dump (NLM_F_DUMP_INTR), rows may be missing, so it is read
+    again. Raises OSError with the kernel's errno.
     """
     for serial in range(1, 6):
         header = pack("=IHHII", _HEADER_SIZE + len(request), kind, NLM_F_REQUEST | NLM_F_DUMP,
                       serial, 0)
         connection.send(header + request)
-        rows, consistent = _rows(connection)
+        rows, consistent = _read_rows(connection)
         if consistent:
             return rows
     raise OSError(errno.EAGAIN, "the table changes faster than it can be read")
 
 
-def _rows(connection: socket) -> tuple[list[tuple[int, bytes]], bool]:
-    """Return the rows of one answer, and whether the table stayed the same meanwhile."""
+def _read_rows(connection: socket) -> tuple[list[tuple[int, bytes]], bool]:
+    """Return the rows of one dump, and True if the table did not change during the dump."""
     rows: list[tuple[int, bytes]] = []
     consistent = True
     while True:
@@ -526,10 +531,10 @@ def messages(data: bytes) -> Iterator[tuple[int, int, bytes]]:
     start = 0
     while start < len(data):
         if start + _HEADER_SIZE > len(data):
-            raise errors.Failed("damaged message from netlink")
+            raise errors.Failed("malformed message from netlink")
         length, kind, flags = unpack_from("=IHH", data, start)
         if length < _HEADER_SIZE or start + length > len(data):
-            raise errors.Failed("damaged message from netlink")
+            raise errors.Failed("malformed message from netlink")
         yield kind, flags, data[start + _HEADER_SIZE:start + length]
         start += length + -length % 4
 
@@ -539,6 +544,6 @@ def attributes(data: bytes, start: int, end: int) -> Iterator[tuple[int, bytes]]
     while start + 4 <= end:
         length, kind = unpack_from("=HH", data, start)
         if length < 4 or start + length > end:
-            raise errors.Failed("damaged attribute from netlink")
+            raise errors.Failed("malformed attribute from netlink")
         yield kind & 0x3fff, data[start + 4:start + length]
         start += length + -length % 4

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The service manager, asked through the command systemctl; and sd_notify(3) for our own service.
+"""Control systemd through systemctl, and implement sd_notify(3) for mailha's service.
 
-While PID 1 restarts itself (systemctl daemon-reexec, every upgrade of systemd) connections
-break and nobody answers; that means "ask again", never "not running" (pacemaker pull requests
-3880 and 3927). systemctl gives up at once, so it is called again until the time is over.
+While PID 1 re-executes itself (systemctl daemon-reexec, every systemd upgrade), connections break
+and systemd does not respond. That means "try again", never "not running" (Pacemaker pull requests
+3880 and 3927). systemctl fails immediately in this case, so it is retried until the timeout.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ _RETRY_PAUSE = 0.1
 
 
 class SystemdUnavailable(errors.Failed):
-    """systemd could not be asked in time, which says nothing about any unit."""
+    """systemd did not respond in time, so the state of the units is unknown."""
 
 
 class UnitError(errors.Failed):
-    """systemd refused."""
+    """systemd refused the request."""
 
 
 class NoSuchUnit(UnitError):
@@ -34,27 +34,30 @@ class NoSuchUnit(UnitError):
 
 
 class UnitMasked(UnitError):
-    """An administrator has forbidden to start the unit."""
+    """The unit is masked, so it cannot be started."""
 
 
 _NO_OPERATION = ("/bin/true", "/usr/bin/true")
 
 
 class Unit(NamedTuple):
-    """One unit as systemd sees it.
+    """A unit as systemd reports it.
 
-    name: its own name, which is not the one asked for where that is an alias. load: "loaded",
-    "masked", "not-found", "error", "bad-setting"... active: "active", "reloading", "inactive",
-    "failed", "activating", "deactivating", "maintenance". sub: "running", "exited", "dead",
-    "auto-restart"... job: "" or what is queued for it ("start", "stop", "restart"...).
-    control_group: "" for none.
-
-    commands: the argument lists of ExecStart=, each beginning with the path of the program. files:
-    its own file and its drop-ins, in the order in which they count; outdated: whether one of them
-    has changed since systemd read it. enabled: whether it starts at boot, in systemd's word
-    ("enabled", "disabled", "static"...). restart, stop_timeout: of the same settings, "infinity"
-    being possible. condition, assertion: whether those held when it was last started. result: how
-    it ended, "success" if it did not fail. kind, pid_file: of a service, as in Type= and PIDFile=.
+    name: the real name, which differs from the requested name if that is an alias.
+    load: "loaded", "masked", "not-found", "error", "bad-setting"...
+    active: "active", "reloading", "inactive", "failed", "activating", "deactivating" or
+        "maintenance".
+    sub: "running", "exited", "dead", "auto-restart"...
+    job: the queued job ("start", "stop", "restart"...), or "".
+    control_group: "" if the unit has none.
+    commands: the argument lists of ExecStart=, each beginning with the path of the program.
+    files: the unit file and its drop-ins, in the order in which they apply.
+    outdated: True if one of these files has changed since systemd read it.
+    enabled: UnitFileState: "enabled", "disabled", "static"...
+    restart, stop_timeout: Restart= and TimeoutStopSec=, which can be "infinity".
+    condition, assertion: True if the conditions and assertions held at the last start.
+    result: the result of the last run; "success" unless it failed.
+    kind, pid_file: Type= and PIDFile= of a service.
     """
 
     name: str
@@ -77,7 +80,7 @@ class Unit(NamedTuple):
 
     @property
     def only_groups(self) -> bool:
-        """Whether it runs nothing itself, as Debian's postgresql.service: only /bin/true."""
+        """True if the unit only runs /bin/true, like Debian's postgresql.service."""
         return bool(self.commands) and all(command[0] in _NO_OPERATION for command in self.commands)
 
 
@@ -89,138 +92,138 @@ _PROPERTIES = ("Id", "LoadState", "ActiveState", "SubState", "Job", "ControlGrou
 class Systemd:
     """The service manager.
 
-    timeout: seconds that a call may take when it is not given its own. Every call raises
-    SystemdUnavailable when systemd cannot be asked within that time, and UnitError when it
-    refuses.
+    timeout: the default timeout of a call, in seconds.
+
+    Every method raises SystemdUnavailable if systemd does not respond in time, and UnitError if
+    systemd refuses the request.
     """
 
     def __init__(self, root: str = "", timeout: float = DEFAULT_TIMEOUT) -> None:
-        self._mark = root + "/run/systemd/system"
+        self._marker = root + "/run/systemd/system"
         self.timeout = timeout
 
     def running(self) -> bool:
-        """Return whether systemd is this machine's init, as sd_booted(3) does."""
-        return os.path.isdir(self._mark)
+        """Return True if systemd is the init system, as sd_booted(3) does."""
+        return os.path.isdir(self._marker)
 
     def units(self, names: Sequence[str], *, timeout: float | None = None) -> dict[str, Unit]:
-        """Return what systemd says about each unit, under the names asked for.
+        """Return the state of each unit, keyed by the requested name.
 
-        Units that are not in memory are loaded. A name that no unit can have, and a template
-        without its instance ("x@.service"), are "not-found".
+        systemd loads units that are not in memory. An invalid name, or a template without an
+        instance ("x@.service"), is "not-found".
         """
         deadline = self._deadline(timeout)
-        found = {name: Unit(name, "not-found", "inactive", "dead") for name in names}
-        asked = [name for name in found if _is_loadable(name)]
-        if not asked:
-            return found
+        units = {name: Unit(name, "not-found", "inactive", "dead") for name in names}
+        loadable = [name for name in units if _is_loadable(name)]
+        if not loadable:
+            return units
         while True:
-            shown = self._show(_PROPERTIES, asked, deadline)
-            queued = set(map(_job_of, shown)) - {""}
+            results = self._show(_PROPERTIES, loadable, deadline)
+            queued = set(map(_job_of, results)) - {""}
             jobs = self._jobs(deadline) if queued else {}
-            # A job that has ended in between has changed its unit.
+            # If a job ended between the two queries, the unit state is outdated, so query again.
             if queued.issubset(jobs):
                 break
-        for name, properties in zip(asked, shown):
-            found[name] = _unit(name, properties, jobs.get(_job_of(properties), ("", ""))[0])
-        return found
+        for name, properties in zip(loadable, results):
+            units[name] = _parse_unit(name, properties, jobs.get(_job_of(properties), ("", ""))[0])
+        return units
 
     def active(self, names: Sequence[str], *, timeout: float | None = None) -> dict[str, Unit]:
-        """Return those of the units that are loaded and active, with name and state alone.
+        """Return the units that are loaded and active, with only their name and state.
 
-        However many they are, that is one question to systemd: for units() it puts together all
-        properties of each. A unit is not found under an alias.
+        This is a single request for any number of units, whereas units() makes systemd collect all
+        properties of each unit. Aliases are not resolved.
         """
-        said = self._call(self._deadline(timeout), "list-units", "--full", "--plain", "--no-legend",
-                          "--", *filter(_is_loadable, names))
-        rows = [line.split() for line in said.splitlines()]
+        output = self._systemctl(self._deadline(timeout), "list-units", "--full", "--plain",
+                                 "--no-legend",
+                                 "--", *filter(_is_loadable, names))
+        rows = [line.split() for line in output.splitlines()]
         return {row[0]: Unit(row[0], row[1], row[2], row[3]) for row in rows
                 if row[1:3] == ["loaded", "active"]}
 
     def start(self, unit: str, *, timeout: float | None = None) -> str:
-        """Queue a start and return its job, "" if it is done already; does not wait for it."""
-        return self._order("start", unit, self._deadline(timeout))
+        """Queue a start without waiting. Return the job id, or "" if the job is already done."""
+        return self._queue_job("start", unit, self._deadline(timeout))
 
     def restart(self, unit: str, *, timeout: float | None = None) -> str:
-        """Queue a restart and return its job; does not wait for it."""
-        return self._order("restart", unit, self._deadline(timeout))
+        """Queue a restart without waiting, and return the job id."""
+        return self._queue_job("restart", unit, self._deadline(timeout))
 
     def stop(self, unit: str, *, timeout: float | None = None) -> str:
-        """Queue a stop and return its job, "" if it is done already; does not wait for it."""
-        return self._order("stop", unit, self._deadline(timeout))
+        """Queue a stop without waiting. Return the job id, or "" if the job is already done."""
+        return self._queue_job("stop", unit, self._deadline(timeout))
 
     def job_state(self, job: str, *, timeout: float | None = None) -> str:
-        """Return "waiting" or "running", "" when the job is gone: done, failed or cancelled."""
+        """Return "waiting" or "running"; "" if the job is done, has failed or was cancelled."""
         return self._jobs(self._deadline(timeout)).get(job, ("", ""))[1]
 
     def cancel(self, job: str, *, timeout: float | None = None) -> None:
-        """Cancel the job; nothing happens when it is gone."""
+        """Cancel the job if it still exists."""
         deadline = self._deadline(timeout)
         if job in self._jobs(deadline):
-            self._call(deadline, "cancel", job)
+            self._systemctl(deadline, "cancel", job)
 
     def kill(self, unit: str, *, timeout: float | None = None) -> None:
-        """Send SIGKILL to all processes of the unit; nothing happens when there is none."""
+        """Send SIGKILL to all processes of the unit. An unknown unit is ignored."""
         try:
-            self._call(self._deadline(timeout), "kill", "--signal=SIGKILL", "--", unit)
+            self._systemctl(self._deadline(timeout), "kill", "--signal=SIGKILL", "--", unit)
         except NoSuchUnit:
             pass
 
     def reset_failed(self, unit: str, *, timeout: float | None = None) -> None:
-        """Forget that the unit failed, and its count of starts.
-
-        Nothing happens when systemd has forgotten the whole unit already.
-        """
+        """Reset the failed state and the start counter of the unit, if it is still loaded."""
         try:
-            self._call(self._deadline(timeout), "reset-failed", "--", unit)
+            self._systemctl(self._deadline(timeout), "reset-failed", "--", unit)
         except NoSuchUnit:
             pass
 
     def reload(self, *, timeout: float | None = None) -> None:
         """Make systemd read its unit files again (daemon-reload), and wait for it."""
-        self._call(self._deadline(timeout), "daemon-reload")
+        self._systemctl(self._deadline(timeout), "daemon-reload")
 
     def state(self, *, timeout: float | None = None) -> str:
         """Return the state of the whole system: "running", "degraded", "starting", "stopping"..."""
-        [shown] = self._show(("SystemState",), (), self._deadline(timeout))
-        return shown.get("SystemState", [""])[0]
+        [properties] = self._show(("SystemState",), (), self._deadline(timeout))
+        return properties.get("SystemState", [""])[0]
 
     def _deadline(self, timeout: float | None) -> float:
-        """Return when a call that begins now has to have its answer."""
+        """Return the deadline for a call that starts now."""
         return time.monotonic() + (self.timeout if timeout is None else timeout)
 
-    def _order(self, order: str, unit: str, deadline: float) -> str:
-        """Queue a job and return its number."""
-        self._call(deadline, order, "--no-block", "--", unit)
+    def _queue_job(self, verb: str, unit: str, deadline: float) -> str:
+        """Queue a job and return its id."""
+        self._systemctl(deadline, verb, "--no-block", "--", unit)
         return _job_of(self._show(("Id", "Job"), (unit,), deadline)[0])
 
     def _show(self, properties: Sequence[str], units: Sequence[str], deadline: float
               ) -> list[dict[str, list[str]]]:
-        """Return the values of properties, of each unit or of the manager itself.
+        """Return the properties of each unit, or of the manager if no unit is given.
 
-        What has several values (ExecStart) has a line for each.
+        A property with several values (ExecStart) has one line for each value.
         """
-        said = self._call(deadline, "show", "--property=" + ",".join(properties), "--", *units)
-        found: list[dict[str, list[str]]] = []
-        for block in said.split("\n\n"):
-            found.append({})
+        output = self._systemctl(deadline, "show", "--property=" + ",".join(properties), "--",
+                                 *units)
+        results: list[dict[str, list[str]]] = []
+        for block in output.split("\n\n"):
+            results.append({})
             for line in block.splitlines():
                 name, _, value = line.partition("=")
-                found[-1].setdefault(name, []).append(value)
-        if len(found) != (len(units) or 1):
+                results[-1].setdefault(name, []).append(value)
+        if len(results) != (len(units) or 1):
             raise SystemdUnavailable(
-                f"systemctl shows {len(found)} units when asked for {len(units)}")
-        return found
+                f"systemctl returned {len(results)} units instead of {len(units)}")
+        return results
 
     def _jobs(self, deadline: float) -> dict[str, tuple[str, str]]:
-        """Return (type, state) of every queued job by its number."""
-        rows = map(str.split, self._call(deadline, "list-jobs", "--no-legend", "--plain")
+        """Return (type, state) of every queued job, by job id."""
+        rows = map(str.split, self._systemctl(deadline, "list-jobs", "--no-legend", "--plain")
                    .splitlines())
         return {row[0]: (row[2], row[3]) for row in rows if len(row) >= 4 and row[0].isdigit()}
 
-    def _call(self, deadline: float, *arguments: str) -> str:
-        """Run systemctl and return what it prints; again and again while it reaches nobody."""
+    def _systemctl(self, deadline: float, *arguments: str) -> str:
+        """Run systemctl and return its output. Retry while it cannot reach systemd."""
         if not self.running():
-            raise SystemdUnavailable("cannot ask systemd: it is not running here",
+            raise SystemdUnavailable("cannot query systemd: it is not running on this node",
                                      remedy="boot with systemd, or use manager=direct")
         attempt = 0
         while True:
@@ -230,30 +233,30 @@ class Systemd:
                     timeout=max(0.1, deadline - time.monotonic())
                 ).stdout.decode("utf-8", "backslashreplace")
             except ChildFailed as error:
-                refusal = _refusal(error)
+                refusal = _parse_refusal(error)
                 if refusal is not None:
                     raise refusal from None
                 attempt += 1
-                # Uneven, so as not to fall into step with something that reloads systemd all the
-                # time: asked just before each time, it never answers.
+                # Vary the pause. With a fixed pause, every attempt could collide with a program
+                # that reloads systemd at the same interval.
                 pause = _RETRY_PAUSE * (1 + attempt % 3)
                 if error.exit_code is None or time.monotonic() + pause >= deadline:
                     raise SystemdUnavailable(
-                        f"systemd does not answer: {error.reason}",
-                        remedy="see whether PID 1 still lives: systemctl status") from None
+                        f"systemd does not respond: {error.reason}",
+                        remedy="check PID 1 with 'systemctl status'") from None
             time.sleep(pause)
 
 
 _UNREACHABLE = "connect|timed out|broken pipe|activate|not provided"
 
 
-def _refusal(error: ChildFailed) -> UnitError | None:
-    """Return systemd's refusal, None if systemctl has not reached it.
+def _parse_refusal(error: ChildFailed) -> UnitError | None:
+    """Return the error if systemd refused the request; None if systemctl did not reach systemd.
 
-    The command tells the two apart in words only, which LC_ALL=C keeps in English.
+    Only the error text distinguishes the two cases. LC_ALL=C keeps it in English.
     """
     text = error.stderr.decode("utf-8", "backslashreplace").strip()
-    reason = f"systemd refuses: {text or error.reason}"
+    reason = f"systemd refused the request: {text or error.reason}"
     if " is masked" in text:
         return UnitMasked(reason)
     if "not loaded" in text or "not found" in text:
@@ -262,39 +265,39 @@ def _refusal(error: ChildFailed) -> UnitError | None:
 
 
 def _job_of(properties: dict[str, list[str]]) -> str:
-    """Return the number of the job that is queued for a unit, "" for none."""
+    """Return the id of the job that is queued for a unit, or ""."""
     number = properties.get("Job", [""])[0]
     return "" if number == "0" else number
 
 
-def _unit(name: str, properties: dict[str, list[str]], job: str) -> Unit:
-    """Return the unit that systemctl shows. A property that its kind does not have is missing."""
+def _parse_unit(name: str, properties: dict[str, list[str]], job: str) -> Unit:
+    """Build a Unit from 'systemctl show', which omits properties that the unit type lacks."""
 
-    def one(key: str, default: str = "") -> str:
+    def value(key: str, default: str = "") -> str:
         return properties.get(key, [""])[0] or default
 
     commands = [command.groups() for line in properties.get("ExecStart", ())
                 for command in re.finditer(r"\{ path=(.*?) ; argv\[\]=(.*?) ; ", line)]
-    return Unit(one("Id", name), one("LoadState"), one("ActiveState"), one("SubState"), job,
-                one("ControlGroup"),
+    return Unit(value("Id", name), value("LoadState"), value("ActiveState"), value("SubState"), job,
+                value("ControlGroup"),
                 commands=[[path, *arguments.split(" ")[1:]] for path, arguments in commands],
-                files=[*one("FragmentPath").split(), *one("DropInPaths").split()],
-                outdated=one("NeedDaemonReload") == "yes", enabled=one("UnitFileState"),
-                restart=one("Restart", "no"), stop_timeout=one("TimeoutStopUSec", "infinity"),
-                condition=one("ConditionResult") != "no", assertion=one("AssertResult") != "no",
-                result=one("Result", "success"), kind=one("Type"), pid_file=one("PIDFile"))
+                files=[*value("FragmentPath").split(), *value("DropInPaths").split()],
+                outdated=value("NeedDaemonReload") == "yes", enabled=value("UnitFileState"),
+                restart=value("Restart", "no"), stop_timeout=value("TimeoutStopUSec", "infinity"),
+                condition=value("ConditionResult") != "no", assertion=value("AssertResult") != "no",
+                result=value("Result", "success"), kind=value("Type"), pid_file=value("PIDFile"))
 
 
 def _is_loadable(name: str) -> bool:
-    """Return whether a unit can have this name and be loaded (no template without instance)."""
+    """Return True if the name is a valid unit name and not a template without an instance."""
     return len(name) < 256 and re.fullmatch(
         r"[A-Za-z0-9:_.\\-]+(@[A-Za-z0-9:_.\\@-]+)?\.[a-z]+", name) is not None
 
 
 def notify(*assignments: str) -> bool:
-    """Send systemd a state such as "READY=1"; return whether there is one that takes it.
+    """Send a state such as "READY=1" to systemd. Return True if it was sent.
 
-    Raises nothing: whether a service serves does not depend on who listens.
+    Never raises, because the service works even if the notification is lost.
     """
     address = os.environ.get("NOTIFY_SOCKET", "")
     if not address:
@@ -311,7 +314,7 @@ def notify(*assignments: str) -> bool:
 
 
 def watchdog_interval() -> float | None:
-    """Return the seconds in which "WATCHDOG=1" is due at the latest; None without a watchdog."""
+    """Return the maximum seconds between two "WATCHDOG=1" messages; None without a watchdog."""
     text = os.environ.get("WATCHDOG_USEC", "")
     if not text.isdigit() or os.environ.get("WATCHDOG_PID", str(os.getpid())) != str(os.getpid()):
         return None
