@@ -160,25 +160,25 @@ OPTIONS = {"keeps 16 bytes of a password": {"password": "twenty characters..."},
            "has a key of its own": {"hexadecimal_kg": "00112233445566778899AABBCCDDEEFF"}}
 
 REFUSED = {
-    "gave no answer": {"silent": True},
-    "answers, but not in IPMI 2.0": {"garbage": True},
-    "not in IPMI 2.0": {"echo": True},
-    "IPMI 1.5 only": {"ipmi15": True},
+    "did not respond": {"silent": True},
+    "responds, but not with IPMI 2.0": {"garbage": True},
+    "not with IPMI 2.0": {"echo": True},
+    "only IPMI 1.5": {"ipmi15": True},
     "still on": {"ignore_orders": True},
     "present state": {"order_code": 0xd5},
     "invalid command": {"order_code": 0xc1},
-    "user 'admin' is not allowed to": {"order_code": 0xd4},
+    "user 'admin' has an insufficient privilege level": {"order_code": 0xd4},
     "busy": {"reading_code": 0xc0},
     "0 bytes": {"reading_length": 0},
     "has no free session": {"no_room": 1000000},
-    "answer": {"stop_after": "login"},
-    "does not take cipher suite 17 or 3": {"suites": []},
+    "respon": {"stop_after": "login"},
+    "does not accept cipher suite 17 or 3": {"suites": []},
     "has another password for user 'admin'": {"users": {"admin": ["other", 4]}},
-    "knows no user 'admin'": {"users": {}},
-    "ignores user 'admin'; check username": {"users": {}, "ignores_strangers": True},
-    "does not let user 'admin' be administrator; set privlvl=operator": {
+    "rejected user 'admin': unauthorized name": {"users": {}},
+    "ignores the login of user 'admin'; check username": {"users": {}, "ignores_strangers": True},
+    "refused the privilege level administrator for user 'admin'; set privlvl=operator": {
         "users": {"admin": ["secret", 3]}},
-    "does not let user 'admin' be administrator": {"privilege_code": 0x81},
+    "refused the privilege level administrator for user 'admin'": {"privilege_code": 0x81},
     "key (Kg)": {"kg": "ff" * 20}}
 """Controllers at which off fails, by a part of the reason."""
 
@@ -239,7 +239,7 @@ def test_a_controller_that_cannot_be_reached(controller):
     bmc = controller()
     bmc.stop()
     code, errors = bmc.fence("monitor")
-    assert code == 1 and "cannot be reached: nobody listens there" in errors
+    assert code == 1 and "connection refused" in errors
 
 
 def test_an_agent_that_has_begun_fences_although_its_library_is_gone(host, controller):

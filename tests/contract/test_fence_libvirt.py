@@ -116,7 +116,7 @@ def test_only_one_answer_means_off(host):
     assert host.fence("status")[0] == 2
     host.state = "ausgeschaltet"
     code, said = host.fence("status")
-    assert code == 1 and 'does not say the state of the virtual machine mail-bob' in said
+    assert code == 1 and 'does not report the state of the virtual machine mail-bob' in said
 
 
 def test_what_is_on_another_host_is_not_off(host):

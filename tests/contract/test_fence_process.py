@@ -38,8 +38,8 @@ transition.SPACING = 0.05
 {more}
 class Session:
     def is_on(self): return False
-    def glance(self): return None
-    def order(self, on): pass
+    def poll_power(self): return None
+    def set_power(self, on): pass
     def close(self): open({str(directory / "closed")!r}, "w").close()
 def connect(settings):
 {lines}    return Session()
@@ -79,20 +79,21 @@ def wait_for(path):
 def test_whatever_hangs_the_process_ends_at_its_deadline_with_a_reason(tmp_path, body):
     done = run(make(tmp_path, body, seconds=0.4))
     assert (done.returncode, done.stdout) == (1, "")
-    assert done.stderr.startswith("off at 192.0.2.7 timed out: something hangs after ")
+    assert done.stderr.startswith("off at 192.0.2.7 timed out after ")
+    assert "the agent was blocked" in done.stderr
 
 
 @pytest.mark.parametrize("order, code, reason", [
     ("pass", 0, ""), ("raise OrderRefused('192.0.2.7 refuses')", 1, "192.0.2.7 refuses\n")])
 def test_a_session_that_cannot_be_ended_does_not_change_the_result(tmp_path, order, code, reason):
-    done = run(make(tmp_path, f"def refuse(self, on):\n    {order}\nSession.order = refuse\n"
+    done = run(make(tmp_path, f"def refuse(self, on):\n    {order}\nSession.set_power = refuse\n"
                     "Session.close = lambda self: time.sleep(1000)", seconds=3.0))
     assert (done.returncode, done.stderr) == (code, reason)
 
 
 def test_a_hang_in_on_after_a_reboots_off_does_not_change_the_result(tmp_path):
-    done = run(make(tmp_path, "Session.order = lambda self, on: on and time.sleep(1000)",
-                    seconds=3.0, more="transition.ON_AGAIN = 1.0"),
+    done = run(make(tmp_path, "Session.set_power = lambda self, on: on and time.sleep(1000)",
+                    seconds=3.0, more="transition.POWER_ON_TIMEOUT = 1.0"),
                given=OFF.replace("off", "reboot"))
     assert (done.returncode, done.stdout) == (0, "Success: Powered OFF\n")
 
@@ -107,14 +108,14 @@ Session.is_on = is_on""", seconds=LIMIT))
     wait_for(ready)
     child.send_signal(signal.SIGTERM)
     assert child.communicate(timeout=LIMIT) == (
-        "", "off was interrupted by signal 15 and is not done\n")
+        "", "off was interrupted by signal 15 before it finished\n")
     assert child.returncode == 1 and (tmp_path / "closed").exists()
 
 
 def test_stdin_that_is_never_closed_is_not_waited_for(tmp_path):
     reader, writer = os.pipe()
     try:
-        done = run(make(tmp_path, more="run._INPUT = 0.3"), given=None, stdin=reader)
+        done = run(make(tmp_path, more="run._STDIN_TIMEOUT = 0.3"), given=None, stdin=reader)
     finally:
         os.close(reader)
         os.close(writer)
@@ -122,7 +123,7 @@ def test_stdin_that_is_never_closed_is_not_waited_for(tmp_path):
 
 
 def test_a_person_at_a_terminal_may_take_his_time_and_the_action_then_has_its_own(tmp_path):
-    agent = make(tmp_path, seconds=3.0, more="run._INPUT = 0.3")
+    agent = make(tmp_path, seconds=3.0, more="run._STDIN_TIMEOUT = 0.3")
     ours, theirs = pty.openpty()
     child = subprocess.Popen([agent], stdin=theirs, stdout=subprocess.PIPE, env={}, text=True,
                              stderr=subprocess.PIPE)
@@ -134,7 +135,7 @@ def test_a_person_at_a_terminal_may_take_his_time_and_the_action_then_has_its_ow
     stdout, stderr = child.communicate(timeout=LIMIT)
     os.close(ours)
     assert (child.returncode, stdout) == (0, "Success: Powered OFF\n")
-    assert stderr.startswith("INFO: reading lines of name=value from the terminal")
+    assert stderr.startswith("INFO: reading name=value lines from the terminal")
     assert stderr.count("\n") == 1
 
 

@@ -164,7 +164,7 @@ def test_a_session_that_is_lost_once_is_begun_anew_with_the_order(idrac):
 def test_a_wrong_password_is_typed_once(idrac):
     """A second wrong try may lock the user out, and with it every later attempt to fence."""
     code, output, errors = idrac.fence("off", password="wr0ng")
-    assert (code, output) == (1, "") and "does not let fencer in" in errors
+    assert (code, output) == (1, "") and "as fencer failed" in errors
     assert idrac.read("sshd.log").count("Failed password for fencer") == 1
 
 
@@ -186,4 +186,4 @@ def test_a_controller_that_falls_silent_is_a_failure_and_nobody_sees_the_passwor
     assert b"/usr/bin/ssh\0" in seen and PASSWORD.strip().encode() not in seen
     _, errors = agent.communicate(timeout=LIMIT)
     assert agent.returncode == 1
-    assert b"has not answered `racadm serveraction powerdown` for" in errors
+    assert b"did not complete `racadm serveraction powerdown` within" in errors

@@ -128,12 +128,12 @@ FENCED = {
 """Controllers at which off succeeds."""
 
 REFUSED = {
-    "gave no answer to GET": {"vices": {"any": [["hang"]]}},
-    "in HTTP": {"vices": {"any": [["garbage"]]}},
-    "nothing that can be understood": {"vices": {"any": [["endless"]]}},
+    "stopped responding during GET": {"vices": {"any": [["hang"]]}},
+    "invalid HTTP response": {"vices": {"any": [["garbage"]]}},
+    "an empty or invalid response": {"vices": {"any": [["endless"]]}},
     "(HTTP 503)": {"vices": {"any": [503]}},
     "still on": {"obeys": False},
-    "refuses ForceOff": {"allowed": ["On", "GracefulShutdown"], "info": True}}
+    "refused ForceOff": {"allowed": ["On", "GracefulShutdown"], "info": True}}
 """Controllers at which off fails, by a part of the reason."""
 
 
@@ -178,7 +178,7 @@ def test_a_wrong_password_is_tried_once(make):
     bmc = make()
     code, errors = fence(bmc, "off", password="wrong")
     assert (code, talk(bmc)) == (1, ["GET Systems/1 401"])
-    assert "does not let user 'admin' in" in errors
+    assert "as user 'admin' failed" in errors
 
 
 def test_a_session_is_ended_when_the_agent_is_told_to_end(make):
@@ -216,7 +216,7 @@ def test_what_is_no_encrypted_service():
         client, _ = listener.accept()
         client.recv(1)
         client.sendall(b"HTTP/1.1 400 Bad Request\r\n\r\n")
-        assert "does not agree on an encryption" in process.communicate(timeout=LIMIT)[1]
+        assert "TLS handshake" in process.communicate(timeout=LIMIT)[1]
         client.close()
 
 

@@ -97,10 +97,10 @@ class Session:
         self._node.happens("read", self._node.read_failures)
         return self._node.readings.pop(0) if self._node.readings else self._node.is_on
 
-    def glance(self) -> Optional[bool]:
+    def poll_power(self) -> Optional[bool]:
         return self._node.is_on
 
-    def order(self, on: bool) -> None:
+    def set_power(self, on: bool) -> None:
         self._node.happens("on" if on else "off", self._node.order_failures)
         if self._node.obeys:
             self._node.is_on = on
@@ -161,7 +161,7 @@ def call(node: Node, texts: Optional[Mapping[str, str]] = None, *, stdin: Option
 class Recorded(FenceLog):
     """A log whose lines for the system's log can be looked at."""
 
-    def _to_system_log(self, level: str, line: str) -> None:
+    def _to_syslog(self, level: str, line: str) -> None:
         self._lines.append(f"{level}: {line}")
 
 

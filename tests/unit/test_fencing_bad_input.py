@@ -13,7 +13,7 @@ from mailha.fencing import fence_ipmi
 
 NAMES = [name for option in fence_ipmi.AGENT.options
          for name in (option.name, *option.obsoletes)]
-LETTERS = [option.letter for option in fence_ipmi.AGENT.options if option.letter]
+LETTERS = [option.flag for option in fence_ipmi.AGENT.options if option.flag]
 
 words = some.one_of(
     some.text(max_size=20), some.sampled_from(
@@ -40,7 +40,7 @@ lines = some.one_of(
 def check(said: Said, node: Node) -> None:
     """Say whether this was one sensible answer."""
     assert said.code in (0, 1, 2)
-    assert "Traceback" not in said.everything and "a defect" not in said.everything
+    assert "Traceback" not in said.everything and "internal error" not in said.everything
     if said.code == 1:
         assert said.stdout == ""
     if said.stdout == "Success: Powered OFF\n":

@@ -45,9 +45,9 @@ def test_no_answer_but_a_good_one_is_a_reading(code, data):
 @pytest.mark.parametrize("code, look", [(0xd5, True), (0xcc, True), (0xff, True), (0xc1, False),
                                         (0xd6, False)])
 def test_a_refused_order_is_never_a_success(code, look):
-    with pytest.raises(failures.OrderRefused, match=f"192.0.2.7 refuses.*{code:#x}") as caught:
-        Script((code, b"")).order(False)
-    assert caught.value.look is look
+    with pytest.raises(failures.OrderRefused, match=f"192.0.2.7 refused.*{code:#x}") as caught:
+        Script((code, b"")).set_power(False)
+    assert caught.value.maybe_done is look
 
 
 # The login
@@ -72,8 +72,8 @@ def test_no_reason_of_a_login_has_a_secret_or_the_word_of_another_class(status):
 
 
 def test_a_user_may_have_any_name():
-    assert ipmi.Login("h", 623, b"\xff\n", b"").who == r"user '\\xff\n'"
-    assert ipmi.Login("h", 623, b"", b"").who == "the user without a name"
+    assert ipmi.Login("h", 623, b"\xff\n", b"").user_label == r"user '\\xff\n'"
+    assert ipmi.Login("h", 623, b"", b"").user_label == "the null user"
 
 
 def test_an_unusual_port_is_named():
@@ -87,7 +87,7 @@ def test_an_unusual_port_is_named():
 def test_a_name_server_that_is_dead_does_not_hold_us(monkeypatch):
     over = threading.Event()
     monkeypatch.setattr(socket, "getaddrinfo", lambda *words, **more: over.wait(60) and [])
-    with pytest.raises(failures.NameUnknown, match="no name server answers"):
+    with pytest.raises(failures.NameUnknown, match="no name server responds"):
         values.resolve("bmc.example", 623, 0.05)
     over.set()
 

@@ -30,7 +30,7 @@ def controller(answer, **texts):
         def __init__(self, settings):
             pass
 
-        def ask(self, line):
+        def run(self, line):
             return answer
 
     with pytest.MonkeyPatch.context() as patch:
@@ -63,19 +63,20 @@ def test_what_is_not_the_line_is_no_reading(answer):
     ("RAC0218: The maximum number of user sessions is reached", SessionsExhausted)])
 def test_what_an_answer_to_an_order_means(answer, failure):
     if failure is None:
-        controller(answer).order(False)
+        controller(answer).set_power(False)
         return
     with pytest.raises(failure) as caught:
-        controller(answer).order(False)
+        controller(answer).set_power(False)
     assert answer in str(caught.value) and getattr(caught.value, "look", True)
 
 
 @pytest.mark.parametrize("texts, reason", [
-    ({"module": "all"}, "no server of a chassis"), ({"drac_version": "DRAC MC"}, "can be sure"),
+    ({"module": "all"}, "not a server in a chassis"),
+    ({"drac_version": "DRAC MC"}, "cannot be verified"),
     ({"ssh": "0"}, "telnet"), ({"host_key_checking": "no"}, "accept-new"),
     ({"command_prompt": "("}, "regular expression"), ({"command_prompt": ".*"}, "empty line"),
     ({"username": "-oProxyCommand=x"}, "dash"), ({"ssh_options": "-oProxyCommand=x"}, "Proxy"),
-    ({"ssh_options": "-F /tmp/config"}, "'-F' is not among")])
+    ({"ssh_options": "-F /tmp/config"}, "'-F' is not one of")])
 def test_what_would_be_unsafe_or_makes_no_sense_is_refused(texts, reason):
     [problem] = settings(**texts).problems
     assert reason in problem
@@ -94,11 +95,12 @@ REFUSED = "Unable to negotiate with 192.0.2.1 port 22: no matching "
 
 
 @pytest.mark.parametrize("said, failure, reason", [
-    ("ssh: Could not resolve hostname idrac: Name or service not known", NameUnknown, "resolved"),
+    ("ssh: Could not resolve hostname idrac: Name or service not known", NameUnknown,
+     "cannot resolve"),
     ("ssh: connect to host 192.0.2.1 port 22: Connection refused", Unreachable, "refused"),
-    ("ssh: connect to host 192.0.2.1 port 22: Connection timed out", Unreachable, "no answer"),
-    ("Connection timed out during banner exchange", NoAnswer, "answers nothing"),
-    ("Bad packet length 1397966893.", BadAnswer, "does not speak SSH"),
+    ("ssh: connect to host 192.0.2.1 port 22: Connection timed out", Unreachable, "no response"),
+    ("Connection timed out during banner exchange", NoAnswer, "does not respond"),
+    ("Bad packet length 1397966893.", BadAnswer, "is not an SSH server"),
     (REFUSED + "key exchange method found. Their offer: diffie-hellman-group1-sha1,x",
      NoCommonCipher, "-o KexAlgorithms=+diffie-hellman-group1-sha1"),
     (REFUSED + "host key type found. Their offer: ssh-rsa,ssh-dss", NoCommonCipher,
@@ -106,13 +108,13 @@ REFUSED = "Unable to negotiate with 192.0.2.1 port 22: no matching "
     ("No ED25519 host key is known for 192.0.2.1 and you have requested strict checking.\nHost key "
      "verification failed.", WrongKey, "is not in /known"),
     ("@    WARNING: REMOTE HOST IDENTIFICATION HAS CHANGED!     @\nHost key verification failed.",
-     WrongKey, "has another host key"),
+     WrongKey, "does not match"),
     ("fencer@192.0.2.1: Permission denied (publickey,password).", LoginRefused, "password"),
-    ("Connection closed by 192.0.2.1 port 22", SessionLost, "sessions may be in use"),
-    ("command-line: line 0: Bad configuration option: iqd", BadAnswer, "without a login: \"comm"),
-    ("", BadAnswer, "said nothing")])
+    ("Connection closed by 192.0.2.1 port 22", SessionLost, "out of sessions"),
+    ("command-line: line 0: Bad configuration option: iqd", BadAnswer, "before the login: \"comm"),
+    ("", BadAnswer, "without a message")])
 def test_why_ssh_gave_up_is_told_from_its_words(said, failure, reason):
-    found = ssh.why_no_login(said + "\nTransferred: sent 3000, received 4000 bytes\n", settings())
+    found = ssh.login_error(said + "\nTransferred: sent 3000, received 4000 bytes\n", settings())
     assert type(found) is failure and reason in str(found), found
     assert "timed out" not in str(found) and "192.0.2.1" in str(found) and found.remedy
 

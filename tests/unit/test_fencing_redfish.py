@@ -27,7 +27,7 @@ class RedfishConnection:
         self.answers = list(answers)
         self.asked = []
 
-    def ask(self, method, path, content=None, headers={}):
+    def request(self, method, path, content=None, headers={}):
         self.asked.append((method, path, *(content or {}).values()))
         status, body, *more = self.answers.pop(0)
         found = Message()
@@ -35,7 +35,7 @@ class RedfishConnection:
             found[name] = value
         return RedfishAnswer(status, found, body)
 
-    def hurry(self):
+    def begin_closing(self):
         pass
 
     def close(self):
@@ -60,13 +60,13 @@ def test_every_state_of_the_standard_is_known(state, is_on):
 @pytest.mark.parametrize("state", [None, "", "off", "OFF", " Off", "Unknown", 0, False, [], ["Off"],
                                    {"Off": "Off"}])
 def test_nothing_else_is_a_reading(state):
-    with pytest.raises(BadAnswer, match="does not say whether the power is on") as failed:
+    with pytest.raises(BadAnswer, match="does not report the power state") as failed:
         controller((200, {**SYSTEM, "PowerState": state})).is_on()
     assert failed.value.transient
 
 
 def test_a_chassis_is_no_system():
-    with pytest.raises(FencingFailed, match="where a ComputerSystem is expected"):
+    with pytest.raises(FencingFailed, match="expected a ComputerSystem"):
         controller((200, {"@odata.type": "#Chassis.v1_0_0.Chassis", "PowerState": "Off"}))
 
 
@@ -87,9 +87,9 @@ def test_only_a_collection_of_one_has_the_node(collection, reason):
     ({"error": {"@Message.ExtendedInfo": {}}}, "HTTP 400"), ({}, "HTTP 400"),
     ({"error": {"message": "x" * 5000}}, r"x{160}\.\.\. \(")])
 def test_a_refusal_is_quoted_however_it_is_wrapped(body, said):
-    with pytest.raises(OrderRefused, match=f"refuses ForceOff: {said}") as refused:
-        controller((200, SYSTEM), (400, body)).order(False)
-    assert refused.value.look
+    with pytest.raises(OrderRefused, match=f"refused ForceOff: {said}") as refused:
+        controller((200, SYSTEM), (400, body)).set_power(False)
+    assert refused.value.maybe_done
 
 
 @pytest.mark.parametrize("status, kind, transient", [
@@ -97,7 +97,7 @@ def test_a_refusal_is_quoted_however_it_is_wrapped(body, said):
     (500, FencingFailed, True), (503, FencingFailed, True), (429, FencingFailed, True)])
 def test_what_may_pass_is_tried_again(status, kind, transient):
     with pytest.raises(kind) as failed:
-        controller((200, SYSTEM), (status, {})).order(False)
+        controller((200, SYSTEM), (status, {})).set_power(False)
     assert failed.value.transient is transient
 
 
@@ -107,11 +107,11 @@ def test_a_redirect_is_followed_at_the_same_controller():
 
 
 def test_a_redirect_without_an_end():
-    with pytest.raises(BadAnswer, match="round in circles"):
+    with pytest.raises(BadAnswer, match="too many times"):
         controller(*[(308, {}, {"Location": "/system"})] * 9)
 
 
 @pytest.mark.parametrize("text", ["", "ab", "g" * 64, "ab" * 33, f"{'ab' * 32} x", ","])
 def test_what_is_no_fingerprint_is_refused(text):
     with pytest.raises(Invalid, match="64 hexadecimal digits"):
-        fence_bmc_redfish._fingerprints(text)
+        fence_bmc_redfish._parse_fingerprints(text)

@@ -120,18 +120,19 @@ def test_letters_may_be_bundled_and_the_last_may_have_a_value() -> None:
 
 def test_no_letter_and_no_name_means_two_options() -> None:
     for agent in (fence_ipmi.AGENT, fence_racadm.AGENT):
-        letters = [option.letter for option in agent.options if option.letter]
+        letters = [option.flag for option in agent.options if option.flag]
         assert len(letters) == len(set(letters))
         names = [name for option in agent.options for name in (option.name, *option.obsoletes)]
         assert len(names) == len(set(names))
 
 
 @pytest.mark.parametrize("arguments, complaint", [
-    (("off",), "belongs to no option"), (("-a", "192.0.2.7", "off"), "belongs to no option"),
-    (("--", "off"), "belongs to no option"), (("-",), "belongs to no option"),
-    (("",), "belongs to no option"), (("-y",), "no option -y"), (("--colour=1",), "no option"),
-    (("--i=1",), "may be"), (("--ip",), "no value"), (("-a",), "no value"),
-    (("-n", "1"), "no plugs"), (("--=x",), "no option")])
+    (("off",), "unexpected argument"), (("-a", "192.0.2.7", "off"), "unexpected argument"),
+    (("--", "off"), "unexpected argument"), (("-",), "unexpected argument"),
+    (("",), "unexpected argument"), (("-y",), "unknown option -y"),
+    (("--colour=1",), "unknown option"),
+    (("--i=1",), "is ambiguous"), (("--ip",), "requires a value"), (("-a",), "requires a value"),
+    (("-n", "1"), "no plugs"), (("--=x",), "unknown option")])
 def test_a_command_line_that_cannot_be_meant_is_refused(arguments: tuple[str, ...],
                                                         complaint: str) -> None:
     with pytest.raises(WrongInput, match=complaint) as caught:

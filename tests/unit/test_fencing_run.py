@@ -47,7 +47,8 @@ def test_blanks_around_a_refused_password_are_mentioned_because_fence_ipmilan_lo
         node = Node()
         node.login_failures = [failures.LoginRefused("192.0.2.7 does not take the password")]
         said = off(node, password=password)
-        assert ("blanks" in said.stderr) is mentioned and password.strip() not in said.stderr
+        assert ("spaces around" in said.stderr) is mentioned \
+            and password.strip() not in said.stderr
 
 
 @pytest.mark.parametrize("action", ["diag", "cycle", "list", "", "off\u00a0", "enable", "stop"])
@@ -157,9 +158,9 @@ def test_a_user_that_was_given_by_another_name_is_said_to_be_missing() -> None:
 
 def test_a_device_that_answers_for_every_node_is_said_when_the_fencer_asks() -> None:
     given = {**GOOD, "action": "status", "nodename": "bob"}
-    assert "for every node" in call(Node(), given).logged
-    assert "for every node" not in call(Node(), {**given, "node": "bob"}).logged
-    assert "for every node" not in call(Node(), given, environment={}).logged
+    assert "every node" in call(Node(), given).logged
+    assert "every node" not in call(Node(), {**given, "node": "bob"}).logged
+    assert "every node" not in call(Node(), given, environment={}).logged
 
 
 def test_hiding_a_short_secret_does_not_tell_it() -> None:
@@ -238,7 +239,7 @@ def test_what_is_harmless_in_a_definition_for_fence_ipmilan_keeps_no_node_from_b
 
 def test_a_relative_debug_file_is_said_and_an_immense_slowness_is_an_hour() -> None:
     said = call(Node(), {**GOOD, "debug": "1", "action": "off"})
-    assert "option debug_file is no absolute path" in said.everything
+    assert "option debug_file is ignored" in said.everything
     settings = FenceSettings(fence_ipmi.AGENT, {"ip": "192.0.2.7", "power_timeout": "86400"})
     assert settings["power_timeout"] == 3600
 
@@ -249,7 +250,7 @@ def test_a_person_at_a_terminal_is_told_what_is_waited_for(
     monkeypatch.setattr(os, "isatty", lambda descriptor: descriptor == 0)
     said = call(Node(), {**GOOD, "action": "status"})
     assert (said.code, said.stdout) == (0, "Status: ON\n")
-    assert said.stderr.startswith("INFO: reading lines of name=value from the terminal, up to ")
+    assert said.stderr.startswith("INFO: reading name=value lines from the terminal until ")
 
 
 def test_the_command_line_may_give_a_switch_a_value() -> None:
@@ -259,22 +260,22 @@ def test_the_command_line_may_give_a_switch_a_value() -> None:
 
 @pytest.mark.parametrize("more, complaint", [
     ({"method": "fly"}, "onoff"), ({"lanplus": "maybe"}, "true"), ({"auth": "x"}, "md5"),
-    ({"target": "0x20"}, "bridged"), ({"cipher": "zzz"}, "number"),
-    ({"cipher": ""}, "without a value"), ({"privlvl": "bogus"}, "operator"),
+    ({"target": "0x20"}, "bridging"), ({"cipher": "zzz"}, "number"),
+    ({"cipher": ""}, "is empty"), ({"privlvl": "bogus"}, "operator"),
     ({"hexadecimal_kg": "gkey"}, "od -An -tx1"),
     ({"hexadecimal_kg": "abc"}, "even"), ({"hexadecimal_kg": "xyzw"}, "hexadecimal"),
     ({"hexadecimal_kg": "aa" * 21}, "40 digits"), ({"ipport": "0"}, "65535"),
     ({"ipport": "70000"}, "65535"), ({"ipport": "623x"}, "port"),
     ({"delay": "abc"}, "time"), ({"delay": "1e3"}, "time"),
     ({"delay": "3 weeks"}, "unit"), ({"power_wait": "abc"}, "time"),
-    ({"delay": "99999999999999999999"}, "range"), ({"delay": ""}, "without a value"),
+    ({"delay": "99999999999999999999"}, "range"), ({"delay": ""}, "is empty"),
     ({"power_timeout": "soon"}, "soon"), ({"retry_on": "x"}, "time"), ({"ip": ""}, "ip"),
     ({"ip": "127.0.0.1 -A none -X"}, "ip"), ({"ip": "-X"}, "dash"), ({"ip": "192.0.2.300"}, "ip"),
-    ({"ip": "10.1"}, "ip"), ({"ip": "a b"}, "blank"), ({"ip": "b\u00fccher"}, "ip"),
+    ({"ip": "10.1"}, "ip"), ({"ip": "a b"}, "a space"), ({"ip": "b\u00fccher"}, "ip"),
     ({"ip": "x" * 300}, "ip"), ({"node": "b ob"}, "node"), ({"node": "-x"}, "node"),
     ({"port_as_ip": "perhaps"}, "true"), ({"username": "x" * 17}, "16"),
     ({"password": "x" * 21}, "20"), ({"username": "a\u202eb"}, "username"),
-    ({"password_file": "relative"}, "slash"), ({"password_script": "./x"}, "no program"),
+    ({"password_file": "relative"}, "slash"), ({"password_script": "./x"}, "not executable"),
     ({"verbose_level": "very"}, "verbose_level"),
     ({"power_timeout": "-1"}, "time"), ({"verbose": "loud"}, "true")])
 def test_a_value_that_cannot_be_right_is_refused_with_its_option_before_anything_is_done(
@@ -303,7 +304,7 @@ def test_bytes_that_are_no_utf_8_are_refused_in_everything_but_a_password() -> N
     ("bob_ipmi", "bob_ipmi"), ("::ffff:127.0.0.1", "::ffff:127.0.0.1"), ("localhost", "localhost")])
 def test_an_address_is_taken_in_all_the_ways_in_which_people_write_it(text: str,
                                                                       value: str) -> None:
-    assert values.address(text) == value
+    assert values.parse_address(text) == value
 
 
 @pytest.mark.parametrize("text", [
@@ -312,7 +313,7 @@ def test_an_address_is_taken_in_all_the_ways_in_which_people_write_it(text: str,
     "1" * 64 + ".example"])
 def test_what_is_no_address_is_refused(text: str) -> None:
     with pytest.raises(agent_values.Invalid):
-        values.address(text)
+        values.parse_address(text)
 
 
 def test_all_wrong_values_are_said_at_once() -> None:
@@ -363,7 +364,7 @@ def test_validate_all_warns_of_a_name_that_cannot_be_resolved(
     monkeypatch.setattr("_socket.getaddrinfo", fail)
     said = call(Node(), {**GOOD, "node": "bob", "ip": "no.such.example", "action": "validate-all"})
     assert said.code == 0
-    assert said.stderr.startswith("WARNING: option ip: the name no.such.example cannot be resolved "
+    assert said.stderr.startswith("WARNING: option ip: cannot resolve no.such.example "
                                   "on this node: Name or service not known; ")
 
 

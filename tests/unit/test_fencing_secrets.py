@@ -53,8 +53,8 @@ def test_what_is_no_command_is_refused(text: str) -> None:
 
 
 @pytest.mark.parametrize("lines, complaint", [
-    (("echo sesame-hidden", "exit 3"), "ended with code 3"),
-    (("echo sesame-hidden", "kill -9 $$"), "ended with code 137"), (("true",), "no password"),
+    (("echo sesame-hidden", "exit 3"), "exited with code 3"),
+    (("echo sesame-hidden", "kill -9 $$"), "exited with code 137"), (("true",), "no password"),
     (("echo",), "no password"), (("printf 'sesame-hidden\\nb\\n'",), "more than one line"),
     (("printf 'sesame-hidden\\000'",), "NUL"),
     (("head -c 5000 /dev/zero | tr '\\0' a",), "more than")])
@@ -68,7 +68,7 @@ def test_a_program_that_fails_is_a_failure_and_no_empty_password(
 
 
 def test_a_program_that_hangs_leaves_half_of_the_time_for_the_controller(program: Program) -> None:
-    with pytest.raises(FencingFailed, match="did not end within 0.1 s and was killed"):
+    with pytest.raises(FencingFailed, match="did not finish within 0.1 s and was killed"):
         secrets.from_program(program("sleep 1000"), Deadline(0.2))
 
 
@@ -188,7 +188,7 @@ def test_a_program_that_others_can_change_is_never_run(program: Program, tmp_pat
     with pytest.raises(FencingFailed, match=f"mode {mode:04o}.*chmod go-w"):
         secrets.from_program(path, Deadline(25))
     said = call(Node(), {"ip": "192.0.2.7", "action": "validate-all", "password_script": path})
-    assert said.code == 1 and "others could change what is run" in said.stderr
+    assert said.code == 1 and "other users could change what runs" in said.stderr
     assert not witness.exists()
 
 
@@ -203,5 +203,5 @@ def test_a_password_that_is_no_utf_8_is_hidden_however_it_is_shown() -> None:
     log.hide(secret)
     for text in (secret, "ses\\xe4me-hidden", secret.encode("utf-8", "backslashreplace").decode()):
         assert "me-hidden" not in log.one_line(f"it said {text}!")
-    assert "hidden" not in ssh.quoted(ssh.shown(b"it said ses\xe4me-hidden"), secret)
+    assert "hidden" not in ssh.quoted(ssh.terminal_text(b"it said ses\xe4me-hidden"), secret)
     assert "hidden" not in ssh.quoted(f"it said {secret} and more", secret, end=16)

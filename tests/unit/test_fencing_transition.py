@@ -100,7 +100,7 @@ def test_an_order_that_may_have_been_lost_is_given_again_in_a_new_session(
 
 
 def test_a_refusal_in_the_present_state_is_a_reason_to_look_and_no_success() -> None:
-    already = OrderRefused("192.0.2.7 refuses: 0xd5", look=True)
+    already = OrderRefused("192.0.2.7 refuses: 0xd5", maybe_done=True)
     node = Node(is_on=False)
     node.order_failures = [already]
     assert off(node).code == 0 and node.count("read") == 2
@@ -214,7 +214,7 @@ def test_what_goes_wrong_with_on_does_not_make_a_fenced_node_unfenced(failure: E
     assert (said.code, said.stdout) == (0, f"Success: {answer}\n")
 
 
-@pytest.mark.parametrize("answer", [None, OrderRefused("192.0.2.7 refuses: 0xd5", look=True)])
+@pytest.mark.parametrize("answer", [None, OrderRefused("192.0.2.7 refuses: 0xd5", maybe_done=True)])
 def test_a_controller_that_ignores_on_at_first_is_told_again_until_the_node_is_on(
         answer: Optional[OrderRefused]) -> None:
     node = Node()
@@ -243,10 +243,10 @@ def test_a_node_that_stays_off_after_a_reboot_is_fenced_and_the_answer_says_so()
     node.after = stay_off
     said = reboot(node)
     assert (said.code, said.stdout) == (0, "Success: Powered OFF\n")
-    assert said.stderr.startswith("WARNING: the node was fenced and is not on again: ")
-    assert "still off after 10 s" in said.stderr and said.stderr[9:] in said.logged
+    assert said.stderr.startswith("WARNING: the node was fenced, but did not power on again: ")
+    assert "still off 10 s after" in said.stderr and said.stderr[9:] in said.logged
     assert node.count("on") == 3
-    assert node.clock.now - 1000 < 0.7 + transition.ON_AGAIN
+    assert node.clock.now - 1000 < 0.7 + transition.POWER_ON_TIMEOUT
 
 
 @pytest.mark.parametrize("order_fails", [True, False])
@@ -261,7 +261,7 @@ def test_a_controller_that_is_silent_after_off_holds_a_reboot_for_some_seconds_o
     node.after = fall_silent
     said = reboot(node)
     assert said.code == 0 and "answers no more" in said.stderr
-    assert node.clock.now - 1000 < 0.7 + transition.ON_AGAIN
+    assert node.clock.now - 1000 < 0.7 + transition.POWER_ON_TIMEOUT
 
 
 def test_on_is_ordered_until_the_node_is_on() -> None:

@@ -1,13 +1,14 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Check that the action is for the right node, and that the definition can work (validate-all).
+"""Check that an action targets the right node, and validate the device's options (validate-all).
 
-The right node: without pcmk_host_list and pcmk_host_map, Pacemaker asks a device by the action
-status, with the node's name, whether it can fence that node. An agent that does not know whose
-controller it uses says yes for every node, and the wrong one is switched off. With the option node,
-status and all actions that switch the power fail for every other name.
+Without pcmk_host_list and pcmk_host_map, Pacemaker calls the action status with a node name to find
+out whether a device can fence that node. An agent that does not know which node its BMC belongs to
+would accept every node, and the wrong node would be powered off. If the option node is set, status
+and all power actions fail for any other node name.
 
-validate-all uses the network only to resolve a name. An error makes every action fail: a wrong
-value, a missing file or library. A warning may be intended, or may pass.
+validate-all uses the network only to resolve a name. It reports an error for a problem that makes
+every action fail, such as an invalid value or a missing file or library. It reports a warning for a
+problem that may be intended or temporary.
 """
 
 from __future__ import annotations
@@ -21,47 +22,48 @@ from mailha.fencing.failures import FencingFailed, WrongInput
 from mailha.fencing.log import FenceLog
 
 ABOUT_A_NODE = ("on", "off", "reboot", "status")
-"""The actions that concern a node. monitor is about the device."""
+"""The actions that target a node. monitor only checks the device."""
 
 RESOLUTION = 3.0
-"""Seconds for the resolution of the controller's name."""
+"""Timeout in seconds for resolving the BMC's name."""
 
 
 def require_right_node(settings: FenceSettings, action: str, *, by_fencer: bool,
                        hostname: str = "") -> None:
-    """Raise FencingFailed if the action must not be done.
+    """Raise FencingFailed if the action targets the wrong node.
 
-    hostname: of the machine on which we run; by default it is asked for. By hand, nobody means to
-    switch off the machine where the command is typed; when the fencer calls, it is its decision.
+    A manual call must not power off the machine on which it runs. The fencer is allowed to do that.
+
+    hostname: the name of the local machine; by default from uname.
     """
     if action not in ABOUT_A_NODE:
         return
-    ours = settings["node"]
-    wanted = settings.nodename
-    # Pacemaker compares the names of nodes without regard to case.
-    if ours and wanted and ours.lower() != wanted.lower():
-        raise FencingFailed(f"{action} is asked for node {wanted}, but the controller at "
-                            f"{settings.address()} is that of node {ours}: nothing was done",
-                            remedy="set pcmk_host_list to the node that the device is for")
+    configured = settings["node"]
+    target = settings.nodename
+    # Node names are case-insensitive in Pacemaker.
+    if configured and target and configured.lower() != target.lower():
+        raise FencingFailed(f"{action} was requested for node {target}, but the BMC at "
+                            f"{settings.address()} belongs to node {configured}: nothing was done",
+                            remedy="set pcmk_host_list to the node that this device fences")
     if action in ("off", "reboot") and not by_fencer:
-        here = hostname or os.uname().nodename
-        for name in (ours, wanted):
-            if name and _is_same_machine(name.lower(), here.lower()):
-                raise FencingFailed(f"{action} is asked for by hand on node {name} itself: nothing "
+        local_name = hostname or os.uname().nodename
+        for name in (configured, target):
+            if name and _is_same_machine(name.lower(), local_name.lower()):
+                raise FencingFailed(f"{action} was called by hand on node {name} itself: nothing "
                                     "was done", remedy="run it on another node, or use systemctl")
 
 
-def _is_same_machine(one: str, other: str) -> bool:
-    """Tell whether two names may be of one machine; one of them may lack the domain."""
-    if "." in one and "." in other:
-        return one == other
-    return one.partition(".")[0] == other.partition(".")[0]
+def _is_same_machine(first: str, second: str) -> bool:
+    """Return True if two host names match. One of them may lack the domain."""
+    if "." in first and "." in second:
+        return first == second
+    return first.partition(".")[0] == second.partition(".")[0]
 
 
 def findings(agent: FenceAgent, settings: FenceSettings) -> Iterator[Union[str, FencingFailed]]:
-    """Yield what is wrong with values that are right one by one.
+    """Yield the problems of options that are valid individually. Does not use the network.
 
-    A text is a warning; a failure makes every action fail. Nobody is asked over the network.
+    A string is a warning. A FencingFailed makes every action fail.
     """
     if agent.missing is not None:
         yield agent.missing
@@ -75,7 +77,7 @@ def findings(agent: FenceAgent, settings: FenceSettings) -> Iterator[Union[str, 
 
 
 def validate_all(agent: FenceAgent, settings: FenceSettings, log: FenceLog) -> bool:
-    """Say all that is wrong on stderr; tell whether an error is among it."""
+    """Print all problems on stderr. Return True if at least one is an error."""
     failed = False
     for finding in _all_findings(agent, settings):
         is_error = isinstance(finding, BaseException)
@@ -86,17 +88,17 @@ def validate_all(agent: FenceAgent, settings: FenceSettings, log: FenceLog) -> b
 
 def _all_findings(agent: FenceAgent, settings: FenceSettings,
                   ) -> Iterator[Union[str, FencingFailed]]:
-    """Yield what is wrong, also what matters only before there is anything to be done."""
+    """Yield all problems, including those that only validate-all reports."""
     if settings.problems:
         yield from map(WrongInput, settings.problems)
         return
-    yield from settings.idle()
+    yield from settings.ignored_options()
     yield from findings(agent, settings)
     if not settings["node"] and not settings["port_as_ip"]:
-        yield ("option node is not set: nothing keeps the agent from acting on another node than "
-               "the one that is meant; set it, and pcmk_host_list")
+        yield ("option node is not set, so the agent cannot detect a request for the wrong node; "
+               "set node and pcmk_host_list")
     if not values.is_numeric(settings["ip"]):
         try:
             values.resolve(settings["ip"], 0, RESOLUTION)
-        except FencingFailed as failure:        # it may be resolved on another node
+        except FencingFailed as failure:        # another node may be able to resolve it
             yield f"option ip: {failure}"

@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The time limit of an action, and how long its parts took.
+"""The time limit of an action, and the duration of its phases.
 
-Pacemaker does not tell a fence agent its timeout, and fence_ipmilan waits for ever under Pacemaker.
-So the agent has its own deadline. It is so short that Pacemaker's second attempt fits into the
-default timeout of 60 s: Pacemaker repeats only while less than 70 % of the time is used.
+Pacemaker does not pass its timeout to a fence agent, and fence_ipmilan waits forever under
+Pacemaker. So these agents set a deadline themselves. It is short enough for Pacemaker's second
+attempt to fit into the default timeout of 60 s: Pacemaker retries only while less than 70 % of the
+timeout is used.
 """
 
 from __future__ import annotations
@@ -15,120 +16,120 @@ from typing import Callable, Iterator
 from mailha.fencing.failures import TimeUp
 
 WHOLE = 25.0
-"""Seconds from the beginning of an action, after its delay, to the end of the process."""
+"""Seconds from the start of a power action (after its delay) until the process exits."""
 
 LOOK = 15.0
-"""The same for an action that only reads: Pacemaker gives a monitor 20 s by default."""
+"""The same limit for a read-only action. Pacemaker's default timeout for a monitor is 20 s."""
 
 RESERVE = 1.0
-"""Seconds of that for ending the session and giving the answer."""
+"""The part of these limits that is reserved for the logout and for reporting the result."""
 
 CONTACT = 8.0
-"""Seconds in which a controller must answer for the first time. Who is silent for so long is dead
-or is being started; there may be a second way to the node (a fencing topology) that waits. A
-monitor that ends so has used less than half of its 20 s, which leaves Pacemaker's second try
-enough."""
+"""Seconds to wait for the BMC's first response. A BMC that does not respond for so long is dead or
+is booting, and the next level of a fencing topology may be waiting. A monitor that fails this way
+has used less than half of its 20 s, which leaves enough time for Pacemaker's second attempt."""
 
 USUAL = 20.0
-"""Default of power_timeout in every fence agent; it stands for WHOLE."""
+"""The default power_timeout of all fence agents. It corresponds to ACTION_TIMEOUT."""
 
 
-def seconds(action: str, slowness: float) -> float:
-    """Return the seconds that an action has, from its beginning to the end of the process.
+def seconds(action: str, largest_timeout: float) -> float:
+    """Return the time limit of an action in seconds, from its start until the process exits.
 
-    slowness: the largest time-out that was configured. One that is larger than usual means a slow
-    device and makes the time longer; an old small one, or 0 for "for ever", does not change it.
+    largest_timeout: the largest configured timeout. A value above the default indicates a slow
+    device and extends the limit. A smaller value, or 0 for "forever", has no effect.
     """
     if action not in ("on", "off", "reboot"):
         return LOOK
-    return WHOLE + max(0.0, slowness - USUAL)
+    return WHOLE + max(0.0, largest_timeout - USUAL)
 
 
 class Deadline:
-    """The moment at which an action has to be done.
+    """The time by which an action must be done.
 
-    seconds: how long it has had in all. end: on the clock. what, remedy: who has it, and what gives
-    it more, for the reason. clock, sleep: a test has its own.
+    seconds: the total time limit.
+    end: the deadline, as a value of the clock.
+    subject, remedy: for the error message: what timed out, and how to give it more time.
+    clock, sleep: replaced in tests.
     """
 
     what, remedy = "the action", ""
 
     def __init__(self, seconds: float, clock: Callable[[], float] = time.monotonic,
                  sleep: Callable[[float], None] = time.sleep) -> None:
-        """Let it begin now."""
+        """Start the deadline now."""
         self.seconds = seconds
         self.clock = clock
         self._sleep = sleep
-        self._begun = clock()
-        self.end = self._begun + seconds
+        self._start = clock()
+        self.end = self._start + seconds
 
     def left(self) -> float:
-        """Return the seconds that are left, more than 0. Raises TimeUp if there are none."""
-        left = self.end - self.clock()
-        if left <= 0:
-            raise TimeUp(f"{self.what} timed out: it was not done after {self.seconds:.0f} s",
-                         remedy=self.remedy)
-        return left
+        """Return the remaining seconds, always more than 0. Raises FenceTimedOut otherwise."""
+        remaining = self.end - self.clock()
+        if remaining <= 0:
+            raise TimeUp(f"{self.what} timed out after {self.seconds:.0f} s", remedy=self.remedy)
+        return remaining
 
     def contact(self) -> float:
-        """Return the seconds that are left for a first answer of the controller; 0 for none."""
+        """Return the remaining seconds for the BMC's first response, or 0."""
         now = self.clock()
-        return max(0.0, min(self._begun + CONTACT, self.end) - now)
+        return max(0.0, min(self._start + CONTACT, self.end) - now)
 
     def begin_anew(self, seconds: float) -> None:
-        """Let it end so many seconds from now."""
+        """Restart the deadline with a new time limit."""
         self.seconds = seconds
-        self._begun = self.clock()
-        self.end = self._begun + seconds
+        self._start = self.clock()
+        self.end = self._start + seconds
 
     def pause(self, seconds: float) -> None:
-        """Wait, but not beyond the end. Raises TimeUp if it is over before or after."""
+        """Sleep, at most until the deadline. Raises FenceTimedOut if the deadline has passed."""
         self._sleep(max(0.0, min(seconds, self.left())))
         self.left()
 
 
 class Phases:
-    """How long each part of an action took, and how often something was done.
+    """The duration of each phase of an action, and counters, for the log.
 
         with phases("login"):
             ...
         phases.count("reads")
 
-    The time of a part inside another one counts there alone.
+    The time of a nested phase is not added to the enclosing phase.
     """
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
-        """Let the whole action begin now."""
+        """Start measuring the total time."""
         self._clock = clock
-        self._begun = clock()
+        self._start = clock()
         self._seconds: dict[str, float] = {}
-        self._inside = 0.0      # seconds that belong to parts inside the present one
+        self._nested = 0.0      # seconds spent in phases nested in the current one
         self._counts: dict[str, int] = {}
         self._notes: dict[str, str] = {}
 
     @contextmanager
     def __call__(self, name: str) -> Iterator[None]:
-        """Add the time of what is done in this context to a part."""
-        begun = self._clock()
-        before, self._inside = self._inside, 0.0
+        """Add the time spent in the with block to a phase."""
+        start = self._clock()
+        outer, self._nested = self._nested, 0.0
         try:
             yield
         finally:
-            whole = self._clock() - begun
-            self._seconds[name] = self._seconds.get(name, 0.0) + whole - self._inside
-            self._inside = before + whole
+            elapsed = self._clock() - start
+            self._seconds[name] = self._seconds.get(name, 0.0) + elapsed - self._nested
+            self._nested = outer + elapsed
 
-    def count(self, what: str) -> None:
-        """Count one more of something."""
-        self._counts[what] = self._counts.get(what, 0) + 1
+    def count(self, name: str) -> None:
+        """Increment a counter."""
+        self._counts[name] = self._counts.get(name, 0) + 1
 
     def note(self, name: str, value: str) -> None:
-        """Have something else in the log."""
+        """Add a name=value field to the log line."""
         self._notes[name] = value
 
     def fields(self) -> list[str]:
-        """Return the words for the log: seconds of each part and of all, counts and notes."""
+        """Return the log fields: the duration of each phase, the total, counters and notes."""
         return [*(f"{name}={spent:.3f}" for name, spent in self._seconds.items()),
-                f"total={self._clock() - self._begun:.3f}",
-                *(f"{what}={number}" for what, number in self._counts.items()),
+                f"total={self._clock() - self._start:.3f}",
+                *(f"{name}={number}" for name, number in self._counts.items()),
                 *(f"{name}={value}" for name, value in self._notes.items())]

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a fence agent declares: its options and how to log in; and the values of one call.
+"""The declaration of a fence agent (its options and its login), and the values of one call.
 
-It is declared once. Metadata, help, stdin, the command line, defaults and validation all read it
-from here. Names, letters, kinds and defaults of the options that every agent has are those of
-fence-agents 4.12 (fencing.py), so that a definition that works with one of its agents works here
-when only the name of the agent is changed.
+Metadata, --help, the parsers for stdin and the command line, defaults and validation all read the
+same declaration. The common options have the same names, short flags, types and defaults as in
+fence-agents 4.12 (fencing.py). So an existing device definition keeps working if only the agent
+name is changed.
 """
 
 from __future__ import annotations
@@ -18,47 +18,51 @@ from mailha.fencing.deadline import WHOLE, Deadline
 from mailha.fencing.failures import FencingFailed, WrongInput
 
 ACTIONS = ("on", "off", "reboot", "status", "monitor", "metadata", "manpage", "validate-all")
-"""What can be done, as advertised."""
+"""The advertised actions."""
 
 
 class PowerSession(Protocol):
-    """One session with the controller (BMC) of one node.
+    """One session with the BMC of one node.
 
-    A session that has ended or has been renewed in between is a SessionLost: two readings of which
-    the second came after a new login are not consecutive, as the controller may have been reset in
-    between and may not know the power yet.
+    A session that has ended or was renewed raises SessionLost. Two readings with a new login
+    between them do not count as consecutive, because the BMC may have been reset and may not know
+    the power state yet.
     """
 
     def is_on(self) -> bool:
-        """Return whether the power is on, read from the device now. Raises FencingFailed."""
+        """Read the power state from the device; return True if it is on. Raises FencingFailed."""
 
-    def glance(self) -> bool | None:
-        """Return whether the power is on, None if that is not known within a tenth of a second."""
+    def poll_power(self) -> bool | None:
+        """Like is_on(), but return None if the state is not available within 0.1 s."""
 
-    def order(self, on: bool) -> None:
-        """Order the power on or off, once; return when the controller has taken the order.
+    def set_power(self, on: bool) -> None:
+        """Send one power-on or power-off command, and return when the BMC has accepted it.
 
-        Never a cycle, a reset or a request to the operating system. Raises FencingFailed.
+        Never uses a power cycle, a reset or a soft shutdown. Raises FencingFailed.
         """
 
     def close(self) -> None:
-        """End the session at the device. Raises nothing and takes no more than a second."""
+        """Log out from the device. Never raises, and takes at most a second."""
 
 
 @dataclass(frozen=True)
 class FenceOption:
     """An option of a fence agent.
 
-    name: as on stdin; the command line has it with "-" for "_". kind: string, second, integer,
-    boolean or select, as the schema of fence agents calls them (metadata.rng); a boolean takes no
-    value on the command line. short: what it is for, in one line. default: as text, and advertised
-    as it stands here; None for none. required: an action is refused without it. choices: the values
-    of a select, in any case of letters. obsoletes: names from older fence agents that mean the
-    same. letter: for the command line, "" for none. secret: the value is never shown, keeps its
-    blanks, and is asked for by Settings.secret. idle: why it has no effect here, which is logged.
-    empty: whether an empty value is allowed; the option then is as if not given. check: makes the
-    value from the text, or raises mailha.agent.values.Invalid; without one the kind decides. shown:
-    what the help calls its value, if not by the option's name.
+    name: as on stdin. The command line uses "-" instead of "_".
+    kind: string, second, integer, boolean or select, as in the schema of fence agents
+        (metadata.rng). A boolean takes no value on the command line.
+    short: the one-line description.
+    default: as text, exactly as the metadata show it; None if there is no default.
+    required: an action fails if the option is not set.
+    choices: the values of a select; case is ignored.
+    obsoletes: the names that older fence agents use for this option.
+    flag: the short command-line option, or "".
+    secret: the value is never shown, keeps its spaces, and is read with FenceSettings.secret().
+    why_ignored: the reason why the option has no effect, for the log.
+    empty: an empty value is allowed and counts as not set.
+    check: parses the text, or raises mailha.agent.values.Invalid. By default the kind decides.
+    metavar: the placeholder for the value in --help; by default the name.
     """
 
     name: str
@@ -68,48 +72,52 @@ class FenceOption:
     required: bool = False
     choices: tuple[str, ...] = ()
     obsoletes: tuple[str, ...] = ()
-    letter: str = ""
+    flag: str = ""
     secret: bool = False
     idle: str = ""
     empty: bool = False
     check: Callable[[str], Any] | None = None
-    shown: str = ""
+    metavar: str = ""
 
     @property
     def takes_value(self) -> bool:
-        """Whether the command line has a value for it."""
+        """True if the option takes a value on the command line."""
         return self.kind != "boolean"
 
     def parse(self, text: str) -> Any:
-        """Return the value that a text stands for. Raises Invalid, without the text of a secret."""
+        """Parse the text and return the value. Raises Invalid, which never quotes a secret."""
         if self.secret and ("\0" in text or "\n" in text):
-            raise Invalid("it has a line break or a NUL in it (the value is not shown)")
+            raise Invalid("the value (not shown) contains a line break or a NUL")
         if self.check is not None:
             return self.check(text)
         if self.secret:
             return text
         if self.choices:
-            return values.choice(text, self.choices)
+            return values.parse_choice(text, self.choices)
         types = {"boolean": Boolean(), "integer": Integer()}
-        return types[self.kind].parse(text) if self.kind in types else values.line(text)
+        return types[self.kind].parse(text) if self.kind in types else values.parse_line(text)
 
 
-def without_effect(name: str, kind: str, why: str, **more: Any) -> FenceOption:
-    """Return an option that is accepted so that a definition for another agent keeps working."""
-    return FenceOption(name, kind, f"No effect: {why}", idle=why,
-                       check=values.number if kind in ("integer", "second") else None, **more)
+def without_effect(name: str, kind: str, reason: str, **kwargs: Any) -> FenceOption:
+    """Declare an option that is accepted only for compatibility with other fence agents."""
+    return FenceOption(name, kind, f"No effect: {reason}", idle=reason,
+                       check=values.parse_number if kind in ("integer", "second") else None,
+                       **kwargs)
 
 
 @dataclass
 class FenceAgent:
-    """A fence agent.
+    """The declaration of a fence agent.
 
-    name: of the executable. short, long: what it is, in one line and in full. vendor_url: where
-    the devices that it talks to are described. options: its own; CONNECTION and BEHAVIOUR are
-    added, except where one of the same name is declared. connect: logs in at the controller, within
-    the deadline of the settings; raises FencingFailed. check: gets valid settings and yields what
-    is wrong with them together: a text for a warning, a failure for what makes every action fail;
-    never asks the network. missing: why connect cannot work on this node, for want of a library.
+    name: the name of the executable.
+    short, long: the one-line and the full description.
+    vendor_url: the documentation of the supported devices.
+    options: the agent's specific options. CONNECTION and BEHAVIOUR are added; a specific option
+        replaces a common one with the same name.
+    connect: logs in to the BMC within settings.deadline. Raises FencingFailed.
+    check: receives valid settings and yields the conflicts between them: a string for a warning, or
+        a FencingFailed if every action would fail. It must not use the network.
+    missing: the error to report if a library that connect needs is not installed.
     """
 
     name: str
@@ -122,90 +130,90 @@ class FenceAgent:
     missing: FencingFailed | None = None
 
     def __post_init__(self) -> None:
-        own = {option.name: option for option in self.options}
-        first = [own.pop(option.name, option) for option in CONNECTION]
-        last = [own.pop(option.name, option) for option in BEHAVIOUR]
-        self.options = (*first, *own.values(), *last)
+        specific = {option.name: option for option in self.options}
+        first = [specific.pop(option.name, option) for option in CONNECTION]
+        last = [specific.pop(option.name, option) for option in BEHAVIOUR]
+        self.options = (*first, *specific.values(), *last)
 
 
-_DEADLINE = "the whole action has one deadline"
+_DEADLINE = "one deadline applies to the whole action"
 
 CONNECTION = (
-    FenceOption("action", "string", "Fencing action", letter="o", default="reboot", required=True),
-    FenceOption("ip", "string", "IP address or host name of the node's controller", letter="a",
-                obsoletes=("ipaddr",), check=values.address),
-    FenceOption("ipport", "integer", "Port of the controller", letter="u",
-                check=Port().parse, shown="port"),
-    FenceOption("username", "string", "Login name", letter="l", obsoletes=("login",), empty=True,
-                shown="name"),
-    FenceOption("password", "string", "Login password; blanks at its ends are part of it",
-                letter="p", obsoletes=("passwd",), secret=True, empty=True),
-    FenceOption("password_script", "string", "Command that prints the password; run by a shell",
-                letter="S", obsoletes=("passwd_script",), shown="command"),
-    FenceOption("password_file", "string", "File with the password, for its owner only",
-                check=Path().parse, shown="path"),
-    FenceOption("node", "string", "Name of the cluster node whose controller this is; the agent "
-                "then refuses to act on any other node", check=Name().parse, shown="name"),
-    FenceOption("plug", "string", "Address of the controller, with port_as_ip; else not looked at",
-                letter="n", obsoletes=("port",), empty=True),
-    FenceOption("port_as_ip", "boolean", "Take plug for ip"),
+    FenceOption("action", "string", "Fencing action", flag="o", default="reboot", required=True),
+    FenceOption("ip", "string", "IP address or host name of the node's BMC", flag="a",
+                obsoletes=("ipaddr",), check=values.parse_address),
+    FenceOption("ipport", "integer", "Port of the BMC", flag="u",
+                check=Port().parse, metavar="port"),
+    FenceOption("username", "string", "Login name", flag="l", obsoletes=("login",), empty=True,
+                metavar="name"),
+    FenceOption("password", "string", "Login password; leading and trailing spaces are part of it",
+                flag="p", obsoletes=("passwd",), secret=True, empty=True),
+    FenceOption("password_script", "string", "Shell command that prints the password",
+                flag="S", obsoletes=("passwd_script",), metavar="command"),
+    FenceOption("password_file", "string", "File with the password, accessible only to its owner",
+                check=Path().parse, metavar="path"),
+    FenceOption("node", "string", "Name of the cluster node that this BMC belongs to; the agent "
+                "refuses to act on any other node", check=Name().parse, metavar="name"),
+    FenceOption("plug", "string", "Address of the BMC if port_as_ip is set; otherwise ignored",
+                flag="n", obsoletes=("port",), empty=True),
+    FenceOption("port_as_ip", "boolean", "Use the value of plug as ip"),
 )
-"""How to come to the controller. An agent's own options stand after these."""
+"""The common options for connecting to the BMC. An agent's specific options follow them."""
 
 BEHAVIOUR = (
-    FenceOption("method", "select", "Method to fence; cycle means the same as onoff, because "
-                "nobody could see whether the power has ever been off", letter="m", default="onoff",
+    FenceOption("method", "select", "Method to fence; cycle is treated as onoff, because a power "
+                "cycle cannot be verified", flag="m", default="onoff",
                 choices=("onoff", "cycle")),
-    FenceOption("delay", "second", "Wait before off or reboot, in addition to the agent's own time",
-                default="0", shown="seconds", check=values.pause),
-    FenceOption("race_delay", "second", "Wait at most so long before off or reboot where the other "
-                "node is lost, has power, and runs resources of a higher priority; it stands in "
-                "place of priority-fencing-delay and pcmk_delay_base", default="0",
-                shown="seconds", check=values.pause),
-    FenceOption("power_timeout", "second", "A value above 20 gives the whole action as much more "
-                "than its 25 seconds", default="20", shown="seconds", check=values.slowness),
-    FenceOption("power_wait", "second", "Wait between off and on of a reboot, for controllers that "
-                "ignore an order that comes too soon", default="0", shown="seconds",
-                check=values.pause),
-    without_effect("login_timeout", "second", _DEADLINE, default="5", shown="seconds"),
-    without_effect("shell_timeout", "second", _DEADLINE, default="3", shown="seconds"),
-    without_effect("disable_timeout", "string", "the whole action always has a deadline",
-                   shown="true/false", empty=True),
-    without_effect("stonith_status_sleep", "second", "the power is read every 0.05 to 1 s",
-                   default="1", shown="seconds"),
-    without_effect("retry_on", "integer", "an order is repeated while there is time", default="1",
-                   shown="attempts"),
-    without_effect("plug_separator", "string", "a controller has one node", default=",",
-                   shown="char", empty=True),
-    FenceOption("quiet", "boolean", "Say nothing on stderr unless verbose", letter="q"),
-    FenceOption("verbose", "boolean", "Say on stderr too what goes into the system's log",
-                letter="v", check=values.level),
-    FenceOption("verbose_level", "integer", "0 for not verbose, all else for verbose",
-                shown="level"),
-    FenceOption("debug_file", "string", "Append what is logged to this file", letter="D",
-                obsoletes=("debug",), shown="path"),
-    FenceOption("version", "boolean", "Show the version and end", letter="V"),
-    FenceOption("help", "boolean", "Show this help and end", letter="h"),
+    FenceOption("delay", "second", "Delay before off or reboot, not counted in the agent's time "
+                "limit", default="0", metavar="seconds", check=values.parse_delay),
+    FenceOption("race_delay", "second", "Maximum delay before off or reboot if the other node is "
+                "lost, still has power, and runs resources of a higher priority; replaces "
+                "priority-fencing-delay and pcmk_delay_base", default="0",
+                metavar="seconds", check=values.parse_delay),
+    FenceOption("power_timeout", "second", "Each second above 20 extends the action's time limit "
+                "of 25 seconds", default="20", metavar="seconds", check=values.parse_timeout),
+    FenceOption("power_wait", "second", "Delay between off and on in a reboot, for BMCs that "
+                "ignore a command that comes too soon", default="0", metavar="seconds",
+                check=values.parse_delay),
+    without_effect("login_timeout", "second", _DEADLINE, default="5", metavar="seconds"),
+    without_effect("shell_timeout", "second", _DEADLINE, default="3", metavar="seconds"),
+    without_effect("disable_timeout", "string", "the action always has a deadline",
+                   metavar="true/false", empty=True),
+    without_effect("stonith_status_sleep", "second", "the power state is read every 0.05 to 1 s",
+                   default="1", metavar="seconds"),
+    without_effect("retry_on", "integer", "a command is repeated until the deadline", default="1",
+                   metavar="attempts"),
+    without_effect("plug_separator", "string", "a BMC controls only one node", default=",",
+                   metavar="char", empty=True),
+    FenceOption("quiet", "boolean", "Print nothing on stderr, unless verbose is set", flag="q"),
+    FenceOption("verbose", "boolean", "Also print the syslog messages on stderr",
+                flag="v", check=values.parse_verbose),
+    FenceOption("verbose_level", "integer", "0 disables verbose, any other value enables it",
+                metavar="level"),
+    FenceOption("debug_file", "string", "Append the log messages to this file", flag="D",
+                obsoletes=("debug",), metavar="path"),
+    FenceOption("version", "boolean", "Show the version and exit", flag="V"),
+    FenceOption("help", "boolean", "Show this help and exit", flag="h"),
 )
-"""What to do and what to say."""
+"""The common options for timing and output."""
 
 
 # The values of the options in one call
 
 class FenceSettings:
-    """What has been given, and the defaults of the rest.
+    """The option values of one call, with the defaults applied.
 
-    nodename: the node that Pacemaker wants the action for; empty if nobody said it. problems: what
-    is wrong with the values, one reason each. deadline: of the action, which a program that prints
-    the password has to keep too.
+    nodename: the node that Pacemaker requests the action for; empty if it was not passed.
+    problems: one reason for each missing or invalid value.
+    deadline: the deadline of the action, which also applies to password_script.
     """
 
     def __init__(self, agent: FenceAgent, texts: Mapping[str, str], *, nodename: str = "",
                  hide: Callable[[str], None] = lambda secret: None) -> None:
-        """Read the values.
+        """Parse the values.
 
-        texts: by the name of the option. hide: is called with every secret, to keep it out of all
-        messages.
+        texts: the raw values by option name.
+        hide: called with every secret, to keep it out of all messages.
         """
         self.nodename = nodename
         self.problems: list[str] = []
@@ -222,38 +230,39 @@ class FenceSettings:
             self._read(option)
 
     def __getitem__(self, name: str) -> Any:
-        """Return the value of an option: str, int, float, bool, or None if there is none.
+        """Return the value of an option: str, int, float, bool, or None if it is not set.
 
-        Raises KeyError for a name that the agent does not declare, and for a secret, which is
-        never by accident in a message when it has to be asked for in another way.
+        Raises KeyError for an undeclared name. It also does so for a secret, so that a secret
+        cannot get into a message by accident; use secret() instead.
         """
         return self._values[name]
 
     def has_password(self) -> bool:
-        """Tell whether there is a password, or a way to one."""
-        return bool(self.known("password") or self["password_script"] or self["password_file"])
+        """Return True if password, password_script or password_file is set."""
+        return bool(self.cached_secret("password") or self["password_script"]
+                    or self["password_file"])
 
-    def idle(self) -> list[str]:
-        """Return for each option that was given and has no effect here what to say of it."""
+    def ignored_options(self) -> list[str]:
+        """Return a message for each option that is set but has no effect."""
         return [f"{name} has no effect: {option.idle}" for name, option in self._options.items()
                 if option.idle and self._given.get(name)]
 
-    def slowness(self) -> float:
-        """Return the largest time-out that was configured and has an effect here."""
+    def largest_timeout(self) -> float:
+        """Return the largest configured timeout among the options that have an effect."""
         return max(float(self[name]) for name in ("power_timeout", "login_timeout",
                                                   "shell_timeout") if not self._options[name].idle)
 
     def require(self) -> None:
-        """Raise WrongInput, with all reasons, if a value cannot be right."""
+        """Raise InvalidOption, with all reasons, if any value is invalid."""
         if self.problems:
             raise WrongInput("; ".join(self.problems))
 
     def secret(self, name: str) -> str:
-        """Return a secret, empty if there is none.
+        """Return a secret; "" if it is not set.
 
-        password comes from password_script or password_file if one of them is set, and is read when
-        first asked for. Bytes that are no UTF-8 are kept: encode it with ("utf-8",
-        "surrogateescape"). Raises FencingFailed.
+        If password_script or password_file is set, the password is read from it on first use.
+        Invalid UTF-8 is preserved, so encode the result with ("utf-8", "surrogateescape"). Raises
+        FencingFailed.
         """
         program, path = self["password_script"], self["password_file"]
         if name == "password" and (program or path) and not self._has_read_password:
@@ -263,26 +272,25 @@ class FenceSettings:
             self._has_read_password = True
         return self._secrets[name]
 
-    def known(self, name: str) -> str:
-        """Return a secret as far as it is known without running a program or reading a file."""
+    def cached_secret(self, name: str) -> str:
+        """Return the current value of a secret, without running a script or reading a file."""
         return self._secrets[name]
 
     def address(self) -> str:
-        """Return where the controller is, for messages: its address, and its port if unusual."""
-        place, port = self["ip"] or "(no address)", self["ipport"]
-        return place if f"{port}" == self._options["ipport"].default else f"{place} port {port}"
+        """Return the BMC's address for messages, with the port unless it is the default."""
+        host, port = self["ip"] or "(no address)", self["ipport"]
+        return host if f"{port}" == self._options["ipport"].default else f"{host} port {port}"
 
     def _read(self, option: FenceOption) -> None:
-        """Read the value of an option; what is wrong with it goes to the problems."""
+        """Parse the value of an option, and add any errors to self.problems."""
         given = self._given.get(option.name)
         if option.secret:
             self._hide(given or "")
         value: Any = False if option.kind == "boolean" else None
         if given == "" and not option.empty:
-            self.problems.append(f"option {option.name}: it is given without a value")
+            self.problems.append(f"option {option.name}: the value is empty")
         elif given is None and option.name == "ip":
-            self.problems.append("option ip: it is not set, where the address of the node's "
-                                 "controller is expected")
+            self.problems.append("option ip: not set, expected the address of the node's BMC")
         text = given or option.default
         if text is not None:
             try:

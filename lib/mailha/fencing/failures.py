@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Why fencing failed: a reason, and a class of its own where what comes next depends on it.
+"""The errors of fence agents. An error has a separate class if callers handle it differently.
 
-Pacemaker knows one exit code for all of them, 1. It reads the reason too: a text with "timed out"
-or "timeout" counts as a timeout (services of Pacemaker, st_actions.c), so that only TimeUp has such
-words. Every other class is asked not to, and run.py sees to it.
+All of them exit with 1. Pacemaker also reads the reason, and treats a text with "timed out" or
+"timeout" as a timeout (st_actions.c). So only FenceTimedOut should use these words. run.py rewords
+them in other errors, for example in a quoted reply.
 """
 
 from __future__ import annotations
@@ -12,10 +12,11 @@ from mailha.common import errors
 
 
 class FencingFailed(errors.MailhaError):
-    """An action of a fence agent did not succeed.
+    """An action of a fence agent failed.
 
-    reason: what was found and where, with the address in it. remedy: what the administrator can do.
-    transient: whether to try again may help while there is time.
+    reason: what was found and where, including the address.
+    remedy: what the administrator can do.
+    transient: True if a retry before the deadline may succeed.
     """
 
     transient = False
@@ -27,80 +28,81 @@ class FencingFailed(errors.MailhaError):
 
 
 class WrongInput(FencingFailed):
-    """An option or the action cannot be what the administrator meant."""
+    """An option or the action is invalid."""
 
 
 class NameUnknown(FencingFailed):
-    """The name of the controller cannot be resolved."""
+    """The name of the BMC cannot be resolved."""
 
     transient = True
 
 
 class Unreachable(FencingFailed):
-    """The controller has never answered."""
+    """The BMC has never responded."""
 
     transient = True
 
 
 class NoAnswer(FencingFailed):
-    """The controller has answered and answers no more."""
+    """The BMC has stopped responding."""
 
     transient = True
 
 
 class SessionsExhausted(FencingFailed):
-    """The controller has no session left for one more user."""
+    """The BMC has no free session."""
 
     transient = True
 
 
 class SessionLost(FencingFailed):
-    """The controller has ended or forgotten the session."""
+    """The BMC has closed or dropped the session."""
 
     transient = True
 
 
 class BadAnswer(FencingFailed):
-    """The controller answers something that makes no sense."""
+    """The BMC sent an invalid or unexpected response."""
 
     transient = True
 
 
 class LoginRefused(FencingFailed):
-    """The controller does not know the user or the password."""
+    """The BMC rejected the user name or the password."""
 
 
 class PrivilegeTooLow(FencingFailed):
-    """The user may not do this."""
+    """The user lacks the required privilege."""
 
 
 class NoCommonCipher(FencingFailed):
-    """The controller offers no way of encryption that is acceptable."""
+    """The BMC offers no acceptable cipher."""
 
 
 class WrongKey(FencingFailed):
-    """The controller has another key (the kg of IPMI, the host key of SSH)."""
+    """The BMC's key does not match (the Kg of IPMI, the SSH host key, the TLS certificate)."""
 
 
 class OrderRefused(FencingFailed):
-    """The controller has refused to switch the power.
+    """The BMC refused a power command.
 
-    look: whether it may have refused because the power already is as it was ordered. That is a
-    reason to read it, and never a success (Dell answers 0xd5 to "off" when the node is off).
+    maybe_done: the BMC may have refused because the power is already in the requested state (Dell
+    replies 0xd5 to "off" if the node is off). This never counts as success: the caller must read
+    the power state.
     """
 
-    def __init__(self, reason: str, *, remedy: str = "", look: bool = False) -> None:
+    def __init__(self, reason: str, *, remedy: str = "", maybe_done: bool = False) -> None:
         super().__init__(reason, remedy=remedy)
-        self.look = look
+        self.maybe_done = maybe_done
 
 
 class TimeUp(FencingFailed):
-    """The time of the whole action is over."""
+    """The deadline of the whole action has passed."""
 
 
 def missing_library(module: str, error: ImportError) -> FencingFailed:
     """Return the failure for a Python module that could not be imported."""
-    what = "is not installed on this node" if error.name == module \
+    problem = "is not installed on this node" if error.name == module \
         else f"cannot be loaded on this node: {error}"
-    return FencingFailed(f"the Python library {module} {what}",
+    return FencingFailed(f"the Python library {module} {problem}",
                          remedy=f"install the package python3-{module}")

@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""fence_bmc_redfish: a node's power by Redfish, for controllers that are shipped with IPMI off.
+"""fence_bmc_redfish: control a node's power through Redfish, for BMCs that have IPMI disabled.
 
-The options are those of fence_redfish, so that its definitions keep working. Two are new, because
-that agent either refuses the certificates that controllers make themselves, or believes anybody.
+The options are those of fence_redfish, so existing definitions keep working. Two options are new,
+because fence_redfish either rejects self-signed certificates or accepts any certificate.
 
-Only the PowerState of the ComputerSystem says whether a node is off: OpenBMC has shown a chassis as
-on whose host was off, and what a controller answers to an order says only that it was heard. Orders
-are ForceOff and On; a graceful shutdown is ignored by a node that hangs, and a restart or a power
-cycle shows nobody whether the power was ever off. (DMTF DSP0266)
+Only the PowerState of the ComputerSystem shows whether a node is off. OpenBMC has reported a
+chassis as on while its host was off, and the response to a command only confirms that the BMC
+received it. The agent sends ForceOff and On (DMTF DSP0266). A hanging node ignores a graceful
+shutdown, and a restart or a power cycle cannot be verified.
 """
 
 from __future__ import annotations
@@ -29,75 +29,74 @@ SESSIONS = "/redfish/v1/SessionService/Sessions"
 RESET = "#ComputerSystem.Reset"
 
 STATES = {"Off": False, "On": True, "PoweringOn": True, "PoweringOff": True, "Paused": True}
-"""The PowerStates of the standard, and whether the node may still write."""
+"""Maps each standard PowerState to True if the node may still write."""
 
 REDIRECTS = 3
-"""iLO wants a slash at the end of an address."""
+"""Maximum redirects to follow. iLO redirects to the same URI with a trailing slash."""
 
-LONGEST_MESSAGE = 160
+MAX_MESSAGE = 160
 
 _CHECKED = "the certificate is always checked; set certificate_sha256"
 
 
-def _place(text: str) -> str:
+def _parse_host(text: str) -> str:
     if re.fullmatch(r"\s*[^:]+:[0-9]+\s*", text):
-        raise Invalid(f"{shown(text)} has a port in it, which belongs into ipport")
-    return values.address(text)
+        raise Invalid(f"{shown(text)} contains a port, which belongs in ipport")
+    return values.parse_address(text)
 
 
-def _uri(text: str) -> str:
+def _parse_uri(text: str) -> str:
     uri = text.strip()
     if not re.fullmatch(r"/[!-~]*", uri):
-        raise Invalid(f"{shown(text)} is no address on the controller, where something like "
-                      "/redfish/v1/Systems/1 is expected")
+        raise Invalid(f"{shown(text)} is not a valid URI, expected a path such as "
+                      "/redfish/v1/Systems/1")
     return uri
 
 
-def _fingerprints(text: str) -> frozenset[str]:
-    found = frozenset(each.replace(":", "").lower() for each in re.split(r"[\s,]+", text.strip()))
-    if not all(re.fullmatch("[0-9a-f]{64}", each) for each in found):
-        raise Invalid(f"{shown(text)} is no SHA-256 fingerprint, where 64 hexadecimal digits are "
-                      "expected, with or without colons")
-    return found
+def _parse_fingerprints(text: str) -> frozenset[str]:
+    digests = frozenset(word.replace(":", "").lower() for word in re.split(r"[\s,]+", text.strip()))
+    if not all(re.fullmatch("[0-9a-f]{64}", digest) for digest in digests):
+        raise Invalid(f"{shown(text)} is not a SHA-256 fingerprint, expected 64 hexadecimal "
+                      "digits, with or without colons")
+    return digests
 
 
 OPTIONS = (
-    FenceOption("ip", "string", "IP address or host name of the node's controller", letter="a",
-                obsoletes=("ipaddr",), check=_place),
-    FenceOption("ipport", "integer", "TCP port of the controller", letter="u", default="443",
-                check=Port().parse, shown="port"),
-    FenceOption("certificate_sha256", "string", "SHA-256 fingerprint of the controller's "
-                "certificate; two, with a comma between them, while it is being renewed",
-                check=_fingerprints, shown="fingerprint"),
-    FenceOption("ca_file", "string", "File with the authority that vouches for the certificate, "
-                "where this node does not know it by itself", check=Path().parse, shown="path"),
-    FenceOption("systems_uri", "string", "Address of the node's system on the controller, such as "
-                "/redfish/v1/Systems/1; needed where it has several", obsoletes=("systems-uri",),
-                check=_uri, shown="uri"),
-    FenceOption("redfish_uri", "string", "Address of the Redfish service on the controller",
-                obsoletes=("redfish-uri",), default="/redfish/v1", check=_uri, shown="uri"),
-    without_effect("ssl", "boolean", "every request is encrypted", letter="z", default="1"),
+    FenceOption("ip", "string", "IP address or host name of the node's BMC", flag="a",
+                obsoletes=("ipaddr",), check=_parse_host),
+    FenceOption("ipport", "integer", "TCP port of the BMC", flag="u", default="443",
+                check=Port().parse, metavar="port"),
+    FenceOption("certificate_sha256", "string", "SHA-256 fingerprint of the BMC's certificate; "
+                "during a renewal, the old and the new one, separated by a comma",
+                check=_parse_fingerprints, metavar="fingerprint"),
+    FenceOption("ca_file", "string", "CA certificate for verifying the BMC's certificate, if this "
+                "node does not already trust the CA", check=Path().parse, metavar="path"),
+    FenceOption("systems_uri", "string", "URI of the node's system on the BMC, such as "
+                "/redfish/v1/Systems/1; required if the BMC has several systems",
+                obsoletes=("systems-uri",), check=_parse_uri, metavar="uri"),
+    FenceOption("redfish_uri", "string", "URI of the Redfish service on the BMC",
+                obsoletes=("redfish-uri",), default="/redfish/v1", check=_parse_uri, metavar="uri"),
+    without_effect("ssl", "boolean", "every request is encrypted", flag="z", default="1"),
     without_effect("ssl_secure", "boolean", _CHECKED),
     without_effect("ssl_insecure", "boolean", _CHECKED),
-    without_effect("gnutlscli_path", "string", "no gnutls-cli is used",
-                   default="/usr/bin/gnutls-cli", shown="path", empty=True),
+    without_effect("gnutlscli_path", "string", "gnutls-cli is not used",
+                   default="/usr/bin/gnutls-cli", metavar="path", empty=True),
 )
-"""What other fence agents do not have, or have with another default."""
+"""The options that are specific to this agent or differ from the common ones."""
 
 
 def check(settings: FenceSettings) -> Iterator[Union[str, FencingFailed]]:
-    """Yield what no controller takes."""
+    """Yield the options that are missing or that conflict."""
     if not settings["username"]:
-        yield WrongInput("option username: it is not set, where the controller's user is expected")
+        yield WrongInput("option username: not set, expected the name of a BMC user")
     if settings["certificate_sha256"] and settings["ca_file"]:
-        yield WrongInput("options certificate_sha256 and ca_file: only one of them can say which "
-                         "certificate is taken")
+        yield WrongInput("options certificate_sha256 and ca_file: set only one of them")
     if not settings.has_password():
-        yield "there is no password: set password_script, password_file or password"
+        yield "no password is set: set password_script, password_file or password"
 
 
 class Redfish:
-    """One session with the controller of a node. Close it after use."""
+    """One session with the BMC of a node. Close it after use."""
 
     def __init__(self, settings: FenceSettings) -> None:
         """Find the node's system and read it. Raises FencingFailed."""
@@ -106,10 +105,10 @@ class Redfish:
         self._user = settings["username"]
         self._password = settings.secret("password")
         uri = settings["systems_uri"] or f"{settings['redfish_uri'].rstrip('/')}/Systems"
-        both = f"{self._user}:{self._password}".encode("utf-8", "surrogateescape")
-        self._login = {"Authorization": "Basic " + base64.b64encode(both).decode()}
+        credentials = f"{self._user}:{self._password}".encode("utf-8", "surrogateescape")
+        self._auth_headers = {"Authorization": "Basic " + base64.b64encode(credentials).decode()}
         self._session = ""
-        self._is_known = False
+        self._is_authenticated = False
         try:
             self._uri = uri
             self._system = self._read(uri)
@@ -118,170 +117,174 @@ class Redfish:
                 self._system = self._read(self._uri)
             kind = str(self._system.get("@odata.type", "ComputerSystem"))
             if "ComputerSystem" not in kind:
-                raise FencingFailed(f"{self._name} has a {kind} at {self._uri}, where a "
-                                    "ComputerSystem is expected", remedy="check systems_uri")
+                raise FencingFailed(f"{self._name} has a {kind} at {self._uri}, expected a "
+                                    "ComputerSystem", remedy="check systems_uri")
         except BaseException:
             self.close()
             raise
         self._is_fresh = True
 
-    def glance(self) -> bool | None:
-        """Return nothing: a reading takes too long to come before the order."""
+    def poll_power(self) -> bool | None:
+        """Return None, because a reading would delay the power command too much."""
         return None
 
     def is_on(self) -> bool:
-        """Return whether the power is on, read from the device now."""
+        """Read the power state from the device; return True if it is on."""
         if not self._is_fresh:
             self._system = self._read(self._uri)
         self._is_fresh = False
         state = self._system.get("PowerState")
         if not isinstance(state, str) or state not in STATES:
-            raise BadAnswer(f"{self._name} does not say whether the power is on: PowerState of "
-                            f"{self._uri} is {_line(state)}")
+            raise BadAnswer(f"{self._name} does not report the power state: PowerState of "
+                            f"{self._uri} is {_shorten(state)}")
         return STATES[state]
 
-    def order(self, on: bool) -> None:
-        """Order the power on or off, once."""
+    def set_power(self, on: bool) -> None:
+        """Send one power-on or power-off command."""
         self._is_fresh = False
-        target = _part(self._system, "Actions", RESET, "target")
+        target = _lookup(self._system, "Actions", RESET, "target")
         if not isinstance(target, str):
-            raise OrderRefused(f"{self._name} offers {self._who} no way to switch the power of "
+            raise OrderRefused(f"{self._name} does not offer {self._user_label} a reset action for "
                                f"{self._uri}", remedy="give the user the role Operator")
-        kind = "On" if on else "ForceOff"
-        answer = self._ask("POST", target, {"ResetType": kind})
-        if answer.status == 400 and on and "ForceOn" in self._kinds():
-            kind = "ForceOn"
-            answer = self._ask("POST", target, {"ResetType": kind})
-        if answer.status < 300:
+        reset_type = "On" if on else "ForceOff"
+        response = self._request("POST", target, {"ResetType": reset_type})
+        if response.status == 400 and on and "ForceOn" in self._reset_types():
+            reset_type = "ForceOn"
+            response = self._request("POST", target, {"ResetType": reset_type})
+        if response.status < 300:
             return
-        if answer.status in (400, 409):
-            # What iDRAC (409) and iLO (400) say to a node that is as it was told to be.
-            kinds = self._kinds()
-            offered = f"; it offers {', '.join(kinds)}" if kinds and kind not in kinds else ""
-            raise OrderRefused(f"{self._name} refuses {kind}: {_message(answer)}{offered}",
-                               remedy="switch the node off by other means" if offered else "",
-                               look=not offered)
-        raise self._failure(answer, f"refuses {kind}")
+        if response.status in (400, 409):
+            # iDRAC (409) and iLO (400) reply this if the node is already in the requested state.
+            reset_types = self._reset_types()
+            offered = f"; it offers {', '.join(reset_types)}" \
+                if reset_types and reset_type not in reset_types else ""
+            raise OrderRefused(
+                f"{self._name} refused {reset_type}: {_error_text(response)}{offered}",
+                remedy="power the node off by other means" if offered else "",
+                maybe_done=not offered)
+        raise self._failure(response, f"refused {reset_type}")
 
     def close(self) -> None:
-        """End the session at the device, which has few of them."""
-        self._connection.hurry()
+        """Log out, because a BMC has only a few sessions."""
+        self._connection.begin_closing()
         session, self._session = self._session, ""
         try:
             if session:
-                self._follow("DELETE", session, None, self._login)
+                self._follow("DELETE", session, None, self._auth_headers)
         except FencingFailed:
-            pass            # the action has its result; a session that is lost ends by itself
+            pass            # the action already has its result, and the session will expire
         finally:
             self._connection.close()
 
     @property
-    def _who(self) -> str:
+    def _user_label(self) -> str:
         return f"user {self._user!r}"
 
     def _read(self, uri: str) -> dict[str, Any]:
-        """Return the resource at an address."""
-        answer = self._ask("GET", uri)
-        if answer.status != 200:
-            raise self._failure(answer, f"does not show {uri}")
-        self._is_known = True
-        if not answer.body:
-            # For up to 25 s after a change of the power, as a gateway to Intel's AMT does.
-            raise BadAnswer(f"{self._name} answers nothing that can be understood at {uri}")
-        return answer.body
+        """Return the resource at a URI."""
+        response = self._request("GET", uri)
+        if response.status != 200:
+            raise self._failure(response, f"refused GET {uri}")
+        self._is_authenticated = True
+        if not response.body:
+            # A gateway to Intel AMT does this for up to 25 s after the power state changes.
+            raise BadAnswer(f"{self._name} sent an empty or invalid response for {uri}")
+        return response.body
 
-    def _ask(self, method: str, uri: str, content: dict[str, str] | None = None) -> RedfishAnswer:
-        """Return the answer to a request; begin a session where the service wants one."""
-        answer = self._follow(method, uri, content, self._login)
-        if answer.status == 401 and "Authorization" in self._login and not self._is_known \
-                and "basic" not in answer.headers.get("WWW-Authenticate", "").lower():
-            # A service that takes a password with each request says so, unless it is told not to
-            # (HTTPBasicAuth of its AccountService). One that does has refused ours, and a second
-            # try could lock the user out.
+    def _request(self, method: str, uri: str,
+                 content: dict[str, str] | None = None) -> RedfishAnswer:
+        """Send a request and return the response. Create a session if the service needs one."""
+        response = self._follow(method, uri, content, self._auth_headers)
+        if response.status == 401 and "Authorization" in self._auth_headers \
+                and not self._is_authenticated \
+                and "basic" not in response.headers.get("WWW-Authenticate", "").lower():
+            # A service that accepts Basic authentication announces it, unless that is disabled
+            # (HTTPBasicAuth in its AccountService). If it does, it has rejected the password, and
+            # a second attempt could lock the account.
             self._log_in()
-            answer = self._follow(method, uri, content, self._login)
-        return answer
+            response = self._follow(method, uri, content, self._auth_headers)
+        return response
 
     def _follow(self, method: str, uri: str, content: dict[str, str] | None,
                 headers: dict[str, str]) -> RedfishAnswer:
-        """Return the answer to a request, wherever at this controller it is redirected to."""
+        """Send a request and follow redirects, but only on this BMC."""
         for _ in range(REDIRECTS + 1):
-            answer = self._connection.ask(method, uri, content, headers)
-            if answer.status not in (301, 302, 307, 308):
-                return answer
-            # Whatever host it names: the password goes nowhere else.
-            uri = urlsplit(urljoin(uri, answer.headers.get("Location", ""))).path
-        raise BadAnswer(f"{self._name} sends {method} {uri} round in circles")
+            response = self._connection.request(method, uri, content, headers)
+            if response.status not in (301, 302, 307, 308):
+                return response
+            # Ignore the host in the Location header, so that the password goes to no other host.
+            uri = urlsplit(urljoin(uri, response.headers.get("Location", ""))).path
+        raise BadAnswer(f"{self._name} redirects {method} {uri} too many times")
 
     def _log_in(self) -> None:
-        """Begin a session at the controller. Raises FencingFailed."""
-        answer = self._follow("POST", SESSIONS, {"UserName": self._user,
-                                                 "Password": self._password}, {})
-        token = answer.headers.get("X-Auth-Token")
-        if answer.status in (200, 201) and token:
-            self._login = {"X-Auth-Token": token}
-            self._session = urlsplit(answer.headers.get("Location", "")).path \
-                or str(answer.body.get("@odata.id", ""))
-        elif answer.status >= 500:
-            raise self._failure(answer, f"begins no session for {self._who}")
+        """Create a session on the BMC. Raises FencingFailed."""
+        response = self._follow("POST", SESSIONS, {"UserName": self._user,
+                                                   "Password": self._password}, {})
+        token = response.headers.get("X-Auth-Token")
+        if response.status in (200, 201) and token:
+            self._auth_headers = {"X-Auth-Token": token}
+            self._session = urlsplit(response.headers.get("Location", "")).path \
+                or str(response.body.get("@odata.id", ""))
+        elif response.status >= 500:
+            raise self._failure(response, f"cannot create a session for {self._user_label}")
         else:
-            raise self._wrong_login(answer)
+            raise self._login_failed(response)
 
     def _only_member(self, collection: dict[str, Any]) -> str:
-        """Return the address of the one system of a collection."""
+        """Return the URI of the only system in a collection."""
         members = collection["Members"]
-        found = [str(_part(member, "@odata.id")) for member in members
-                 ] if isinstance(members, list) else []
-        if not found:
+        uris = [str(_lookup(member, "@odata.id")) for member in members
+                ] if isinstance(members, list) else []
+        if not uris:
             raise BadAnswer(f"{self._name} lists no system at {self._uri}")
-        if len(found) > 1 or "Members@odata.nextLink" in collection:
-            raise FencingFailed(f"{self._name} has several systems: {_line(', '.join(found))}",
-                                remedy="set systems_uri to the one that is the node")
-        return found[0]
+        if len(uris) > 1 or "Members@odata.nextLink" in collection:
+            # Setup recognizes "has several systems" (steps/bmc.py).
+            raise FencingFailed(f"{self._name} has several systems: {_shorten(', '.join(uris))}",
+                                remedy="set systems_uri to the system of this node")
+        return uris[0]
 
-    def _kinds(self) -> list[str]:
-        """Return the orders that the system takes, as far as it says so."""
-        action = _part(self._system, "Actions", RESET)
-        kinds = _part(action, "ResetType@Redfish.AllowableValues")
-        about = _part(action, "@Redfish.ActionInfo")
-        if kinds is None and isinstance(about, str):
-            parameters = self._read(about).get("Parameters")
+    def _reset_types(self) -> list[str]:
+        """Return the ResetType values that the system advertises, if any."""
+        action = _lookup(self._system, "Actions", RESET)
+        reset_types = _lookup(action, "ResetType@Redfish.AllowableValues")
+        info_uri = _lookup(action, "@Redfish.ActionInfo")
+        if reset_types is None and isinstance(info_uri, str):
+            parameters = self._read(info_uri).get("Parameters")
             for parameter in parameters if isinstance(parameters, list) else ():
-                if _part(parameter, "Name") == "ResetType":
-                    kinds = _part(parameter, "AllowableValues")
-        return [str(kind) for kind in kinds] if isinstance(kinds, list) else []
+                if _lookup(parameter, "Name") == "ResetType":
+                    reset_types = _lookup(parameter, "AllowableValues")
+        return [str(reset_type)
+                for reset_type in reset_types] if isinstance(reset_types, list) else []
 
-    def _failure(self, answer: RedfishAnswer, what: str) -> FencingFailed:
-        """Return why a request failed.
-
-        what: what the controller did not do, as a part of a sentence.
-        """
-        if answer.status == 401:
-            if not self._is_known:
-                return self._wrong_login(answer)
-            return SessionLost(f"{self._name} {what}: it does not know {self._who} any more")
-        reason = f"{self._name} {what}: {_message(answer)}"
-        if answer.status == 403:
-            return PrivilegeTooLow(reason, remedy=f"give {self._who} the role Operator")
-        if answer.status == 404:
+    def _failure(self, response: RedfishAnswer, problem: str) -> FencingFailed:
+        """Return the error for a failed request. problem: the text that follows the BMC's name."""
+        if response.status == 401:
+            if not self._is_authenticated:
+                return self._login_failed(response)
+            return SessionLost(f"{self._name} {problem}: {self._user_label} is no longer logged in")
+        reason = f"{self._name} {problem}: {_error_text(response)}"
+        if response.status == 403:
+            return PrivilegeTooLow(reason, remedy=f"give {self._user_label} the role Operator")
+        if response.status == 404:
             return FencingFailed(reason, remedy="check systems_uri")
-        return FencingFailed(reason, transient=answer.status >= 500 or answer.status == 429)
+        return FencingFailed(reason, transient=response.status >= 500 or response.status == 429)
 
-    def _wrong_login(self, answer: RedfishAnswer) -> LoginRefused:
-        return LoginRefused(f"{self._name} does not let {self._who} in: {_message(answer)}",
-                            remedy="check username and password")
-
-
-def _message(answer: RedfishAnswer) -> str:
-    """Return what a controller says about a failure: its status and its own words."""
-    error = answer.body.get("error", answer.body)
-    about = _part(error, "@Message.ExtendedInfo", 0)
-    said = _part(about, "Message") or _part(about, "MessageId") or _part(error, "message")
-    return f"{_line(said)} (HTTP {answer.status})" if said else f"HTTP {answer.status}"
+    def _login_failed(self, response: RedfishAnswer) -> LoginRefused:
+        return LoginRefused(
+            f"login to {self._name} as {self._user_label} failed: {_error_text(response)}",
+            remedy="check username and password")
 
 
-def _part(value: Any, *names: str | int) -> Any:
-    """Return what lies in nested objects and lists, None if there is no such thing."""
+def _error_text(response: RedfishAnswer) -> str:
+    """Return the BMC's error message and the HTTP status."""
+    error = response.body.get("error", response.body)
+    info = _lookup(error, "@Message.ExtendedInfo", 0)
+    text = _lookup(info, "Message") or _lookup(info, "MessageId") or _lookup(error, "message")
+    return f"{_shorten(text)} (HTTP {response.status})" if text else f"HTTP {response.status}"
+
+
+def _lookup(value: Any, *names: str | int) -> Any:
+    """Return a value from nested objects and lists; None if it does not exist."""
     for name in names:
         try:
             value = value[name]
@@ -290,24 +293,24 @@ def _part(value: Any, *names: str | int) -> Any:
     return value
 
 
-def _line(value: Any) -> str:
-    """Return a value that a controller has sent as a part of a reason."""
+def _shorten(value: Any) -> str:
+    """Format a value from the BMC for a message: on one line, and truncated if it is long."""
     text = " ".join(str(value).split()).rstrip(".")
-    return text if len(text) <= LONGEST_MESSAGE else text[:LONGEST_MESSAGE] + "..."
+    return text if len(text) <= MAX_MESSAGE else text[:MAX_MESSAGE] + "..."
 
 
 AGENT = FenceAgent(
     "fence_bmc_redfish",
-    short="Fence agent for Redfish that reads the power as off before it says so",
+    short="Fence agent for Redfish that verifies the power-off",
     long="""
-fence_bmc_redfish switches the power of a node by the node's own controller (BMC: iDRAC, iLO, XCC,
-OpenBMC and others) with Redfish, which controllers have switched on where IPMI is off. off and
-reboot succeed only when the power has been read as off twice, half a second apart; the order is
-repeated while the node stays on. The whole action ends within 25 seconds, under Pacemaker too, and
-says in one line why it failed. The controller's certificate is checked: for one that it has made
-itself, set certificate_sha256 to the fingerprint that the agent shows when it refuses it. The user
-needs the role Operator. It takes the place of fence_redfish. Set node to the name of the cluster
-node whose controller this is; the agent then acts on no other node.
+fence_bmc_redfish controls the power of a node through its BMC (iDRAC, iLO, XCC, OpenBMC and others)
+with Redfish, which is enabled on BMCs that have IPMI disabled. off and reboot succeed only after
+the power state has been read as off twice, half a second apart. The command is repeated while the
+node stays on. The action ends within 25 seconds, also under Pacemaker, and reports a failure in one
+line. The agent verifies the BMC's certificate. For a self-signed certificate, set
+certificate_sha256 to the fingerprint that the agent prints when it rejects the certificate. The
+user needs the role Operator. The agent replaces fence_redfish. Set node to the name of the cluster
+node that this BMC belongs to; the agent then refuses to act on any other node.
 """,
     vendor_url="https://www.dmtf.org/standards/redfish",
     options=OPTIONS, connect=Redfish, check=check)

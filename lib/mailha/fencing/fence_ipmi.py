@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""fence_ipmi: a node's power by IPMI 2.0 over the network.
+"""fence_ipmi: control a node's power through IPMI 2.0 over LAN.
 
-Takes the place of fence_ipmilan: its options mean the same here, or are said to have no effect.
-Only target is refused, because without bridging another node would be switched off.
+It replaces fence_ipmilan. Each option of that agent has the same meaning here or is declared to
+have no effect. Only target is rejected, because without bridging the wrong node would be powered
+off.
 """
 
 from __future__ import annotations
@@ -14,94 +15,89 @@ from mailha.fencing import ipmi
 from mailha.fencing.declaration import FenceAgent, FenceOption, FenceSettings, without_effect
 from mailha.fencing.failures import FencingFailed, WrongInput
 
-LONGEST_USER = 16
-LONGEST_PASSWORD = 20
-LONGEST_KEY = 20
-"""Bytes, by IPMI 2.0 (22.28, 22.30 and 13.31)."""
+MAX_USER = 16
+MAX_PASSWORD = 20
+MAX_KEY = 20
+"""Maximum lengths in bytes, according to IPMI 2.0 (22.28, 22.30 and 13.31)."""
 
-_NO_TOOL = "no ipmitool is used"
+_NO_TOOL = "ipmitool is not used"
 _ALWAYS_2_0 = "IPMI 2.0 is always used"
 
 
-def _target(text: str) -> None:
-    raise Invalid("requests cannot be bridged to another controller, and without that the "
-                  "wrong node would be switched; give the address of the node's own "
-                  "controller in ip")
+def _reject_target(text: str) -> None:
+    raise Invalid("bridging is not supported, and without it the wrong node would be powered off; "
+                  "set ip to the address of the node's BMC")
 
 
-def _kg(text: str) -> str:
+def _parse_kg(text: str) -> str:
     digits = text.strip()
     digits = digits[2:] if digits[:2].lower() == "0x" else digits
     if not digits or len(digits) % 2 or any(digit not in "0123456789abcdefABCDEF"
                                             for digit in digits):
-        raise Invalid("it is no even number of hexadecimal digits (the value is not shown); for a "
-                      "key that is a text, give what `printf %s KEY | od -An -tx1 | tr -d ' '` "
-                      "prints")
-    if len(digits) > 2 * LONGEST_KEY:
-        raise Invalid(f"it has more than {2 * LONGEST_KEY} digits (the value is not shown)")
+        raise Invalid("the value (not shown) must be an even number of hexadecimal digits; convert "
+                      "a text key with `printf %s KEY | od -An -tx1 | tr -d ' '`")
+    if len(digits) > 2 * MAX_KEY:
+        raise Invalid(f"the value (not shown) has more than {2 * MAX_KEY} digits")
     return digits
 
 
 OPTIONS = (
-    FenceOption("ipport", "integer", "UDP port of the controller", letter="u", default="623",
-                check=Port().parse, shown="port"),
-    FenceOption("lanplus", "boolean", "IPMI 2.0, which is always used", letter="P", default="1"),
-    FenceOption("cipher", "string", "Cipher suite, 3 or 17; by default, and in place of those that "
-                "are not safe, the better one that the controller has", letter="C",
+    FenceOption("ipport", "integer", "UDP port of the BMC", flag="u", default="623",
+                check=Port().parse, metavar="port"),
+    FenceOption("lanplus", "boolean", "IPMI 2.0, which is always used", flag="P", default="1"),
+    FenceOption("cipher", "string", "Cipher suite, 3 or 17; if it is unset or insecure, the agent "
+                "uses the better of the two that the BMC supports", flag="C",
                 check=Integer(0, 255).parse),
-    FenceOption("privlvl", "select", "Privilege level; operator is enough to switch the power",
-                letter="L", default="administrator", choices=tuple(ipmi.LEVELS), shown="level"),
-    FenceOption("hexadecimal_kg", "string", "Key of the controller (kg), in hexadecimal digits",
-                secret=True, check=_kg, shown="key"),
-    without_effect("auth", "select", _ALWAYS_2_0, letter="A", choices=("md5", "password", "none")),
-    FenceOption("target", "string", "Refused: requests are not bridged to another controller",
-                check=_target, shown="targetaddress"),
-    without_effect("ipmitool_path", "string", _NO_TOOL, default="/usr/bin/ipmitool", shown="path",
+    FenceOption("privlvl", "select", "Privilege level; operator is enough for power control",
+                flag="L", default="administrator", choices=tuple(ipmi.LEVELS), metavar="level"),
+    FenceOption("hexadecimal_kg", "string", "BMC key (Kg), in hexadecimal digits",
+                secret=True, check=_parse_kg, metavar="key"),
+    without_effect("auth", "select", _ALWAYS_2_0, flag="A", choices=("md5", "password", "none")),
+    FenceOption("target", "string", "Rejected, because bridged requests are not supported",
+                check=_reject_target, metavar="targetaddress"),
+    without_effect("ipmitool_path", "string", _NO_TOOL, default="/usr/bin/ipmitool", metavar="path",
                    empty=True),
-    without_effect("ipmitool_timeout", "string", _NO_TOOL, default="2", shown="seconds",
+    without_effect("ipmitool_timeout", "string", _NO_TOOL, default="2", metavar="seconds",
                    empty=True),
     without_effect("use_sudo", "boolean", _NO_TOOL, obsoletes=("sudo",)),
-    without_effect("sudo_path", "string", _NO_TOOL, default="/usr/bin/sudo", shown="path",
+    without_effect("sudo_path", "string", _NO_TOOL, default="/usr/bin/sudo", metavar="path",
                    empty=True),
 )
-"""What other fence agents do not have, or have with another default."""
+"""The options that are specific to this agent or differ from the common ones."""
 
 
 def check(settings: FenceSettings) -> Iterator[Union[str, FencingFailed]]:
-    """Yield what no controller takes."""
+    """Yield the options that IPMI does not allow, and warnings about unsuitable ones."""
     user = settings["username"] or ""
-    if len(user.encode("utf-8", "surrogateescape")) > LONGEST_USER:
-        yield WrongInput(f"option username: it has more than the {LONGEST_USER} bytes that IPMI "
+    if len(user.encode("utf-8", "surrogateescape")) > MAX_USER:
+        yield WrongInput(f"option username: longer than the {MAX_USER} bytes that IPMI allows")
+    password = settings.cached_secret("password")
+    if len(password.encode("utf-8", "surrogateescape")) > MAX_PASSWORD:
+        option = "password_file" if settings["password_file"] else "password"
+        yield WrongInput(f"option {option}: longer than the {MAX_PASSWORD} bytes that IPMI 2.0 "
                          "allows")
-    password = settings.known("password")
-    if len(password.encode("utf-8", "surrogateescape")) > LONGEST_PASSWORD:
-        where = "password_file" if settings["password_file"] else "password"
-        yield WrongInput(f"option {where}: it has more than the {LONGEST_PASSWORD} bytes that "
-                         "IPMI 2.0 allows")
     if not settings.has_password():
-        yield "there is no password: set password_script, password_file or password"
+        yield "no password is set: set password_script, password_file or password"
     if settings["privlvl"] in ("callback", "user"):
-        yield (f"option privlvl: {settings['privlvl']} is not enough to switch the power; operator "
-               "is")
+        yield f"option privlvl: {settings['privlvl']} is too low for power control; use operator"
     if not settings["lanplus"]:
-        yield f"option lanplus: it is 0, and {_ALWAYS_2_0}"
+        yield f"option lanplus: 0 is ignored, {_ALWAYS_2_0}"
     if settings["cipher"] is not None and settings["cipher"] not in ipmi.SUITES:
-        yield (f"option cipher: suite {settings['cipher']} is not safe; 17 or 3 is used in its "
-               "place")
+        yield f"option cipher: suite {settings['cipher']} is insecure; 17 or 3 is used instead"
 
 
 AGENT = FenceAgent(
     "fence_ipmi",
-    short="Fence agent for IPMI 2.0 that reads the power as off before it says so",
+    short="Fence agent for IPMI 2.0 that verifies the power-off",
     long="""
-fence_ipmi switches the power of a node by the node's own controller (BMC: iDRAC, iLO, XCC, IMM and
-others) with IPMI 2.0 over the network. off and reboot succeed only when the power has been read as
-off twice, half a second apart, in one session; the order is repeated while the node stays on.
-Within 25 seconds, under Pacemaker too, the node is off, or one line says why not: wrong password,
-privilege too low, unreachable, ordered off and still on, and so on. A reboot then orders the node
-on for up to 10 seconds more. It takes the place of fence_ipmilan: a working definition of that
-needs only the other name. Set node to the name of the cluster node whose controller this is; the
-agent then acts on no other node.
+fence_ipmi controls the power of a node through its BMC (iDRAC, iLO, XCC, IMM and others) with IPMI
+2.0 over LAN. off and reboot succeed only after the power state has been read as off twice, half a
+second apart, in one session. The command is repeated while the node stays on. Within 25 seconds,
+also under Pacemaker, the node is off or the agent reports the reason in one line: wrong password,
+insufficient privilege, BMC unreachable, node still on, and so on. A reboot then tries for up to 10
+more seconds to power the node on. The agent replaces fence_ipmilan: in a working definition, only
+the agent name needs to change. Set node to the name of the cluster node that this BMC belongs to;
+the agent then refuses to act on any other node.
 """,
     vendor_url="https://www.intel.com/content/www/us/en/products/docs/servers/ipmi/"
                "ipmi-home.html",

@@ -1,10 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""An HTTPS connection to a controller whose certificate is known.
+"""An HTTPS connection to a BMC, with certificate verification.
 
-Most controllers have a certificate that they made themselves, so that no authority vouches for it.
-Such a one is known by its fingerprint. Nobody else gets the password, or is believed when he says
-that a node is off. A certificate that has expired is taken: a date must not keep a node from being
-fenced, and the clock of a node that has just started may be wrong.
+Most BMCs have a self-signed certificate, which is verified by its fingerprint. So no other host
+receives the password or can report a node as off. An expired certificate is accepted, because a
+date must not prevent fencing, and the clock of a node that has just booted may be wrong.
 """
 
 from __future__ import annotations
@@ -24,22 +23,22 @@ from mailha.fencing.failures import (BadAnswer, NoAnswer, NoCommonCipher, Sessio
 
 PORT = 443
 
-ANSWER = 10.0
-"""Seconds for an answer of a controller that has answered before; many take one or two."""
+RESPONSE_TIMEOUT = 10.0
+"""Timeout in seconds for a BMC that has responded before. Many BMCs take one or two seconds."""
 
-CLOSING = 0.9
-"""Seconds for all that the end of a session needs."""
+CLOSE_TIMEOUT = 0.9
+"""Timeout in seconds for the whole logout."""
 
-LARGEST = 1 << 20
-"""Bytes of an answer; that of a system has some ten thousand."""
+MAX_RESPONSE = 1 << 20
+"""Maximum size of a response in bytes. A ComputerSystem has some tens of thousands."""
 
 IGNORE_DATES = 0x200000     # X509_V_FLAG_NO_CHECK_TIME of OpenSSL
 
 
 class RedfishAnswer(NamedTuple):
-    """What a controller answers: the status, the headers, and the object in its body.
+    """A response of the BMC: the status, the headers, and the JSON object in the body.
 
-    An empty body, and one that has no object in it, is an empty object.
+    body is {} if the response does not contain a JSON object.
     """
 
     status: int
@@ -48,162 +47,164 @@ class RedfishAnswer(NamedTuple):
 
 
 class RedfishConnection:
-    """A connection that is kept, and made again where the controller has closed it.
+    """A persistent connection that reconnects if the BMC has closed it.
 
-    Controllers close a kept connection when they like, some after each answer. That ends nothing:
-    no request here does harm when it is made twice.
+    BMCs can close a connection at any time, some after every response. Repeating the request is
+    safe, because all requests of this agent are idempotent.
     """
 
     def __init__(self, settings: FenceSettings) -> None:
-        """Prepare it; nothing is sent before the first request. Raises WrongInput.
+        """Prepare the connection; nothing is sent before the first request. Raises InvalidOption.
 
-        Without certificate_sha256, an authority in ca_file has to vouch for the certificate, or, if
-        that is not set, one that this node trusts.
+        Without certificate_sha256, the certificate must be signed by a CA in ca_file or, if that is
+        not set, by a CA that this node trusts.
         """
         self._name = settings.address()
         self._host, self._port = settings["ip"], settings["ipport"]
         self._deadline = settings.deadline
         self._fingerprints = settings["certificate_sha256"]
         self._context = _context(settings["ca_file"], checked=not self._fingerprints)
-        self._line = http.client.HTTPConnection(self._host.partition("%")[0], self._port)
-        self._line.default_port = PORT
-        self._line.auto_open = 0
-        self._has_answered = False
-        self._end_of_closing = 0.0
+        self._http = http.client.HTTPConnection(self._host.partition("%")[0], self._port)
+        self._http.default_port = PORT
+        self._http.auto_open = 0
+        self._has_responded = False
+        self._close_deadline = 0.0
 
-    def ask(self, method: str, path: str, content: Mapping[str, str] | None = None,
-            headers: Mapping[str, str] = {}) -> RedfishAnswer:
-        """Make a request and return the answer, whatever its status.
+    def request(self, method: str, path: str, content: Mapping[str, str] | None = None,
+                headers: Mapping[str, str] = {}) -> RedfishAnswer:
+        """Send a request and return the response, whatever its status.
 
-        Raises NameUnknown, Unreachable, WrongKey, NoCommonCipher, NoAnswer, SessionLost,
-        BadAnswer, TimeUp.
+        Raises NameUnknown, BmcUnreachable, WrongKey, NoCommonCipher, NoResponse, SessionLost,
+        BadResponse or FenceTimedOut.
         """
         headers = {"Accept": "application/json", "OData-Version": "4.0", **headers}
         data = None
         if content is not None:
             headers["Content-Type"] = "application/json"
             data = json.dumps(content).encode()
-        was_open = self._line.sock is not None
+        was_open = self._http.sock is not None
         try:
             try:
                 return self._exchange(method, path, data, headers)
             except (ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError):
-                self._line.close()
+                self._http.close()
                 if not was_open:
                     raise
                 return self._exchange(method, path, data, headers)
-        except BaseException as error:      # a signal's, too: a connection serves one at a time
-            self._line.close()
+        except BaseException as error:      # also a signal: a pending request blocks the connection
+            self._http.close()
             raise self._failure(error, f"{method} {path}") from None
 
-    def _failure(self, error: BaseException, what: str) -> BaseException:
-        """Return why there is no answer to a request."""
+    def _failure(self, error: BaseException, request: str) -> BaseException:
+        """Convert the exception of a failed request to a fencing error, if possible."""
         if isinstance(error, socket.timeout):
-            self._seconds()         # the time of the whole action may be what was over
-            return NoAnswer(f"{self._name} began to talk and then gave no answer to {what}",
-                            remedy="if it stays so, restart the controller")
+            self._timeout()         # raises if the deadline of the whole action has passed
+            return NoAnswer(f"{self._name} stopped responding during {request}",
+                            remedy="if this persists, restart the BMC")
         if isinstance(error, OSError):
-            return SessionLost(f"{self._name} broke the connection at {what}: "
+            return SessionLost(f"{self._name} closed the connection during {request}: "
                                f"{error.strerror or error}")
         if isinstance(error, (http.client.HTTPException, ValueError)):
-            return BadAnswer(f"{self._name} does not answer {what} in HTTP: "
+            return BadAnswer(f"{self._name} sent an invalid HTTP response to {request}: "
                              f"{type(error).__name__}")
         return error
 
     def close(self) -> None:
         """Close the connection."""
-        self._line.close()
+        self._http.close()
 
-    def hurry(self) -> None:
-        """Let all that follows be done within CLOSING, whatever the deadline is."""
-        self._end_of_closing = time.monotonic() + CLOSING
+    def begin_closing(self) -> None:
+        """Limit all further requests to CLOSE_TIMEOUT in total, regardless of the deadline."""
+        self._close_deadline = time.monotonic() + CLOSE_TIMEOUT
 
-    def _seconds(self) -> float:
-        """Return how long the next answer may take. Raises TimeUp."""
-        if self._end_of_closing:
-            return max(0.01, self._end_of_closing - time.monotonic())
-        contact = 0.0 if self._has_answered else self._deadline.contact()
-        return min(self._deadline.left(), contact or ANSWER)
+    def _timeout(self) -> float:
+        """Return the timeout for the next response. Raises FenceTimedOut."""
+        if self._close_deadline:
+            return max(0.01, self._close_deadline - time.monotonic())
+        contact = 0.0 if self._has_responded else self._deadline.contact()
+        return min(self._deadline.left(), contact or RESPONSE_TIMEOUT)
 
     def _exchange(self, method: str, path: str, data: bytes | None,
                   headers: Mapping[str, str]) -> RedfishAnswer:
-        if self._line.sock is None:
-            self._line.sock = self._open()
-        self._line.sock.settimeout(self._seconds())
-        self._line.request(method, path, data, dict(headers))
-        answer = self._line.getresponse()
-        text = answer.read(LARGEST + 1)
-        if not answer.isclosed():       # cut off, or longer than anything that is asked for here
-            self._line.close()
-        self._has_answered = True
+        if self._http.sock is None:
+            self._http.sock = self._open()
+        self._http.sock.settimeout(self._timeout())
+        self._http.request(method, path, data, dict(headers))
+        response = self._http.getresponse()
+        text = response.read(MAX_RESPONSE + 1)
+        if not response.isclosed():     # truncated, or larger than any expected response
+            self._http.close()
+        self._has_responded = True
         try:
             body = json.loads(text)
         except (ValueError, RecursionError):
             body = None
-        return RedfishAnswer(answer.status, answer.headers, body if isinstance(body, dict) else {})
+        return RedfishAnswer(response.status, response.headers, body if isinstance(body, dict)
+                             else {})
 
     def _open(self) -> ssl.SSLSocket:
-        """Return a connection with a controller whose certificate is known."""
-        opened = self._encrypt(self._context)
-        found = _fingerprint(opened)
-        if self._fingerprints and found.replace(":", "").lower() not in self._fingerprints:
-            opened.close()
+        """Connect to the BMC and verify its certificate."""
+        tls_socket = self._connect_tls(self._context)
+        fingerprint = _fingerprint(tls_socket)
+        if self._fingerprints and fingerprint.replace(":", "").lower() not in self._fingerprints:
+            tls_socket.close()
             raise WrongKey(
-                f"{self._name} has another certificate than the one in certificate_sha256: {found}",
-                remedy="if the controller shows the same fingerprint itself, set it")
-        return opened
+                f"the certificate of {self._name} does not match certificate_sha256: its "
+                f"fingerprint is {fingerprint}",
+                remedy="if the BMC itself shows this fingerprint, set certificate_sha256 to it")
+        return tls_socket
 
-    def _encrypt(self, context: ssl.SSLContext) -> ssl.SSLSocket:
-        """Return an encrypted connection. Raises WrongKey with the fingerprint that was found."""
-        plain = self._reach()
+    def _connect_tls(self, context: ssl.SSLContext) -> ssl.SSLSocket:
+        """Return a TLS connection. Raises WrongKey with the certificate's fingerprint."""
+        tcp_socket = self._connect_tcp()
         try:
-            return context.wrap_socket(plain, server_hostname=self._host.partition("%")[0])
+            return context.wrap_socket(tcp_socket, server_hostname=self._host.partition("%")[0])
         except ssl.SSLCertVerificationError as error:
-            plain.close()
-            with self._encrypt(_context(None, checked=False)) as opened:
-                found = _fingerprint(opened)
+            tcp_socket.close()
+            with self._connect_tls(_context(None, checked=False)) as tls_socket:
+                fingerprint = _fingerprint(tls_socket)
             raise WrongKey(
-                f"nobody vouches for the certificate of {self._name} ({error.verify_message}), "
-                f"which has the SHA-256 fingerprint {found}",
-                remedy="if the controller shows the same one itself, set certificate_sha256 to it"
+                f"cannot verify the certificate of {self._name} ({error.verify_message}), which "
+                f"has the SHA-256 fingerprint {fingerprint}",
+                remedy="if the BMC itself shows this fingerprint, set certificate_sha256 to it"
                 ) from None
         except ssl.SSLError as error:
-            plain.close()
+            tcp_socket.close()
             reason = (error.reason or str(error)).lower().replace("_", " ")
-            raise NoCommonCipher(f"{self._name} does not agree on an encryption ({reason})",
-                                 remedy="check ipport, and update the controller's firmware: TLS "
-                                        "1.2 is the oldest that is taken") from None
+            raise NoCommonCipher(f"the TLS handshake with {self._name} failed ({reason})",
+                                 remedy="check ipport, and update the BMC's firmware: TLS 1.2 or "
+                                        "newer is required") from None
         except BaseException:
-            plain.close()
+            tcp_socket.close()
             raise
 
-    def _reach(self) -> socket.socket:
-        """Return a TCP connection to the first address that takes one."""
-        addresses = values.resolve(self._host, self._port, self._seconds())
+    def _connect_tcp(self) -> socket.socket:
+        """Return a TCP connection to the first address that accepts one."""
+        addresses = values.resolve(self._host, self._port, self._timeout())
         failure: OSError = OSError("no address")
-        for number, (family, address) in enumerate(addresses):
-            seconds = self._seconds() / (len(addresses) - number)
-            opened = socket.socket(family, socket.SOCK_STREAM)
-            opened.settimeout(seconds)
+        for index, (family, address) in enumerate(addresses):
+            seconds = self._timeout() / (len(addresses) - index)
+            tcp_socket = socket.socket(family, socket.SOCK_STREAM)
+            tcp_socket.settimeout(seconds)
             try:
-                opened.connect(address)
-                opened.settimeout(self._seconds())
-                opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                return opened
+                tcp_socket.connect(address)
+                tcp_socket.settimeout(self._timeout())
+                tcp_socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                return tcp_socket
             except socket.timeout:
-                failure = OSError(0, f"no answer within {seconds:.1f} s")
+                failure = OSError(0, f"no response within {seconds:.1f} s")
             except OSError as error:
                 failure = error
-            opened.close()
-        raise Unreachable(f"{self._name} cannot be reached: {failure.strerror}",
-                          remedy="check ip, ipport, and that Redfish is enabled on the controller")
+            tcp_socket.close()
+        raise Unreachable(f"cannot connect to {self._name}: {failure.strerror}",
+                          remedy="check ip, ipport, and that Redfish is enabled on the BMC")
 
 
 def _context(ca_file: str | None, *, checked: bool) -> ssl.SSLContext:
-    """Return what decides about encryption and certificates. Raises WrongInput."""
+    """Return the TLS context. Raises InvalidOption."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
-    # Python leaves out what some controllers of today have alone, such as AES256-SHA.
+    # Python's default list omits ciphers such as AES256-SHA, the only ones some current BMCs have.
     context.set_ciphers("DEFAULT")
     if not checked:
         context.check_hostname = False
@@ -216,11 +217,11 @@ def _context(ca_file: str | None, *, checked: bool) -> ssl.SSLContext:
     try:
         context.load_verify_locations(ca_file)
     except OSError as error:
-        raise WrongInput(f"option ca_file: {ca_file} has no certificate that can be read: "
+        raise WrongInput(f"option ca_file: cannot read a certificate from {ca_file}: "
                          f"{error.strerror}") from None
     return context
 
 
 def _fingerprint(connection: ssl.SSLSocket) -> str:
-    """Return the SHA-256 of the certificate at the other end, as tools and browsers write it."""
+    """Return the SHA-256 fingerprint of the peer's certificate, in the format of browsers."""
     return hashlib.sha256(connection.getpeercert(True) or b"").digest().hex(":").upper()

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a fence agent says: as a resource agent, but without secrets and with less on stderr.
+"""Logging for fence agents: like that of resource agents, but secrets are masked.
 
-Pacemaker looks on stderr for the kind of a failure. So there is the one reason and nothing else,
-unless somebody asks for more with verbose.
+Pacemaker reads stderr to classify a failure. So stderr contains only the reason, unless verbose is
+set.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ from mailha.agent.output import Output
 
 HIDDEN = "(secret)"
 
-_SHORTEST_SECRET = 4
+_MIN_SECRET = 4
 _LONG_SECRET = 8
-"""Characters. One that is shorter than the first is not hidden, it would take letters out of every
-message; one that is shorter than the second only as a word of its own: "(secret)istrator" would
-tell the password, not hide it."""
+"""Lengths in characters. A secret shorter than _MIN_SECRET is not masked, because that would garble
+every message. A secret shorter than _LONG_SECRET is masked only as a whole word, because
+"(secret)istrator" would reveal the password."""
 
-_TO_WRITE = 1.0
-"""Seconds for the file for debugging."""
+_WRITE_TIMEOUT = 1.0
+"""Timeout in seconds for writing debug_file."""
 
 
 class FenceLog(Output):
@@ -37,43 +37,44 @@ class FenceLog(Output):
         self._lines: list[str] = []
 
     def hide(self, secret: str) -> None:
-        """Keep this text out of all messages from now on.
+        """Mask this text in all further messages.
 
-        No message has a secret in it on purpose; this is for the answer of a device or a library
-        that repeats what it was sent.
+        No message includes a secret on purpose, but a device or a library may echo what it was
+        sent.
         """
-        # One that is no UTF-8 is shown as \\xNN by what reads a terminal.
-        octets = secret.encode("utf-8", "surrogateescape").decode("utf-8", "backslashreplace")
-        for text in (secret, secret.encode("utf-8", "backslashreplace").decode(), octets):
-            if len(text) >= _SHORTEST_SECRET and text not in self._secrets:
+        # Terminal output shows invalid UTF-8 as \\xNN, so mask that form too.
+        escaped = secret.encode("utf-8", "surrogateescape").decode("utf-8", "backslashreplace")
+        for text in (secret, secret.encode("utf-8", "backslashreplace").decode(), escaped):
+            if len(text) >= _MIN_SECRET and text not in self._secrets:
                 self._secrets.append(text)
         self._secrets.sort(key=len, reverse=True)
 
     def reason(self, text: str) -> None:
-        """Print the reason of a failure. To be called once, last."""
-        self._say(self.one_line(text))
+        """Print the reason of a failure. Call this once, as the last output."""
+        self._print(self.one_line(text))
 
     def finding(self, level: str, text: str) -> None:
-        """Print one of several findings; crm sorts them by "ERROR: " and "WARNING: "."""
-        self._say(f"{level}: {self.one_line(text)}")
+        """Print one finding. crm classifies the lines by "ERROR: " and "WARNING: "."""
+        self._print(f"{level}: {self.one_line(text)}")
 
     def one_line(self, text: str) -> str:
-        """Return the text on one line, printable, of bounded length, without any secret."""
+        """Return the text as one printable line of limited length, with all secrets masked."""
         for secret in self._secrets:
             pattern = re.escape(secret)
             if len(secret) < _LONG_SECRET:
-                pattern = rf"(?<![^\W_]){pattern}(?![^\W_])"    # no letter or digit beside it
+                pattern = rf"(?<![^\W_]){pattern}(?![^\W_])"    # only as a whole word
             text = re.sub(pattern, HIDDEN, text)
         return super().one_line(text)
 
     def append_to(self, path: str) -> None:
-        """Append all that has been logged to a file.
+        """Append all logged lines to a file.
 
-        Done last, and not waited for: a full or dead disk must not keep a node from being fenced.
+        This runs last and in a thread with a timeout, because a full or dead disk must not delay
+        fencing.
         """
         thread = threading.Thread(target=self._append_to, args=(path,), daemon=True)
         thread.start()
-        thread.join(_TO_WRITE)
+        thread.join(_WRITE_TIMEOUT)
 
     def _append_to(self, path: str) -> None:
         stamp = time.strftime("%Y-%m-%d %H:%M:%S")
@@ -88,18 +89,18 @@ class FenceLog(Output):
         except OSError as error:
             self.warning(f"cannot write to {path}: {error.strerror}")
 
-    def _say(self, line: str) -> None:
+    def _print(self, line: str) -> None:
         if self.verbose or not self.quiet:
             output.complain(line)
 
     def _log(self, level: str, text: str) -> None:
-        """Write a line to the system's log, and to stderr if verbose."""
+        """Write a line to syslog, and to stderr if verbose."""
         line = self.one_line(text)
         if self.verbose:
             output.complain(f"{level}: {line}")
-        self._to_system_log(level, line)
+        self._to_syslog(level, line)
 
-    def _to_system_log(self, level: str, line: str) -> None:
-        """Send a line to the system's log, and keep it for the file for debugging."""
+    def _to_syslog(self, level: str, line: str) -> None:
+        """Send a line to syslog, and keep it for debug_file."""
         self._lines.append(f"{level}: {line}")
         output.send(self._tag, level, line)

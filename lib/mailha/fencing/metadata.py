@@ -1,13 +1,17 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The metadata, the help and the version of a fence agent, built from its declaration.
+"""Generate the metadata, --help and --version of a fence agent from its declaration.
 
-The metadata have three readers: the schema of fence agents (metadata.rng), which fixes the order of
-elements and has no place for a long text about a parameter; pcs, which shows an option under its
-new name if the old one is "deprecated" and the new one "obsoletes" it; Pacemaker, which passes the
-name of the node as plug because that is a parameter, and fences with the actions that are listed.
-on has automatic="0": a node whose power is switched needs no unfencing.
+The metadata have three consumers:
 
-crmsh and pcs refuse a parameter that is not in here, so the old names are.
+* The schema of fence agents (metadata.rng) fixes the order of the elements and allows no long
+  description of a parameter.
+* pcs shows an option under its new name if the old name is "deprecated" and the new name
+  "obsoletes" it.
+* Pacemaker passes the node name as plug because that parameter is listed, and uses only the listed
+  actions.
+
+The action on has automatic="0", because power fencing needs no unfencing. The old option names are
+listed too, because crmsh and pcs reject any parameter that is not in the metadata.
 """
 
 from __future__ import annotations
@@ -21,7 +25,7 @@ from mailha.fencing.declaration import ACTIONS, FenceAgent, FenceOption
 
 _COLUMN = 34
 _WIDTH = 100
-"""Where the description of an option begins in the help, and the longest line."""
+"""The column of the option descriptions in --help, and the maximum line length."""
 
 
 def text(agent: FenceAgent) -> str:
@@ -31,24 +35,25 @@ def text(agent: FenceAgent) -> str:
     SubElement(root, "vendor-url").text = agent.vendor_url
     parameters = SubElement(root, "parameters")
     for option in agent.options:
-        _add(parameters, option, option.name, {"obsoletes": option.obsoletes[0]}
-             if option.obsoletes else {})
+        _add_parameter(parameters, option, option.name, {"obsoletes": option.obsoletes[0]}
+                       if option.obsoletes else {})
         for old in option.obsoletes:
-            _add(parameters, option, old, {"deprecated": "1"})
+            _add_parameter(parameters, option, old, {"deprecated": "1"})
     actions = SubElement(root, "actions")
     for name in ACTIONS:
         SubElement(actions, "action",
                    {"name": name, "automatic": "0"} if name == "on" else {"name": name})
     ElementTree.indent(root)
-    written = ElementTree.tostring(root, "unicode").encode("ascii", "xmlcharrefreplace")
-    return f'<?xml version="1.0"?>\n{written.decode()}\n'
+    document = ElementTree.tostring(root, "unicode").encode("ascii", "xmlcharrefreplace")
+    return f'<?xml version="1.0"?>\n{document.decode()}\n'
 
 
-def _add(parameters: Element, option: FenceOption, name: str, more: dict[str, str]) -> None:
+def _add_parameter(parameters: Element, option: FenceOption, name: str,
+                   extra: dict[str, str]) -> None:
     """Append an option under one of its names."""
     required = "1" if option.required and name == option.name else "0"
     parameter = SubElement(parameters, "parameter",
-                           {"name": name, "unique": "0", "required": required, **more})
+                           {"name": name, "unique": "0", "required": required, **extra})
     SubElement(parameter, "getopt", {"mixed": form(option)})
     content = SubElement(parameter, "content", {"type": option.kind})
     if option.default is not None:
@@ -59,34 +64,34 @@ def _add(parameters: Element, option: FenceOption, name: str, more: dict[str, st
 
 
 def form(option: FenceOption) -> str:
-    """Return how an option is written on the command line: -o, --action=[action]."""
-    short = f"-{option.letter}, " if option.letter else ""
-    value = f"=[{option.shown or option.name}]" if option.takes_value else ""
+    """Return the command-line syntax of an option: -o, --action=[action]."""
+    short = f"-{option.flag}, " if option.flag else ""
+    value = f"=[{option.metavar or option.name}]" if option.takes_value else ""
     return f"{short}--{option.name.replace('_', '-')}{value}"
 
 
 def usage(agent: FenceAgent) -> str:
-    """Return the help for people."""
-    options = "\n".join(_described(option) for option in agent.options)
+    """Return the text of --help."""
+    options = "\n".join(_format_option(option) for option in agent.options)
     return f"""{agent.name}: {agent.short}
 
 Usage: {agent.name} OPTION...
    or: {agent.name} < FILE
-Without any option, lines of the form name=value are read from stdin, as Pacemaker
-gives them; a name there has _ for the - of an option here.
+Without options, the agent reads name=value lines from stdin, as Pacemaker passes
+them. On stdin, write _ instead of - in option names.
 
 Options:
 {options}
 
 Actions: {', '.join(ACTIONS)}
 
-Exit status: 0 done, and for status: the power is on; 2 for status: it is off; 1
-failed, and one line on stderr says why.
+Exit status: 0 success (for status: the power is on); 2 for status: the power is
+off; 1 failure, with the reason in one line on stderr.
 """
 
 
-def _described(option: FenceOption) -> str:
-    """Return the lines of one option, its description in a column."""
+def _format_option(option: FenceOption) -> str:
+    """Format the help of one option, with the description in the second column."""
     remarks = [" or ".join(option.choices)] if option.choices else []
     if option.default:
         remarks.append(f"default {option.default}")

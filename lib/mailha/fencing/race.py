@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Who waits when two living nodes have lost sight of each other, and each wants to fence the other.
+"""Decide a fence race: two running nodes have lost contact, and each tries to fence the other.
 
-Pacemaker has delays for that (priority-fencing-delay, pcmk_delay_base), which let the node with the
-mail win. But it waits them out before it calls the agent, also where the other node has no power
-and nobody can lose: of 16 s from a power cut to the first letter that was 8 s. The option
-race_delay is the same wait, and ends as soon as the other node is read as off.
+Pacemaker's delays (priority-fencing-delay, pcmk_delay_base) let the active node win. But Pacemaker
+waits for the full delay before it calls the agent, even if the other node has no power and there is
+no race. That was 8 s of the 16 s from a power cut to the first message. The option race_delay is
+the same delay, but it ends as soon as the other node is read as off.
 """
 
 from __future__ import annotations
@@ -17,30 +17,30 @@ from mailha.fencing.failures import FencingFailed, TimeUp
 from mailha.fencing.transition import Power
 from mailha.node.machine import Machine
 
-QUESTION = 3.0
-"""Seconds for each answer of Pacemaker, which takes some hundredths."""
+QUERY_TIMEOUT = 3.0
+"""Timeout in seconds for each Pacemaker query. A query normally takes less than 0.1 s."""
 
 PAUSE = 1.0
 """Seconds between two readings of a node that has power."""
 
 CONFIRM = 0.1
-"""Seconds until a reading as off is repeated. It ends the wait, and is not the proof."""
+"""Seconds before a reading of "off" is repeated. It only ends the delay; the proof comes later."""
 
 
 def wait(power: Power, machine: Machine, target: str, seconds: float) -> None:
-    """Return when this node may fence another one.
+    """Wait until this node may fence the target.
 
-    That is at once where this node has more to lose, or the other one is no rival, and else so many
-    seconds after the controller has answered. It is earlier when the other node is read as off
+    Returns immediately if the target is not a rival (see :func:`is_rival`). Otherwise it waits for
+    the given seconds, counted from the BMC's first response, or until the target is read as off
     twice in one session.
 
-    Raises FencingFailed where a rival's controller cannot be reached: when a cut network is back,
-    the rival has to be the first, or both are off and nobody is left to switch one on.
+    Raises FencingFailed if a rival's BMC is unreachable. When the network comes back, the rival
+    must fence first. Otherwise both nodes could be powered off, with no node left to power one on.
     """
     clock, pause = power.deadline.clock, power.deadline.pause
     end = math.inf
     rival: bool | None = None
-    session_off = 0
+    off_in_session = 0
     while clock() < end:
         try:
             is_on = power.is_on()
@@ -49,46 +49,47 @@ def wait(power: Power, machine: Machine, target: str, seconds: float) -> None:
                 if failure.transient or isinstance(failure, TimeUp):
                     raise
                 pause(min(seconds, max(0.0, end - clock())))
-            return      # the order will say what is wrong
+            return      # the power command will report the error
         end = min(end, clock() + seconds)
         if is_on:
-            session_off = 0
+            off_in_session = 0
             rival = is_rival(machine, target) if rival is None else rival
             if not rival:
                 return
-        elif session_off == power.session:
+        elif off_in_session == power.session:
             return
         else:
-            session_off = power.session
+            off_in_session = power.session
         pause(max(0.0, min(PAUSE if is_on else CONFIRM, end - clock())))
 
 
 def is_rival(machine: Machine, target: str) -> bool:
-    """Tell whether the target may want to fence this node, and is to win.
+    """Return True if the target may be trying to fence this node, and should win.
 
-    It is no rival as long as the cluster sees it: then it is fenced because something on it does
-    not stop. The node wins whose resources have the higher sum of "priority", as with
-    priority-fencing-delay; of two alike the one whose name comes first. Where Pacemaker does not
-    answer the target is taken for a rival.
+    A target that is still a cluster member is not a rival: it is being fenced because a resource
+    failed to stop. The node with the higher total resource "priority" wins, as with
+    priority-fencing-delay. In a tie, the name that sorts first wins. If Pacemaker does not respond,
+    the target is treated as a rival.
     """
     try:
-        if pacemaker.node_states(machine, QUESTION).get(target.lower()) in (
+        if pacemaker.node_states(machine, QUERY_TIMEOUT).get(target.lower()) in (
                 pacemaker.ONLINE, pacemaker.STOPPED):
             return False
-        own = pacemaker.own_name(machine, QUESTION)
-        places = pacemaker.status(machine, QUESTION).places
-        priorities = {each.identifier: max(_number(value) for value in each.meta("priority"))
-                      for each in cib.every(cib.read(machine, QUESTION))}
+        local = pacemaker.own_name(machine, QUERY_TIMEOUT)
+        locations = pacemaker.status(machine, QUERY_TIMEOUT).places
+        priorities = {resource.identifier: max(_parse_priority(value)
+                                               for value in resource.meta("priority"))
+                      for resource in cib.every(cib.read(machine, QUERY_TIMEOUT))}
     except errors.MailhaError:
         return True
 
-    def to_lose(node: str) -> int:
+    def total_priority(node: str) -> int:
         return sum(priority for name, priority in priorities.items()
-                   if node.lower() in map(str.lower, places.get(name, ())))
+                   if node.lower() in map(str.lower, locations.get(name, ())))
 
-    return (-to_lose(target), target.lower()) < (-to_lose(own), own.lower())
+    return (-total_priority(target), target.lower()) < (-total_priority(local), local.lower())
 
 
-def _number(value: str | None) -> int:
-    """Return a priority, 0 for what is not set or no number."""
+def _parse_priority(value: str | None) -> int:
+    """Parse a priority; return 0 if it is not set or not a number."""
     return int(value) if value and value.lstrip("+-").isdigit() else 0

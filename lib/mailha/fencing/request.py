@@ -1,15 +1,17 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Read the options of a fence agent: lines on stdin, or the command line.
+"""Parse the options of a fence agent from stdin or from the command line.
 
-As fencing.py of fence-agents 4.12.1 reads them, because definitions that work there must mean the
-same here. On stdin: "name=value" lines, "#" for a comment, the last of several wins, "-" and "_"
-are one letter in a name, a value in double quotes is what is between them, an unknown name is
-ignored. Where it loses or shows something, this does not: blanks around a password stay (fencing.py
-strips the line), and of an ignored line only the name goes to the log, and only if it looks like
-one, because the line may be a mistyped password.
+The syntax is that of fencing.py in fence-agents 4.12.1, so that existing definitions keep their
+meaning. stdin has "name=value" lines, and "#" starts a comment. The last of repeated options wins,
+"-" and "_" are equivalent in a name, double quotes around a value are removed, and an unknown name
+is ignored.
 
-On the command line: getopt(3) with its "--name=value", "--name value", "-nvalue", bundled letters,
-unambiguous beginnings of names, and "--".
+There are two differences. Spaces around a password are kept, whereas fencing.py strips the line.
+And for an ignored line, only the name is logged, and only if it looks like a name, because the line
+may be a mistyped password.
+
+The command line follows getopt(3): "--name=value", "--name value", "-nvalue", combined flags,
+unambiguous abbreviations, and "--".
 """
 
 from __future__ import annotations
@@ -21,23 +23,24 @@ from mailha.common import text_files
 from mailha.fencing.declaration import CONNECTION, FenceOption
 from mailha.fencing.failures import WrongInput
 
-LONGEST = 1 << 20
-"""Bytes on stdin; more is no list of options."""
+MAX_INPUT = 1 << 20
+"""Maximum bytes on stdin."""
 
 NODENAME = "nodename"
-"""What Pacemaker gives in addition: the node that the action is for."""
+"""The extra option in which Pacemaker passes the target node."""
 
-_NAME = frozenset("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-")
-_LONGEST_NAME = 30
+_NAME_CHARS = frozenset("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-")
+_MAX_NAME = 30
 
 
 @dataclass
 class Given:
-    """What an agent was given.
+    """The raw options of one call.
 
-    texts: the values by the name of the option, as text; a boolean's is "1" or "0". nodename: what
-    Pacemaker says. unknown: names that were ignored, as far as they may be shown. notes: what is to
-    be logged of it, once there is a log.
+    texts: the values as text, by option name. A boolean is "1" or "0".
+    nodename: the target node that Pacemaker passed.
+    unknown: the ignored option names that are safe to show.
+    notes: warnings to log as soon as logging is set up.
     """
 
     texts: dict[str, str] = field(default_factory=dict)
@@ -47,20 +50,19 @@ class Given:
 
 
 def read_all(descriptor: int) -> bytes:
-    """Return all that comes in. Raises WrongInput if it is endless or cannot be read."""
+    """Read all input. Raises InvalidOption if it is too large or cannot be read."""
     try:
         with open(descriptor, "rb", closefd=False) as stream:
-            content = stream.read(LONGEST + 1)
+            content = stream.read(MAX_INPUT + 1)
     except OSError as error:
-        raise WrongInput(f"stdin cannot be read: {error.strerror}") from None
-    if len(content) > LONGEST:
-        raise WrongInput(f"stdin has more than {LONGEST} bytes, where lines of name=value are "
-                         "expected")
+        raise WrongInput(f"cannot read stdin: {error.strerror}") from None
+    if len(content) > MAX_INPUT:
+        raise WrongInput(f"stdin has more than {MAX_INPUT} bytes, expected name=value lines")
     return content
 
 
 def from_lines(content: bytes, options: Iterable[FenceOption]) -> Given:
-    """Return what stdin says. Raises WrongInput for what can mean nothing."""
+    """Parse name=value lines. Raises InvalidOption for a syntax error."""
     given = Given()
     names = _by_name(options)
     for number, line in enumerate(text_files.normalize(content).split(b"\n"), 1):
@@ -73,90 +75,89 @@ def from_lines(content: bytes, options: Iterable[FenceOption]) -> Given:
         option = names.get(name.replace("-", "_"))
         if option is not None:
             if option.secret and not equals:
-                raise WrongInput(f"option {option.name}: there is no '=' after it")
-            _take(given, option, _value(option, value))
+                raise WrongInput(f"option {option.name}: '=' is missing after the name")
+            _store(given, option, _unquote(option, value))
         elif name == NODENAME:
             given.nodename = value.strip()
         else:
-            # Base64 of a password looks like a name too, but for its capitals and for nothing
-            # behind its "=".
+            # A Base64 password also looks like a name, except that it has upper-case characters
+            # and nothing after its "=".
             if name == name.lower() and value.strip("= \t") and _looks_like_a_name(name):
                 given.unknown.append(name)
-                shown = f"option {name}"
+                label = f"option {name}"
             else:
-                shown = "the option"
-            given.notes.append(f"{shown} in line {number} of stdin is unknown and ignored; its "
+                label = "the option"
+            given.notes.append(f"{label} in line {number} of stdin is unknown and ignored; its "
                                "value is not shown")
     return given
 
 
 def from_arguments(arguments: Sequence[str], options: Iterable[FenceOption]) -> Given:
-    """Return what the command line says. Raises WrongInput for what can mean nothing.
+    """Parse the command line. Raises InvalidOption for a syntax error.
 
-    arguments: without the program's name.
+    arguments: without the program name.
     """
     given = Given()
-    known = tuple(options)
-    names = _by_name(known)
-    letters = {option.letter: option for option in known if option.letter}
-    waiting = list(arguments)
-    while waiting:
-        argument = waiting.pop(0)
+    declared = tuple(options)
+    names = _by_name(declared)
+    flags = {option.flag: option for option in declared if option.flag}
+    pending = list(arguments)
+    while pending:
+        argument = pending.pop(0)
         if argument == "--" or not argument.startswith("-") or argument == "-":
-            rest = waiting if argument == "--" else [argument]
+            rest = pending if argument == "--" else [argument]
             if rest:
-                # fence_ipmilan ignores these, and "fence_ipmilan -a bmc off" then is a reboot.
-                raise WrongInput("the command line has an argument that belongs to no option (not "
-                                 "shown, as it may be a password)",
-                                 remedy="give the action with -o")
+                # fence_ipmilan ignores such arguments, so "fence_ipmilan -a bmc off" reboots.
+                raise WrongInput("unexpected argument on the command line (not shown, because it "
+                                 "may be a password)", remedy="pass the action with -o")
         elif argument.startswith("--"):
             name, equals, value = argument[2:].partition("=")
-            option = _named(names, name)
+            option = _find_option(names, name)
             if option.takes_value and not equals:
-                value = _next(waiting, f"--{name}")
-            # getopt refuses --lanplus=0; whoever writes it means it.
-            _take(given, option, value if option.takes_value or equals else "1")
+                value = _next_value(pending, f"--{name}")
+            # getopt rejects --lanplus=0, but the intent is clear.
+            _store(given, option, value if option.takes_value or equals else "1")
         else:
-            _take_letters(given, argument, letters, waiting)
-    for option in known:
+            _parse_flags(given, argument, flags, pending)
+    for option in declared:
         if option.secret and given.texts.get(option.name):
             given.notes.append(f"option {option.name} is on the command line, where every user of "
-                               "this machine can see it; give it on stdin")
+                               "this machine can see it; pass it on stdin")
     if "plug" in given.texts and names["plug"] in CONNECTION \
             and given.texts.get("port_as_ip") != "1":
-        raise WrongInput("option plug: a controller has no plugs; on the command line it is taken "
-                         "only with --port-as-ip")
+        raise WrongInput("option plug: a BMC has no plugs; on the command line, use it only with "
+                         "--port-as-ip")
     return given
 
 
-def _take_letters(given: Given, argument: str, letters: dict[str, FenceOption],
-                  waiting: list[str]) -> None:
-    """Take an argument like -v, -vP, -ovalue, or -o with the value in the next one."""
+def _parse_flags(given: Given, argument: str, flags: dict[str, FenceOption],
+                 pending: list[str]) -> None:
+    """Parse an argument such as -v, -vP, -ovalue, or -o with the value in the next argument."""
     rest = argument[1:]
     while rest:
-        letter, rest = rest[0], rest[1:]
-        option = letters.get(letter)
+        flag, rest = rest[0], rest[1:]
+        option = flags.get(flag)
         if option is None:
-            raise WrongInput(f"there is no option -{letter}" if letter in _NAME
-                             else "the command line has an unknown option of one letter")
+            raise WrongInput(f"unknown option -{flag}" if flag in _NAME_CHARS
+                             else "unknown short option on the command line")
         if option.takes_value:
-            _take(given, option, rest or _next(waiting, "-" + letter))
+            _store(given, option, rest or _next_value(pending, "-" + flag))
             return
-        _take(given, option, "1")
+        _store(given, option, "1")
 
 
-def _take(given: Given, option: FenceOption, value: str) -> None:
-    """Take a value of an option; the last one wins."""
+def _store(given: Given, option: FenceOption, value: str) -> None:
+    """Store the value of an option. The last value wins."""
     if not option.takes_value and not value:
-        given.notes.append(f"option {option.name} is given without a value and ignored")
+        given.notes.append(f"option {option.name} has no value and is ignored")
         return
     if given.texts.get(option.name, value) != value:
-        given.notes.append(f"option {option.name} is given more than once; the last value counts")
+        given.notes.append(f"option {option.name} is given more than once; the last value is used")
     given.texts[option.name] = value
 
 
-def _value(option: FenceOption, text: str) -> str:
-    """Return the value from what stands behind the "="; blanks may be a part of a secret."""
+def _unquote(option: FenceOption, text: str) -> str:
+    """Return the value in the text after "=". An unquoted secret keeps its spaces."""
     value = text.rstrip() if option.secret else text.strip()
     if len(value) > 1 and value[0] == value[-1] == '"':
         return value[1:-1]
@@ -164,7 +165,7 @@ def _value(option: FenceOption, text: str) -> str:
 
 
 def _by_name(options: Iterable[FenceOption]) -> dict[str, FenceOption]:
-    """Return the options by all of their names."""
+    """Map all current and obsolete names to their options."""
     names = {}
     for option in options:
         for name in (*option.obsoletes, option.name):
@@ -172,31 +173,31 @@ def _by_name(options: Iterable[FenceOption]) -> dict[str, FenceOption]:
     return names
 
 
-def _named(names: dict[str, FenceOption], name: str) -> FenceOption:
-    """Return the option of a long name or of an unambiguous beginning of it."""
-    wanted = name.replace("-", "_")
-    option = names.get(wanted)
+def _find_option(names: dict[str, FenceOption], name: str) -> FenceOption:
+    """Return the option for a long name or an unambiguous abbreviation."""
+    prefix = name.replace("-", "_")
+    option = names.get(prefix)
     if option is not None:
         return option
-    shown = f"--{name}" if _looks_like_a_name(name) else "of that name"
-    found = {id(names[known]): names[known] for known in names
-             if wanted and known.startswith(wanted)}
-    if not found:
-        raise WrongInput(f"there is no option {shown}", remedy="see --help")
-    if len(found) > 1:
-        raise WrongInput(f"option {shown} may be "
+    label = f"--{name}" if _looks_like_a_name(name) else "(name not shown)"
+    matches = {id(names[candidate]): names[candidate] for candidate in names
+               if prefix and candidate.startswith(prefix)}
+    if not matches:
+        raise WrongInput(f"unknown option {label}", remedy="see --help")
+    if len(matches) > 1:
+        raise WrongInput(f"option {label} is ambiguous: it can be "
                          + " or ".join("--" + option.name.replace("_", "-")
-                                       for option in found.values()))
-    return next(iter(found.values()))
+                                       for option in matches.values()))
+    return next(iter(matches.values()))
 
 
-def _next(waiting: list[str], name: str) -> str:
-    """Take the value of an option from the next argument."""
-    if not waiting:
-        raise WrongInput(f"option {name} has no value behind it")
-    return waiting.pop(0)
+def _next_value(pending: list[str], name: str) -> str:
+    """Remove and return the next argument, as the value of an option."""
+    if not pending:
+        raise WrongInput(f"option {name} requires a value")
+    return pending.pop(0)
 
 
 def _looks_like_a_name(text: str) -> bool:
-    """Say whether a text may be shown, because it is rather a name than a part of a password."""
-    return 0 < len(text) <= _LONGEST_NAME and _NAME.issuperset(text)
+    """Return True if the text looks like an option name, not a password, and is safe to show."""
+    return 0 < len(text) <= _MAX_NAME and _NAME_CHARS.issuperset(text)

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Run a fence agent: from the command line to the exit code.
+"""Run a fence agent, from the command line to the exit code.
 
-Exit codes as Pacemaker reads them: 0 done, for status also "the power is on"; 2 status: the power
-is off; 1 for everything else. A monitor of a node that is off is no failure of the device, so it is
-0 too.
+The exit codes are those that Pacemaker expects: 0 for success (for status: the power is on), 2 if
+status finds the power off, and 1 for everything else. A monitor also exits with 0 if the node is
+off, because the device itself works.
 """
 
 from __future__ import annotations
@@ -37,32 +37,34 @@ DONE = 0
 FAILED = 1
 IS_OFF = 2
 
-_INPUT = 25.0
-"""Seconds to read stdin, unless it is a terminal."""
+_STDIN_TIMEOUT = 25.0
+"""Timeout in seconds for reading stdin, unless it is a terminal."""
 
-_ANSWERS = {"off": "Success: Powered OFF", "on": "Success: Powered ON",
-            "reboot": "Success: Rebooted"}
-"""On stdout, word by word as fence agents say it."""
+_SUCCESS_LINES = {"off": "Success: Powered OFF", "on": "Success: Powered ON",
+                  "reboot": "Success: Rebooted"}
+"""Printed on stdout, with the same wording as other fence agents."""
 
 
 def main(agent: FenceAgent) -> NoReturn:
-    """Do what the command line asks for, or without any arguments stdin, and end the process."""
+    """Run the action from the command line (or from stdin if there are no arguments) and exit."""
     output.open_standard_files()
     call = FenceCall(agent, sys.argv[1:], os.environ, FenceLog(agent.name), begun=loading.begun())
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, call.interrupt)
-    # Whoever has it ignored bequeaths that, and then no child's exit status can be had.
+    # An ignored SIGCHLD is inherited from the parent and would hide the exit status of children.
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-    # Nothing is to be saved by taking the interpreter apart; a thread could hang in it.
+    # Skip the interpreter's shutdown: nothing needs it, and it could hang on a thread.
     os._exit(call.perform())
 
 
 class FenceCall:
-    """One call of an agent.
+    """One call of a fence agent.
 
-    agent: its declaration. arguments: of the command line, none to read stdin. log: where its words
-    go. clock, sleep: a test has its own. begun: when the time of the action began, by that clock;
-    without it, now.
+    agent: the declaration.
+    arguments: the command line; if it is empty, the options are read from stdin.
+    log: writes the messages.
+    clock, sleep: replaced in tests.
+    begun: the start time of the action, as a value of the clock; by default now.
     """
 
     def __init__(self, agent: FenceAgent, arguments: Sequence[str],
@@ -75,68 +77,68 @@ class FenceCall:
         self._log = log
         self._clock = clock
         self._sleep = sleep
-        self._begun = clock() if begun is None else begun
+        self._start = clock() if begun is None else begun
         self._phases = Phases(clock)
-        self._watchdog = Watchdog(self._time_up)
+        self._alarm = Watchdog(self._timeout_error)
         self._given = Given()
         self._settings: FenceSettings | None = None
         self._action = ""
         self._result: int | BaseException | None = None
-        self._is_answering = False
+        self._is_reporting = False
         self._debug_file = ""
-        self._stays_off = ""
+        self._power_on_error = ""
 
     def perform(self) -> int:
-        """Do the action, print its result, and return the exit code. Never raises."""
+        """Run the action, print its result, and return the exit code. Never raises."""
         try:
             try:
-                self._settle(self._perform())
+                self._set_result(self._perform())
             finally:
-                self._is_answering = True
-                self._watchdog.disarm()
-        # The one place that catches everything: else Pacemaker's log would have a traceback in
-        # place of the reason why a node was not fenced.
+                self._is_reporting = True
+                self._alarm.disarm()
+        # The only place that catches everything. Otherwise Pacemaker's log would show a traceback
+        # instead of the reason why a node was not fenced.
         except BaseException as error:
-            self._settle(error)
+            self._set_result(error)
         try:
-            self._answer()
-        except BaseException:       # without memory, or where no file can be opened any more
+            self._report()
+        except BaseException:       # out of memory or file descriptors
             output.complain(output.LAST_RESORT)
         return self._result if isinstance(self._result, int) else FAILED
 
     def interrupt(self, number: int, frame: FrameType | None) -> None:
-        """Handle a signal that ends the agent: close the session with the controller first."""
-        if self._is_answering:
+        """Handle a termination signal, so that the BMC session is closed before the exit."""
+        if self._is_reporting:
             return
         signal.signal(number, signal.SIG_IGN)
-        self._settle(FencingFailed(f"{self._action or 'the agent'} was interrupted by signal "
-                                   f"{number} and is not done"))
-        self._watchdog.end_in(2 * fencing_deadline.RESERVE)
-        # No code on the way handles this as an ordinary failure and goes on.
+        self._set_result(FencingFailed(f"{self._action or 'the agent'} was interrupted by signal "
+                                       f"{number} before it finished"))
+        self._alarm.end_in(2 * fencing_deadline.RESERVE)
+        # No handler up the stack treats this exception as an ordinary failure and continues.
         raise KeyboardInterrupt
 
-    def _settle(self, result: int | BaseException) -> None:
-        """Keep the first result: an exit code, or the exception.
+    def _set_result(self, result: int | BaseException) -> None:
+        """Record the result (an exit code or an exception), unless one is already recorded.
 
-        Once the power has been read as off, the node is fenced, even if "on" or the logout fails
-        afterwards.
+        Once the power has been read as off, the node is fenced, even if the power-on or the logout
+        fails afterwards.
         """
         if self._result is None:
             self._result = result
 
     def _perform(self) -> int:
-        """Do the action and return the exit code. Raises any exception."""
-        by_a_person = not self._arguments and os.isatty(0)
-        if by_a_person:
-            self._log.finding("INFO", "reading lines of name=value from the terminal, up to "
-                              "Ctrl-D; --help shows the options of the command line")
+        """Run the action and return the exit code. May raise any exception."""
+        is_interactive = not self._arguments and os.isatty(0)
+        if is_interactive:
+            self._log.finding("INFO", "reading name=value lines from the terminal until Ctrl-D; "
+                              "see --help for the command-line options")
         else:
-            self._watchdog.end_in(_INPUT)
+            self._alarm.end_in(_STDIN_TIMEOUT)
         options = self._agent.options
         self._given = request.from_arguments(self._arguments, options) if self._arguments \
             else request.from_lines(request.read_all(0), options)
-        if by_a_person:
-            self._begun = self._clock()     # who may take his time to type
+        if is_interactive:
+            self._start = self._clock()     # the time spent typing does not count
         texts = self._given.texts
         for name, show in (("help", metadata.usage), ("version", metadata.version)):
             if texts.get(name, "0").lower() in ("1", "yes", "on", "true"):
@@ -146,22 +148,22 @@ class FenceCall:
             return self._show(metadata.text(self._agent))
         if action not in ACTIONS:
             raise WrongInput(f"unrecognised action {shown(action)}",
-                             remedy=f"give one of {', '.join(ACTIONS)}")
+                             remedy=f"use one of {', '.join(ACTIONS)}")
         self._action = action
-        settings = self._understand()
+        settings = self._load_settings()
         if action == "validate-all":
             return FAILED if checks.validate_all(self._agent, settings, self._log) else DONE
         settings.require()
-        self._require_sense(settings)
+        self._check_settings(settings)
         return self._act(settings)
 
     def _show(self, text: str) -> int:
-        """Write a document to stdout. Raises errors.Failed if nobody can read it."""
+        """Write a document to stdout. Raises errors.Failed if that fails."""
         output.publish(text.encode())
         return DONE
 
-    def _understand(self) -> FenceSettings:
-        """Return the settings, and set up the log as they want it."""
+    def _load_settings(self) -> FenceSettings:
+        """Parse the settings, configure logging from them, and return them."""
         given, log = self._given, self._log
         settings = self._settings = FenceSettings(self._agent, given.texts, hide=log.hide,
                                                   nodename=given.nodename)
@@ -170,161 +172,162 @@ class FenceCall:
         log.quiet = bool(settings["quiet"])
         self._debug_file = settings["debug_file"] or ""
         if self._debug_file and not self._debug_file.startswith("/"):
-            # fence_ipmilan writes it into whatever directory Pacemaker runs it in.
-            given.notes.append("option debug_file is no absolute path, so that nothing is written "
-                               "to it")
+            # fence_ipmilan would create the file in Pacemaker's working directory.
+            given.notes.append("option debug_file is ignored, because it is not an absolute path")
             self._debug_file = ""
         for note in given.notes:
             if self._action == "validate-all":
                 log.finding("WARNING", note)
-            else:                           # every minute is too often
+            else:                           # a warning from every monitor would flood the log
                 (log.debug if self._action == "monitor" else log.warning)(note)
-        for remark in settings.idle():
-            (log.info if self._action in _ANSWERS else log.debug)(remark)
+        for remark in settings.ignored_options():
+            (log.info if self._action in _SUCCESS_LINES else log.debug)(remark)
         return settings
 
-    def _require_sense(self, settings: FenceSettings) -> None:
-        """Raise what is wrong with the settings together, or with the node."""
+    def _check_settings(self, settings: FenceSettings) -> None:
+        """Raise an error if the settings conflict or the action targets the wrong node."""
         checks.require_right_node(settings, self._action, by_fencer=self._by_fencer)
         if self._by_fencer and self._action == "status" \
                 and not (settings["node"] or settings["port_as_ip"]):
-            # The fencer asks so only where it does not know for which node the device is.
-            self._log.warning(f"the device at {settings.address()} says for every node that it can "
-                              f"fence it, now for {settings.nodename or 'one without a name'}: set "
-                              "pcmk_host_list, and node")
+            # The fencer calls status only if it does not know which node the device is for.
+            self._log.warning(f"the device at {settings.address()} claims that it can fence every "
+                              f"node, this time {settings.nodename or 'an unnamed node'}: set "
+                              "pcmk_host_list and node")
         for finding in checks.findings(self._agent, settings):
             if isinstance(finding, BaseException):
                 raise finding
             self._log.debug(finding)
 
     def _act(self, settings: FenceSettings) -> int:
-        """Do what needs the controller and return the exit code. Raises FencingFailed."""
+        """Run an action that needs the BMC and return the exit code. Raises FencingFailed."""
         delay = settings["delay"] if self._action in ("off", "reboot") else 0.0
-        seconds = fencing_deadline.seconds(self._action, settings.slowness())
-        # A busy machine may have taken some of it to start this process.
-        self._watchdog.end_in(self._begun + delay + seconds - self._clock())
+        seconds = fencing_deadline.seconds(self._action, settings.largest_timeout())
+        # Count from the start of the process, which can be slow on a busy machine.
+        self._alarm.end_in(self._start + delay + seconds - self._clock())
         if delay:
             with self._phases("delay"):
-                self._sleep(max(0.0, self._begun + delay - self._clock()))
+                self._sleep(max(0.0, self._start + delay - self._clock()))
         deadline = settings.deadline = Deadline(
-            self._begun + delay + seconds - fencing_deadline.RESERVE - self._clock(), self._clock,
+            self._start + delay + seconds - fencing_deadline.RESERVE - self._clock(), self._clock,
             self._sleep)
         deadline.what = f"{self._action} at {settings.address()}"
-        if self._action in _ANSWERS:
-            deadline.remedy = "raise power_timeout if the controller is merely slow"
+        if self._action in _SUCCESS_LINES:
+            deadline.remedy = "raise power_timeout if the BMC is just slow"
         power = Power(lambda: self._agent.connect(settings), deadline, self._phases,
                       settings.address())
         try:
             if self._action in ("off", "reboot") and settings["race_delay"]:
-                self._let_rival_win(power, settings, seconds)
+                self._wait_for_race(power, settings, seconds)
             code = self._switch(power, settings["power_wait"])
-            self._settle(code)
+            self._set_result(code)
             return code
         except BaseException as failure:
-            self._settle(failure)       # now, as the end of the session may fail too
+            self._set_result(failure)   # record it now, because the logout may fail too
             raise
         finally:
             power.close()
 
-    def _let_rival_win(self, power: Power, settings: FenceSettings, seconds: float) -> None:
-        """Wait as race.wait() does; the action has its whole time after that."""
-        longest = settings["race_delay"]
-        self._watchdog.end_in(longest + seconds)
-        power.deadline.begin_anew(longest + seconds)
+    def _wait_for_race(self, power: Power, settings: FenceSettings, seconds: float) -> None:
+        """Wait in race.wait(), then restart the deadline so that the action has its full time."""
+        max_delay = settings["race_delay"]
+        self._alarm.end_in(max_delay + seconds)
+        power.deadline.begin_anew(max_delay + seconds)
         with self._phases("race"):
-            race.wait(power, Machine(), settings.nodename or settings["node"] or "", longest)
-        self._watchdog.end_in(seconds)
+            race.wait(power, Machine(), settings.nodename or settings["node"] or "", max_delay)
+        self._alarm.end_in(seconds)
         power.deadline.begin_anew(seconds - fencing_deadline.RESERVE)
 
     def _switch(self, power: Power, wait: float) -> int:
-        """Do the action and return the exit code. wait: seconds between off and on of a reboot."""
+        """Run the action and return the exit code. wait: seconds between off and on in a reboot."""
         if self._action == "off":
             transition.off(power)
         elif self._action == "on":
             transition.on(power)
         elif self._action == "reboot":
             transition.off(power)
-            self._settle(DONE)
-            self._watchdog.end_in(wait + transition.ON_AGAIN + 2 * fencing_deadline.RESERVE)
-            self._stays_off = "it was not ordered on"       # should a defect keep it from that
-            self._stays_off = transition.on_again(power, wait)
+            self._set_result(DONE)
+            self._alarm.end_in(wait + transition.POWER_ON_TIMEOUT + 2 * fencing_deadline.RESERVE)
+            # This text remains if on_again() fails with an internal error.
+            self._power_on_error = "the power-on command was not sent"
+            self._power_on_error = transition.on_again(power, wait)
         else:
             with self._phases("read"):
                 is_on = power.is_on()
             return DONE if is_on or self._action == "monitor" else IS_OFF
         return DONE
 
-    def _time_up(self, place: str) -> TimeUp:
-        """Return the failure of an action that is still not done when the process has to end."""
+    def _timeout_error(self, location: str) -> TimeUp:
+        """Return the error for an action that is still running when the process must exit."""
+        elapsed = f"{self._clock() - self._start:.1f} s"
         if self._settings is None:
-            what = "reading what is to be done timed out: stdin was not closed"
-        else:
-            what = f"{self._action} at {self._settings.address()} timed out: something hangs"
-        return TimeUp(f"{what} after {self._clock() - self._begun:.1f} s")
+            return TimeUp(f"reading the options timed out after {elapsed}: stdin was not closed")
+        return TimeUp(f"{self._action} at {self._settings.address()} timed out after {elapsed}: "
+                      "the agent was blocked")
 
-    def _answer(self) -> None:
-        """Write the log's one line, and the answer or the reason."""
+    def _report(self) -> None:
+        """Log the summary line, and print the result or the reason."""
         result = self._result
         if isinstance(result, BaseException):
             reason = self._reason(result)
-            self._record("failed", f'reason="{reason}"')
+            self._log_summary("failed", f'reason="{reason}"')
             self._log.reason(reason)
         elif self._settings is not None and self._action != "validate-all":
             if self._action == "status":
-                self._say("Status: OFF" if result == IS_OFF else "Status: ON")
-            elif self._stays_off:
-                # Fenced, and that is what the cluster waits for; but somebody has to see to it.
-                self._say(_ANSWERS["off"])
-                warning = f"the node was fenced and is not on again: {self._stays_off}"
+                self._print("Status: OFF" if result == IS_OFF else "Status: ON")
+            elif self._power_on_error:
+                # Report success, because the node is fenced. The administrator must power it on.
+                self._print(_SUCCESS_LINES["off"])
+                warning = f"the node was fenced, but did not power on again: {self._power_on_error}"
                 self._log.warning(warning)
                 if not self._log.verbose:
-                    self._log.finding("WARNING", in_other_words(warning))
-            elif self._action in _ANSWERS:
-                self._say(_ANSWERS[self._action])
-            self._record("off" if result == IS_OFF else "ok")
+                    self._log.finding("WARNING", avoid_timeout_words(warning))
+            elif self._action in _SUCCESS_LINES:
+                self._print(_SUCCESS_LINES[self._action])
+            self._log_summary("off" if result == IS_OFF else "ok")
         if self._debug_file:
             self._log.append_to(self._debug_file)
 
-    def _say(self, text: str) -> None:
-        """Write the answer; that nobody reads it does not change what was done."""
+    def _print(self, text: str) -> None:
+        """Print the result. A write error is ignored, because the action is already done."""
         with suppress(errors.Failed):
             output.publish(f"{text}\n".encode())
 
-    def _record(self, result: str, *more: str) -> None:
-        """Log what was done, for which node, how it ended, and where the time went."""
+    def _log_summary(self, result: str, *extra: str) -> None:
+        """Log the action, the node, the result and the duration of each phase."""
         fields = [f"action={self._action or '-'}"]
         if self._settings is not None:
             node = self._settings.nodename or self._settings["node"]
             fields += [f"node={node or '-'}", f"ip={self._settings['ip'] or '-'}"]
-        fields += [f"result={result}", *self._phases.fields(), *more]
-        say = self._log.error if result == "failed" else \
+        fields += [f"result={result}", *self._phases.fields(), *extra]
+        log = self._log.error if result == "failed" else \
             self._log.trace if self._action == "monitor" else self._log.info
-        say(" ".join(fields))
+        log(" ".join(fields))
 
     def _reason(self, error: BaseException) -> str:
-        """Return the reason in words that Pacemaker does not misunderstand."""
+        """Return the reason, worded so that Pacemaker does not mistake it for a timeout."""
         failure = defect.failure_of(error, self._action or "the agent", self._log)
         if isinstance(failure, (TimeUp, NoAnswer, Unreachable)):
             return str(failure)
-        hint = self._hint(self._settings) if isinstance(failure, LoginRefused) and self._settings \
+        hint = self._login_hint(self._settings) if isinstance(failure,
+                                                              LoginRefused) and self._settings \
             else ""
-        return in_other_words(f"{failure}{hint}")
+        return avoid_timeout_words(f"{failure}{hint}")
 
-    def _hint(self, settings: FenceSettings) -> str:
-        """Return what may be behind a refused login, as a part of the reason."""
+    def _login_hint(self, settings: FenceSettings) -> str:
+        """Return a likely cause of a refused login, to append to the reason."""
         if not settings["username"]:
             unknown = ", ".join(self._given.unknown)
             return f" (username is not set{f'; unknown and ignored: {unknown}' if unknown else ''})"
-        # fence_ipmilan loses them, so that they may stand in a definition that works with it.
-        password = settings.known("password")
+        # fence_ipmilan strips such spaces, so a definition that works with it may contain them.
+        password = settings.cached_secret("password")
         return "" if password == password.strip() else \
-            " (blanks at the ends of the given password are part of it)"
+            " (the spaces around the given password are part of it)"
 
 
-def in_other_words(reason: str) -> str:
-    """Return a reason without the words by which Pacemaker knows a timeout.
+def avoid_timeout_words(reason: str) -> str:
+    """Replace the words that make Pacemaker treat a failure as a timeout.
 
-    They stand in names of options, and in what libraries say.
+    They occur in option names and in the messages of libraries and devices.
     """
     reason = re.sub("timeout", "time-out", reason, flags=re.IGNORECASE)
     return re.sub("timed out", "ran out of time", reason, flags=re.IGNORECASE)

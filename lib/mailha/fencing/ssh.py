@@ -1,14 +1,14 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""OpenSSH's client for a fence agent: its command line, what it says, and why it gave up.
+"""The OpenSSH client for fence agents: its command line, its output, and its errors.
 
-ssh gets no configuration file, no agent, no forwarding and no shared connection: what root once put
-into ~/.ssh/config for another purpose must not decide how a node is fenced. It never asks whether
-an unknown host is to be trusted: an agent cannot answer that. Secrets are not part of the command.
+ssh runs without a configuration file, an agent, forwarding or connection sharing, so that unrelated
+settings in root's ~/.ssh/config cannot affect fencing. It never asks whether to trust an unknown
+host, because an agent cannot answer. The command line contains no secrets.
 
-It ends with 255 for everything, so that its words are all there is. They are in English whatever
-the locale is, and the same from OpenSSH 7 to 10 as far as they are looked for here. What a
-controller's shell says comes through the same terminal: shells colour their prompts, move the
-cursor, erase what a pager has written and end lines with CR LF.
+ssh exits with 255 for every error, so the cause must be parsed from its messages. They are in
+English in every locale, and the ones matched here are the same from OpenSSH 7 to 10. The output of
+a BMC's shell arrives on the same terminal. It can contain colours, cursor movements, erased pager
+prompts and CR LF line endings.
 """
 
 from __future__ import annotations
@@ -30,34 +30,33 @@ from mailha.fencing.failures import (BadAnswer, FencingFailed, LoginRefused, Nam
                                      WrongKey)
 
 ACCEPT_NEW = "accept-new"
-"""The other value of host_key_checking than "yes", as in ssh_config(5)."""
+"""The alternative to "yes" for host_key_checking, as in ssh_config(5)."""
 
 OPTIONS = ("addressfamily", "bindaddress", "bindinterface", "ciphers", "hostkeyalgorithms",
            "ipqos", "kexalgorithms", "macs", "pubkeyacceptedalgorithms", "pubkeyacceptedkeytypes",
            "rekeylimit", "requiredrsasize", "serveralivecountmax", "serveraliveinterval",
            "tcpkeepalive")
-"""What ssh_options may set, in small letters: the encryption that an old controller needs, and the
-way to it. Nothing that runs a program, reads another file or weakens the check of host keys."""
+"""The options that ssh_options may set, in lower case: algorithms for old BMCs, and network
+settings. None of them runs a program, reads another file or weakens host key checking."""
 
 ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C", "TERM": "dumb"}
-"""What ssh gets: no agent, no display, no language of the user's."""
+"""The environment of ssh: no agent, no display, and the C locale."""
 
 
 def parse_options(text: str) -> list[str]:
-    """Return the arguments of ssh that ssh_options stands for, each "-oName=value".
+    """Convert ssh_options to ssh arguments of the form "-oName=value".
 
-    Raises ValueError whose text says what must not be there.
+    Raises ValueError, which names the option that is not allowed.
     """
     words = shlex.split(text)
-    given: list[str] = []
+    arguments: list[str] = []
     while words:
         word = words.pop(0)
         if word in ("-4", "-6"):
-            given.append("-oAddressFamily=" + ("inet" if word == "-4" else "inet6"))
+            arguments.append("-oAddressFamily=" + ("inet" if word == "-4" else "inet6"))
             continue
         if word[:2] not in ("-o", "-c", "-m"):
-            raise ValueError(f"{word!r} is not among the options of ssh that may be given here: "
-                             "-o, -c, -m, -4, -6")
+            raise ValueError(f"{word!r} is not one of the allowed ssh options: -o, -c, -m, -4, -6")
         value = word[2:] or (words.pop(0) if words else "")
         if word[:2] != "-o":
             value = ("Ciphers=" if word[:2] == "-c" else "MACs=") + value
@@ -67,69 +66,71 @@ def parse_options(text: str) -> list[str]:
         if name.lower() == "userknownhostsfile":
             raise ValueError("UserKnownHostsFile is set by known_hosts_file")
         if name.lower() not in OPTIONS or not value.strip():
-            raise ValueError(f"the option {name!r} of ssh may not be set here, or has no value")
-        given.append(f"-o{name}={value.strip()}")
-    return given
+            raise ValueError(f"the ssh option {name!r} is not allowed or has no value")
+        arguments.append(f"-o{name}={value.strip()}")
+    return arguments
 
 
 def user_name(text: str) -> str:
-    """Return a user name that ssh does not take for an option. Raises Invalid."""
-    user = values.line(text)
+    """Parse a user name, which must not look like an ssh option. Raises Invalid."""
+    user = values.parse_line(text)
     if user.startswith("-"):
-        raise Invalid(f"{in_quotes(text)} begins with a dash, as no user name does")
+        raise Invalid(f"{in_quotes(text)} begins with a dash, which is not allowed in a user name")
     return user
 
 
 def host_key_checking(text: str) -> str:
-    """Return how strictly ssh compares the host key. Raises Invalid."""
+    """Parse host_key_checking; return "yes" or "accept-new". Raises Invalid."""
     word = text.strip().lower()
     if word in FALSE:
-        raise Invalid(f"{in_quotes(text)} would let anybody who answers at the address "
-                      "have the password and say that the node is off; use accept-new")
-    return "yes" if word in TRUE else values.choice(text, ("yes", "accept-new"))
+        raise Invalid(f"{in_quotes(text)} would allow any host at that address to get the password "
+                      "and report the node as off; use accept-new")
+    return "yes" if word in TRUE else values.parse_choice(text, ("yes", "accept-new"))
 
 
-def never_telnet(text: str) -> bool:
-    """Return True; raise Invalid for who wants telnet."""
+def reject_telnet(text: str) -> bool:
+    """Return True. Raises Invalid if the option ssh is false, which would select telnet."""
     if not Boolean().parse(text):
-        raise Invalid("0 would mean telnet, which is not encrypted and not spoken here; "
-                      "leave it out, SSH is always used")
+        raise Invalid("0 would select telnet, which is unencrypted and not supported; remove the "
+                      "option, SSH is always used")
     return True
 
 
-def given_options(text: str) -> list[str]:
-    """Return the arguments of ssh that ssh_options stands for. Raises Invalid."""
-    text = values.line(text)
+def check_options(text: str) -> list[str]:
+    """Like parse_options(), but raises Invalid."""
+    text = values.parse_line(text)
     try:
         return parse_options(text)
     except ValueError as error:
-        raise Invalid(f"{in_quotes(text)} is not taken: {error}") from None
+        raise Invalid(f"{in_quotes(text)} is rejected: {error}") from None
 
 
 def command(settings: FenceSettings, connect_timeout: float) -> list[str]:
-    """Return ssh's command line for an interactive login at the controller.
+    """Return the ssh command line for an interactive login to the BMC.
 
-    connect_timeout: seconds in which the controller has to answer. A password is typed, for the
-    login or, along with a key file, for the key.
+    connect_timeout: seconds in which the BMC must respond.
+
+    The caller enters the password at the prompt. With identity_file, it is the passphrase of the
+    key.
     """
     key = settings["identity_file"]
     options = [
-        # Before we give up ourselves: then ssh says that nobody took the connection.
+        # Shorter than our timeout, so that ssh can still report the failed connection.
         f"ConnectTimeout={max(1, math.floor(connect_timeout - 0.5))}",
         "ConnectionAttempts=1",
         f"StrictHostKeyChecking={settings['host_key_checking']}",
-        f"UserKnownHostsFile={_as_file(settings['known_hosts_file'])}",
+        f"UserKnownHostsFile={_quote_path(settings['known_hosts_file'])}",
         "GlobalKnownHostsFile=/dev/null",
         "UpdateHostKeys=no",
         "CheckHostIP=no",
         "VerifyHostKeyDNS=no",
-        "NumberOfPasswordPrompts=1",        # a second wrong try may lock the user out
+        "NumberOfPasswordPrompts=1",        # a second wrong attempt may lock the account
         f"BatchMode={'no' if settings.secret('password') else 'yes'}",
         f"PreferredAuthentications={'publickey' if key else 'password,keyboard-interactive'}",
         f"PubkeyAuthentication={'yes' if key else 'no'}",
         "IdentitiesOnly=yes",
         "IdentityAgent=none",
-        f"IdentityFile={_as_file(key) if key else 'none'}",
+        f"IdentityFile={_quote_path(key) if key else 'none'}",
         "GSSAPIAuthentication=no",
         "HostbasedAuthentication=no",
         "ClearAllForwardings=yes",
@@ -139,8 +140,8 @@ def command(settings: FenceSettings, connect_timeout: float) -> list[str]:
         "PermitLocalCommand=no",
         "ControlMaster=no",
         "ControlPath=none",
-        "EscapeChar=none",                  # what is typed is for the controller alone
-        "LogLevel=VERBOSE",                 # says "partial success", see shell.py
+        "EscapeChar=none",                  # pass all input to the BMC
+        "LogLevel=VERBOSE",                 # logs "partial success", which shell.py needs
     ]
     if settings["inet4_only"] or settings["inet6_only"]:
         options.append("AddressFamily=" + ("inet" if settings["inet4_only"] else "inet6"))
@@ -150,51 +151,50 @@ def command(settings: FenceSettings, connect_timeout: float) -> list[str]:
 
 
 def findings(settings: FenceSettings) -> Iterator[str | FencingFailed]:
-    """Yield what is wrong with the settings on this node: a failure, or a text as a warning."""
+    """Yield the problems of the SSH settings on this node: errors, and strings as warnings."""
     program = settings["ssh_path"]
     if not (os.path.isfile(program) and os.access(program, os.X_OK)):
         yield missing_client(program)
     if settings["identity_file"]:
         yield from _findings_of_key(settings["identity_file"])
-    known = settings["known_hosts_file"]
+    known_hosts = settings["known_hosts_file"]
     if settings["host_key_checking"] == ACCEPT_NEW:
-        if not os.path.isdir(os.path.dirname(known)):
-            yield FencingFailed(f"known_hosts_file={known}: there is no directory for it on this "
-                                "node",
-                                remedy="make it, or name a file in another one")
-    elif not os.path.isfile(known) or not os.path.getsize(known):
-        yield (f"known_hosts_file={known} is not there on this node or empty: no controller's key "
-               "is known, so that every login will be refused")
+        if not os.path.isdir(os.path.dirname(known_hosts)):
+            yield FencingFailed(f"known_hosts_file={known_hosts}: its directory does not exist on "
+                                "this node", remedy="create the directory, or use another path")
+    elif not os.path.isfile(known_hosts) or not os.path.getsize(known_hosts):
+        yield (f"known_hosts_file={known_hosts} is missing or empty on this node, so no host key "
+               "is known and every login will fail")
 
 
 def missing_client(program: str) -> FencingFailed:
     """Return the failure for a machine without ssh."""
-    return FencingFailed(f"there is no program {program} on this node",
+    return FencingFailed(f"{program} is not installed on this node",
                          remedy="install the package openssh-client (Debian) or openssh-clients "
                                 "(RHEL, SUSE), or set ssh_path")
 
 
 def _findings_of_key(path: str) -> Iterator[str | FencingFailed]:
-    """Yield what keeps ssh from using a key file."""
+    """Yield the problems that prevent ssh from using a key file."""
     try:
-        found = os.stat(path)
+        info = os.stat(path)
     except OSError as error:
         yield FencingFailed(f"identity_file={path}: {error.strerror} on this node",
                             remedy="copy the private key to every node")
         return
-    if not stat.S_ISREG(found.st_mode):
+    if not stat.S_ISREG(info.st_mode):
         yield FencingFailed(f"identity_file={path} is not a regular file")
-    elif found.st_uid == os.geteuid() and found.st_mode & 0o077:
-        yield FencingFailed(f"identity_file={path} may be read by others (mode "
-                            f"{stat.S_IMODE(found.st_mode):04o}), so that ssh does not use it",
+    elif info.st_uid == os.geteuid() and info.st_mode & 0o077:
+        yield FencingFailed(f"identity_file={path} is accessible to other users (mode "
+                            f"{stat.S_IMODE(info.st_mode):04o}), so ssh ignores it",
                             remedy=f"chmod 600 {shlex.quote(path)}")
     elif _begins_like_a_public_key(path):
-        yield FencingFailed(f"identity_file={path} is a public key, which stays at the controller",
-                            remedy="name the file of the private key, mostly the same without .pub")
+        yield FencingFailed(f"identity_file={path} is a public key, which belongs on the BMC",
+                            remedy="use the private key, usually the same path without .pub")
 
 
 def _begins_like_a_public_key(path: str) -> bool:
-    """Say whether a file is what ssh-keygen writes as NAME.pub."""
+    """Return True if the file looks like a NAME.pub file from ssh-keygen."""
     try:
         with open(path, "rb") as file:
             return file.read(16).startswith((b"ssh-", b"ecdsa-", b"sk-"))
@@ -202,169 +202,169 @@ def _begins_like_a_public_key(path: str) -> bool:
         return False
 
 
-def _as_file(path: str) -> str:
-    """Return a path as ssh's options take it: they split at blanks and expand per cent signs."""
+def _quote_path(path: str) -> str:
+    """Quote a path for an ssh option, because ssh splits at spaces and expands "%"."""
     return '"' + path.replace("%", "%%") + '"'
 
 
-# Why it gave up
+# Errors of ssh
 
 
 SESSIONS = re.compile(r"RAC0?218\b|\b(?:maximum|max\.?|too many|no (?:more|free)|limit)\b"
                       r"[^\n]{0,200}\b(?:sessions?|connections?|logins?|users)\b|"
                       r"\bsessions?\b[^\n]{0,200}"
                       r"\b(?:limit|exceeded|exhausted|in use|not available)\b", re.IGNORECASE)
-"""How controllers say that no session is left. RAC0218 is what an iDRAC's other interfaces say."""
+"""Matches the messages of a BMC with no free session. RAC0218 is from other iDRAC interfaces."""
 
 _STATISTICS = re.compile(r"Transferred: |Bytes per second: |Authenticated ")
 
 
-def why_no_login(text: str, settings: FenceSettings) -> FencingFailed:
-    """Return the failure for an ssh that ended before there was a shell.
+def login_error(text: str, settings: FenceSettings) -> FencingFailed:
+    """Return the error for an ssh that exited before the shell started.
 
-    text: all that it and the controller said.
+    text: all output of ssh and of the BMC.
     """
     return next(_reasons(text, settings))
 
 
 def _reasons(text: str, settings: FenceSettings) -> Iterator[FencingFailed]:
-    """Yield what the words of ssh may mean, the surest first."""
-    where, key = settings.address(), settings["identity_file"]
+    """Yield the errors that match the output of ssh, the most certain one first."""
+    address, key = settings.address(), settings["identity_file"]
 
-    found = re.search(r"Could not resolve hostname [^\n]*: ([^\n:]*)", text)
-    if found:
-        yield NameUnknown(f"the name {settings['ip']} cannot be resolved: {found[1]}",
-                          remedy="use the controller's address, so that fencing needs no name "
-                                 "service")
+    match = re.search(r"Could not resolve hostname [^\n]*: ([^\n:]*)", text)
+    if match:
+        yield NameUnknown(f"cannot resolve {settings['ip']}: {match[1]}",
+                          remedy="use the BMC's IP address, so that fencing does not depend on DNS")
 
-    known = settings["known_hosts_file"]
+    known_hosts = settings["known_hosts_file"]
     keyscan = shlex.join(["ssh-keyscan", "-p", str(settings["ipport"]), str(settings["ip"])])
     if "REMOTE HOST IDENTIFICATION HAS CHANGED" in text:
-        yield WrongKey(f"{where} has another host key than the one in {known}: it is not the "
-                       "controller that it was, or has got a new key",
-                       remedy="find out which; if the controller was replaced or reset, remove its "
-                              f"old line from {known} on every node and add the one that "
-                              f"`{keyscan}` prints, compared with the controller's own")
+        yield WrongKey(f"the host key of {address} does not match the one in {known_hosts}: this "
+                       "is a different host, or its key has changed",
+                       remedy="find out which; if the BMC was replaced or reset, remove its old "
+                              f"line from {known_hosts} on every node, compare the output of "
+                              f"`{keyscan}` with the key that the BMC shows, and add it")
     if re.search(r"No .*host key is known for|Host key verification failed", text):
-        yield WrongKey(f"the host key of {where} is not in {known}, so that nobody knows who is "
-                       "there",
-                       remedy=f"add the line that `{keyscan}` prints, compared with the "
-                              "controller's own, on every node; or set "
-                              "host_key_checking=accept-new to trust it once")
+        yield WrongKey(f"the host key of {address} is not in {known_hosts}, so the host cannot be "
+                       "verified",
+                       remedy=f"compare the output of `{keyscan}` with the key that the BMC shows "
+                              "and add it on every node; or set host_key_checking=accept-new to "
+                              "trust it on first use")
 
-    found = re.search(r"connect to (?:host|address) [^\n]* port \d+: ([^\n]*)", text)
-    if found:
-        # Pacemaker takes "timed out" for a spent deadline of the action, which this is not.
-        why = "no answer" if "timed out" in found[1] else found[1].strip()
-        yield Unreachable(f"{where} cannot be reached: {why}",
-                          remedy="enable SSH in the controller's services" if "refused" in why else
-                          "check the controller's power, cable and address")
+    match = re.search(r"connect to (?:host|address) [^\n]* port \d+: ([^\n]*)", text)
+    if match:
+        # Avoid "timed out", which Pacemaker would treat as a timeout of the whole action.
+        cause = "no response" if "timed out" in match[1] else match[1].strip()
+        yield Unreachable(f"cannot connect to {address}: {cause}",
+                          remedy="enable SSH on the BMC" if "refused" in cause else
+                          "check the BMC's power, cable and address")
     if re.search(r"timed out (?:during|waiting)|Connection (?:to [^\n]* )?timed out", text):
-        yield NoAnswer(f"{where} takes the connection and answers nothing",
-                       remedy="restart the controller, if it goes on")
-    said = quoted(last_words(text), settings.secret("password"))
+        yield NoAnswer(f"{address} accepted the connection, but does not respond",
+                       remedy="if this persists, restart the BMC")
+    last = quoted(last_message(text), settings.secret("password"))
     if re.search(r"(?:invalid format|invalid characters|Bad packet length|[Pp]rotocol mismatch|"
                  r"Protocol major versions|does not contain an SSH|Corrupted MAC|"
                  r"no SSH identification|message authentication code|banner line)", text):
-        yield BadAnswer(f"{where} does not speak SSH: {said}",
-                        remedy="check that ipport is the controller's port for SSH")
+        yield BadAnswer(f"{address} is not an SSH server: {last}",
+                        remedy="check that ipport is the BMC's SSH port")
 
-    found = re.search(r"[Nn]o matching ([\w ]+?)(?: method| type)? found\.?"
+    match = re.search(r"[Nn]o matching ([\w ]+?)(?: method| type)? found\.?"
                       r"(?: Their offer: (\S+))?", text)
-    if found:
-        yield _no_common_encryption(where, found[1], found[2] or "", bool(key))
+    if match:
+        yield _no_common_encryption(address, match[1], match[2] or "", bool(key))
     if "Invalid key length" in text:
-        yield NoCommonCipher(f"the host key of {where} is too short for ssh on this node",
-                             remedy="make the controller a longer one, or allow it by ssh_options="
+        yield NoCommonCipher(f"the host key of {address} is too short for ssh on this node",
+                             remedy="generate a longer key on the BMC, or set ssh_options="
                                     "'-o RequiredRSASize=1024'")
 
     if SESSIONS.search(text):
         yield no_session(text, settings)
     if "UNPROTECTED PRIVATE KEY FILE" in text:
-        yield LoginRefused(f"ssh does not use the key {key}: others may read it",
+        yield LoginRefused(f"ssh ignores the key {key}, because other users can read it",
                            remedy=f"chmod 600 {shlex.quote(key)}")
-    found = re.search(r'Load key "?[^\n]*?"?: ([^\n]*)', text)
-    if found:
-        yield LoginRefused(f"the key {key} cannot be used: {found[1].strip()}",
-                           remedy="check the file, and the password if the key has one")
+    match = re.search(r'Load key "?[^\n]*?"?: ([^\n]*)', text)
+    if match:
+        yield LoginRefused(f"cannot load the key {key}: {match[1].strip()}",
+                           remedy="check the file, and password if the key has a passphrase")
     if re.search(r"no such identity|not accessible", text):
-        yield LoginRefused(f"the key {key} cannot be read", remedy="check identity_file")
+        yield LoginRefused(f"cannot read the key {key}", remedy="check identity_file")
     if re.search(r"Permission denied|Too many authentication failures|Access denied|Login failed",
                  text):
         yield login_refused(settings)
     if re.search(r"Connection (?:closed|reset) by|[Cc]onnection closed by remote host|"
                  r"Disconnected from|Received disconnect|Broken pipe|Connection reset by peer",
                  text):
-        yield SessionLost(f"{where} closed the connection before the login",
-                          remedy="all of its sessions may be in use, or it restarts: close other "
+        yield SessionLost(f"{address} closed the connection before the login",
+                          remedy="the BMC may be restarting or out of sessions: close other "
                                  "sessions (racadm getssninfo, closessn)")
 
-    yield BadAnswer(f"ssh to {where} ended without a login"
-                    + (f": {said}" if last_words(text) else " and said nothing"),
-                    remedy="try the same with ssh by hand on this node")
+    yield BadAnswer(f"ssh to {address} exited before the login"
+                    + (f": {last}" if last_message(text) else ", without a message"),
+                    remedy="try to log in with ssh by hand from this node")
 
 
-def _no_common_encryption(where: str, what: str, offer: str, with_key: bool) -> NoCommonCipher:
-    """Return the failure for a controller that is too old, with the option that allows it.
+def _no_common_encryption(address: str, kind: str, offer: str, with_key: bool) -> NoCommonCipher:
+    """Return the error for a BMC with only old algorithms; the remedy names the ssh option.
 
-    what: as ssh calls it. offer: what the controller has, separated by commas.
+    kind: the kind of algorithm, in ssh's words. offer: the BMC's algorithms, separated by commas.
     """
     name = {"key exchange": "KexAlgorithms", "host key": "HostKeyAlgorithms",
-            "cipher": "Ciphers", "MAC": "MACs"}.get(what, "KexAlgorithms")
+            "cipher": "Ciphers", "MAC": "MACs"}.get(kind, "KexAlgorithms")
     first = offer.split(",")[0] or "NAME"
     option = f"-o {name}=+{first}"
     if name == "HostKeyAlgorithms" and with_key:
-        # Who signs its own key in the old way takes no other signature by ours.
+        # A BMC with an old host key algorithm also requires that algorithm for the client's key.
         option += f" -o PubkeyAcceptedAlgorithms=+{first}"
-    return NoCommonCipher(f"{where} has no {what} that ssh on this node takes"
+    return NoCommonCipher(f"{address} has no {kind} that ssh on this node accepts"
                           + (f"; it offers {offer[:100]}" if offer else ""),
-                          remedy=f"update the controller, or allow it by ssh_options='{option}'")
+                          remedy=f"update the BMC, or set ssh_options='{option}'")
 
 
-def why_no_shell(text: str, settings: FenceSettings) -> FencingFailed:
-    """Return the failure for an ssh that ended after the login, before a prompt or in a command."""
-    where = settings.address()
+def session_error(text: str, settings: FenceSettings) -> FencingFailed:
+    """Return the error for an ssh that exited after the login."""
+    address = settings.address()
     if SESSIONS.search(text):
         return no_session(text, settings)
     if re.search(r"(?:shell|PTY allocation) request failed", text):
-        return BadAnswer(f"{where} lets {settings['username']} in and gives no shell",
-                         transient=False,
-                         remedy="allow the user to use the command line of the controller")
-    said = last_words(text)
-    return SessionLost(f"{where} ended the session"
-                       + (f" and said {quoted(said, settings.secret('password'))}" if said else ""),
-                       remedy="see the controller's own log if this happens again")
+        return BadAnswer(f"{address} accepted the login of {settings['username']}, but refused a "
+                         "shell", transient=False,
+                         remedy="allow the user to use the command line of the BMC")
+    last = last_message(text)
+    return SessionLost(f"{address} closed the session"
+                       + (f": {quoted(last, settings.secret('password'))}" if last else ""),
+                       remedy="check the BMC's log if this happens again")
 
 
 def login_refused(settings: FenceSettings) -> LoginRefused:
-    """Return the failure for a user, password or key that the controller does not take."""
-    where, user = settings.address(), settings["username"]
+    """Return the error for a user, password or key that the BMC rejects."""
+    address, user = settings.address(), settings["username"]
     if settings["identity_file"]:
-        return LoginRefused(f"{where} does not let {user} in with the key "
+        return LoginRefused(f"login to {address} as {user} failed with the key "
                             f"{settings['identity_file']}",
-                            remedy="upload the public half for this user (racadm sshpkauth), and "
-                                   "set password if the key has one; an old iDRAC takes an RSA key "
-                                   "only with ssh_options='-o PubkeyAcceptedAlgorithms=+ssh-rsa'")
-    return LoginRefused(f"{where} does not let {user} in: wrong user name or password",
+                            remedy="upload the public key for this user (racadm sshpkauth), and "
+                                   "set password if the key has a passphrase; an old iDRAC accepts "
+                                   "an RSA key only with "
+                                   "ssh_options='-o PubkeyAcceptedAlgorithms=+ssh-rsa'")
+    return LoginRefused(f"login to {address} as {user} failed: wrong user name or password",
                         remedy="check username and password, and that the user may log in to the "
-                               "controller and is not locked")
+                               "BMC and is not locked")
 
 
 def no_session(text: str, settings: FenceSettings) -> SessionsExhausted:
-    """Return the failure for a controller that says so in words like SESSIONS."""
-    said = next(filter(SESSIONS.search, text.splitlines()), "")
-    return SessionsExhausted(f"{settings.address()} has no session left: "
-                             f"{quoted(said, settings.secret('password'))}",
+    """Return the error for output that matches SESSIONS."""
+    line = next(filter(SESSIONS.search, text.splitlines()), "")
+    return SessionsExhausted(f"{settings.address()} has no free session: "
+                             f"{quoted(line, settings.secret('password'))}",
                              remedy="close other sessions (racadm getssninfo, closessn)")
 
 
-def last_words(text: str) -> str:
-    """Return the last line that says something; ssh's own statistics say nothing."""
+def last_message(text: str) -> str:
+    """Return the last line that is not empty and is not part of ssh's statistics."""
     return next((line for line in reversed(text.splitlines())
                  if line.strip() and not _STATISTICS.match(line)), "")
 
 
-# What a terminal shows
+# Terminal output
 
 
 _SEQUENCES = re.compile(
@@ -372,17 +372,17 @@ _SEQUENCES = re.compile(
     r"|\x1b\[[0-?]*[ -/]*[@-~]"                 # colours, cursor (CSI)
     r"|\x1b[ -/]+[0-~]"                         # character sets
     r"|\x1b[0-Z\\^-~]"                          # the short ones
-    r"|\x1b(?:[\[\]][^\x07]{0,80})?\Z")         # one of them of which the end is still to come
+    r"|\x1b(?:[\[\]][^\x07]{0,80})?\Z")         # an incomplete sequence at the end
 """The escape sequences of ECMA-48."""
 
-_LONGEST_QUOTE = 160
-"""Characters of what a message quotes."""
+_MAX_QUOTED = 160
+"""Maximum characters that a message quotes."""
 
 
-def shown(data: bytes) -> str:
-    """Return the text that remains on a terminal, its lines ended by a single newline.
+def terminal_text(data: bytes) -> str:
+    r"""Convert raw terminal output to the text that a terminal would show, with LF line endings.
 
-    What no terminal can show is left out; bytes that are no UTF-8 are shown as \\xNN.
+    Unprintable characters are dropped, and invalid UTF-8 is shown as \xNN.
     """
     text = _SEQUENCES.sub("", data.decode("utf-8", "backslashreplace"))
     text = text.replace("\r\n", "\n").replace("\r", "\n")
@@ -399,21 +399,21 @@ def shown(data: bytes) -> str:
 
 
 def last_line(text: str) -> str:
-    """Return what stands behind the last newline: where a prompt would stand."""
+    """Return the text after the last newline, where a prompt would be."""
     return text.rpartition("\n")[2]
 
 
 def quoted(text: str, secret: str = "", *, end: int = 0) -> str:
-    """Return the text for a message: one line of bearable length in quotes, without the secret.
+    """Quote a text for a message: on one line, truncated, and with the secret masked.
 
-    end: if not 0, only so many characters at its end.
-    A controller that shows what is typed may show a password as well.
+    secret: a BMC that echoes its input may also echo the password.
+    end: if not 0, keep only this many characters from the end.
     """
-    for form in {secret, shown(secret.encode("utf-8", "surrogateescape"))} - {""}:
+    for form in {secret, terminal_text(secret.encode("utf-8", "surrogateescape"))} - {""}:
         text = text.replace(form, "***")
-    words = errors.plain(text)
+    line = errors.plain(text)
     if end:
-        words = words[-end:]
-    if len(words) > _LONGEST_QUOTE:
-        words = words[:_LONGEST_QUOTE - 3] + "..."
-    return f'"{words}"'
+        line = line[-end:]
+    if len(line) > _MAX_QUOTED:
+        line = line[:_MAX_QUOTED - 3] + "..."
+    return f'"{line}"'

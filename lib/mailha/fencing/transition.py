@@ -1,13 +1,15 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Switch a node's power and prove it: the rules of off, on and reboot.
+"""Change a node's power state and verify it: the rules for off, on and reboot.
 
-off: ordered in any case, then read as off twice, half a second apart, in one session. A single
-reading proves little: controllers answer from a cache, and some nodes switch themselves on again.
-The order is repeated while the node stays on. reboot: off as above, then on until it is read as on;
-the node has been fenced once it was off, so nothing that goes wrong with on is a failure.
+off: the command is always sent. The state must then be read as off twice, half a second apart, in
+one session. A single reading proves little, because BMCs reply from a cache and some nodes power
+themselves on again. The command is repeated while the node stays on.
 
-The power is never cycled or reset: between "the controller took it" and "the node is on" nobody can
-see whether it was ever off (fence_ipmilan with method=cycle says success when nothing happened).
+reboot: off as above, then on until the state is read as on. The node is fenced once it is off, so a
+failed power-on does not fail the action.
+
+A power cycle or reset is never used, because it cannot be verified that the node was ever off
+(fence_ipmilan with method=cycle reports success even if nothing happened).
 """
 
 from __future__ import annotations
@@ -20,128 +22,123 @@ from mailha.fencing.failures import (FencingFailed, LoginRefused, OrderRefused, 
                                      TimeUp)
 
 SPACING = 0.5
-"""Promise: two readings, these seconds apart, prove that a node is off."""
+"""Promise: two readings, this many seconds apart, prove that a node is off."""
 
 FIRST_PAUSE = 0.05
-LONGEST_PAUSE = 1.0
-"""Seconds between two readings of a node that is not yet as it was ordered; doubled each time."""
+MAX_PAUSE = 1.0
+"""Seconds between readings while the node is not in the requested state; doubled each time."""
 
 FIRST_RESEND = 2.0
-"""Seconds after which an order is repeated; doubled each time. Many controllers take an "on" that
-comes soon after "off", and ignore it."""
+"""Seconds before a command is repeated; doubled each time. Many BMCs accept but ignore an "on" that
+comes soon after "off"."""
 
 FIRST_RETRY = 0.25
-LONGEST_RETRY = 2.0
+MAX_RETRY = 2.0
 """Seconds before a login is tried again; doubled each time."""
 
-ON_AGAIN = 10.0
-"""Promise: after a reboot's off, the node must be seen on within these seconds. The cluster waits
-meanwhile with what it wants to start elsewhere."""
+POWER_ON_TIMEOUT = 10.0
+"""Promise: after the power-off of a reboot, the node must be read as on within this many seconds.
+During this time the cluster does not start the resources elsewhere."""
 
-LEAST = 0.5
-"""Seconds in which no new login is worth to be begun."""
+MIN_LOGIN_TIME = 0.5
+"""A new login is attempted only if more than this many seconds remain."""
 
-Answer = TypeVar("Answer")
+Result = TypeVar("Result")
 
 
 class Power:
-    """The power of a node, through sessions with its controller, one after the other.
+    """Reads and sets the power state of a node, and logs in to its BMC again when needed.
 
-    connect: logs in; raises FencingFailed. phases: where the time of each part is written down.
-    where: the controller's address, for reasons. session: the number of the present one; it grows
-    with each login.
+    connect: logs in; raises FencingFailed.
+    phases: records the duration of each phase.
+    address: the BMC's address, for messages.
+    session: the number of the current session; each login increments it.
     """
 
     def __init__(self, connect: Callable[[], PowerSession], deadline: Deadline, phases: Phases,
-                 where: str) -> None:
+                 address: str) -> None:
         self._connect = connect
         self.deadline = deadline
         self.phases = phases
-        self.where = where
-        self._controller: PowerSession | None = None
-        self._order_taken = self._looked = False
+        self.address = address
+        self._bmc: PowerSession | None = None
+        self._command_accepted = self._has_polled = False
         self.session = 0
 
     def is_on(self) -> bool:
-        """Read the power; log in again as often as it helps and time allows.
+        """Read the power state, retrying transient errors. Raises FencingFailed."""
+        return self._retry("reads", lambda bmc: bmc.is_on())
 
-        Raises FencingFailed.
+    def set_power(self, on: bool) -> None:
+        """Send a power command, and repeat it if it may have been lost. Raises FencingFailed."""
+        self._retry("orders", lambda bmc: self._send(bmc, on))
+        self._command_accepted = True
+
+    def _send(self, bmc: PowerSession, on: bool) -> None:
+        """Send a power command. Before the first "off", poll the power state for the log.
+
+        The cluster cannot distinguish a power cut from a hang, but this log field does.
         """
-        return self._persist("reads", lambda controller: controller.is_on())
-
-    def order(self, on: bool) -> None:
-        """Order the power on or off; an order that may have been lost is given again.
-
-        Raises FencingFailed.
-        """
-        self._persist("orders", lambda controller: self._give(controller, on))
-        self._order_taken = True
-
-    def _give(self, controller: PowerSession, on: bool) -> None:
-        """Give an order, the first "off" after a glance at the power.
-
-        To the cluster a power cut and a hang look the same. The log says which one it was.
-        """
-        if not (on or self._looked):
-            self._looked = True
-            found = controller.glance()
-            if found is not None:
-                self.phases.note("found", "on" if found else "off")
-        controller.order(on)
+        if not (on or self._has_polled):
+            self._has_polled = True
+            was_on = bmc.poll_power()
+            if was_on is not None:
+                self.phases.note("found", "on" if was_on else "off")
+        bmc.set_power(on)
 
     def close(self) -> None:
         """End the session, if there is one."""
-        controller, self._controller = self._controller, None
-        if controller is not None:
+        bmc, self._bmc = self._bmc, None
+        if bmc is not None:
             with self.phases("close"):
-                controller.close()
+                bmc.close()
 
-    def _persist(self, what: str, ask: Callable[[PowerSession], Answer]) -> Answer:
-        """Ask the controller; after a failure that may pass, ask again in a new session.
+    def _retry(self, counter: str, request: Callable[[PowerSession], Result]) -> Result:
+        """Send a request to the BMC. After a transient failure, retry in a new session.
 
-        what: how the log calls the questions, of which it has the number.
+        counter: the log field that counts these requests.
         """
         pause = FIRST_RETRY
-        failed: FencingFailed | None = None
+        last_failure: FencingFailed | None = None
         while True:
             try:
                 self.deadline.left()
-                controller = self._session()
-                self.phases.count(what)
-                return ask(controller)
+                bmc = self._session()
+                self.phases.count(counter)
+                return request(bmc)
             except TimeUp:
-                # A try that was cut short says less than the one before it.
-                if failed is not None:
-                    raise failed from None
+                # The previous failure is more informative than an interrupted attempt.
+                if last_failure is not None:
+                    raise last_failure from None
                 raise
             except FencingFailed as failure:
-                # Controllers refuse a good user for some seconds while they switch the power
+                # BMCs can reject a valid user for a few seconds during a power change
                 # (openbmc 1812).
-                may_pass = failure.transient or self._order_taken and isinstance(
+                is_transient = failure.transient or self._command_accepted and isinstance(
                     failure, (LoginRefused, PrivilegeTooLow))
-                if not may_pass:
+                if not is_transient:
                     raise
                 self.close()
-                left = self.deadline.contact() if self.session == 0 \
+                remaining = self.deadline.contact() if self.session == 0 \
                     else self.deadline.end - self.deadline.clock()
-                if left <= pause + LEAST:
+                if remaining <= pause + MIN_LOGIN_TIME:
                     raise
-                failed = failure
+                last_failure = failure
                 self.deadline.pause(pause)
-                pause = min(pause * 2, LONGEST_RETRY)
+                pause = min(pause * 2, MAX_RETRY)
 
     def _session(self) -> PowerSession:
-        """Return the session, a new one if there is none."""
-        if self._controller is None:
+        """Return the current session, logging in if there is none."""
+        if self._bmc is None:
             with self.phases("login"):
                 self.phases.count("logins")
-                self._controller = self._connect()
+                self._bmc = self._connect()
             self.session += 1
-        return self._controller
+        return self._bmc
 
 
-class Orders:
-    """An order that is repeated, at growing intervals, while readings say that it has no effect."""
+class PowerCommand:
+    """A power command that is repeated at growing intervals while it has no effect."""
 
     def __init__(self, power: Power, on: bool) -> None:
         self._power = power
@@ -151,16 +148,17 @@ class Orders:
         self._due = 0.0
         self.refusal: OrderRefused | None = None
 
-    def give(self) -> None:
-        """Give the order now. Raises FencingFailed.
+    def send(self) -> None:
+        """Send the command now. Raises FencingFailed.
 
-        A refusal that may mean that it is already so is kept in mind, and the power is looked at.
+        A refusal that may mean "already in that state" is only recorded, because the caller reads
+        the power state next.
         """
         try:
-            self._power.order(self._on)
+            self._power.set_power(self._on)
             self.refusal = None
         except OrderRefused as refusal:
-            if not refusal.look:
+            if not refusal.maybe_done:
                 raise
             self.refusal = refusal
         self._due = self._power.deadline.clock() + self._resend
@@ -168,91 +166,90 @@ class Orders:
         self._pause = FIRST_PAUSE
 
     def wait(self) -> None:
-        """Wait for the next reading; give the order again if the last one has had its time.
+        """Wait until the next reading, and repeat the command if it is due.
 
         Raises FencingFailed.
         """
         deadline = self._power.deadline
         deadline.pause(min(self._pause, max(0.0, self._due - deadline.clock())))
-        self._pause = min(self._pause * 2, LONGEST_PAUSE)
+        self._pause = min(self._pause * 2, MAX_PAUSE)
         if deadline.clock() >= self._due:
-            self.give()
+            self.send()
 
     def refused(self) -> str:
-        """Return what the controller said to the last order, as a part of a reason."""
-        return f" (the last order was refused: {self.refusal.reason})" if self.refusal else ""
+        """Return the BMC's refusal of the last command, to append to a reason; "" if none."""
+        return f" (the last command was refused: {self.refusal.reason})" if self.refusal else ""
 
 
 def off(power: Power) -> None:
-    """Switch the power off, and return when it has been proven off. Raises FencingFailed."""
-    orders = Orders(power, False)
+    """Power the node off, and return when that is verified. Raises FencingFailed."""
+    command = PowerCommand(power, False)
     with power.phases("order"):
-        orders.give()
+        command.send()
     with power.phases("verify"):
-        _prove_off(power, orders)
+        _verify_off(power, command)
 
 
-def _prove_off(power: Power, orders: Orders) -> None:
+def _verify_off(power: Power, command: PowerCommand) -> None:
     deadline = power.deadline
     was_on: bool | None = None
     came_back = False
-    first: tuple[int, float] | None = None      # the session and the moment of a reading as off
+    first_off: tuple[int, float] | None = None      # session and time of the first "off" reading
     try:
         while True:
             was_on = power.is_on()
             now = deadline.clock()
             if was_on:
-                if first is not None:
-                    came_back, first = True, None
-                    orders.give()       # it has come back by itself or by somebody's hand
-                orders.wait()
-            elif first is None or first[0] != power.session:
-                first = (power.session, now)
+                if first_off is not None:
+                    came_back, first_off = True, None
+                    command.send()      # the node, or a person, turned the power on again
+                command.wait()
+            elif first_off is None or first_off[0] != power.session:
+                first_off = (power.session, now)
                 deadline.pause(SPACING)
-            elif now - first[1] >= SPACING:
+            elif now - first_off[1] >= SPACING:
                 return
             else:
-                deadline.pause(first[1] + SPACING - now)
+                deadline.pause(first_off[1] + SPACING - now)
     except TimeUp:
         if not (was_on or came_back):
             raise
-        what = f"the node at {power.where} switches itself on again whenever it is off, for" \
-            if came_back else \
-            f"the node at {power.where} was ordered off by its controller and is still on after"
+        problem = "keeps powering on again" if came_back else "is still on"
         raise FencingFailed(
-            f"{what} {deadline.seconds:.0f} s{orders.refused()}",
-            remedy="check the controller; if it asks the operating system to shut down (ACPI), set "
-                   "HandlePowerKey=ignore in that node's logind.conf, or raise power_timeout"
-            ) from None
+            f"the node at {power.address} {problem} {deadline.seconds:.0f} s after the power-off "
+            f"command{command.refused()}",
+            remedy="check the BMC; if it requests an ACPI shutdown, set HandlePowerKey=ignore in "
+                   "that node's logind.conf, or raise power_timeout") from None
 
 
 def on(power: Power) -> None:
-    """Switch the power on, and return when it has been read as on. Raises FencingFailed."""
-    orders = Orders(power, True)
+    """Power the node on, and return when it has been read as on. Raises FencingFailed."""
+    command = PowerCommand(power, True)
     was_off = False
     try:
         with power.phases("order"):
-            orders.give()
+            command.send()
         with power.phases("verify"):
             while not power.is_on():
                 was_off = True
-                orders.wait()
+                command.wait()
     except TimeUp:
         if not was_off:
             raise
         raise FencingFailed(
-            f"the node at {power.where} was ordered on by its controller and is still off after "
-            f"{power.deadline.seconds:.0f} s{orders.refused()}",
-            remedy="see whether the controller switches it on by other means") from None
+            f"the node at {power.address} is still off {power.deadline.seconds:.0f} s after the "
+            f"power-on command{command.refused()}",
+            remedy="check whether the BMC can power it on by other means") from None
 
 
 def on_again(power: Power, wait: float) -> str:
-    """Switch the power on after a reboot's off, and return when it has been read as on.
+    """Power the node on after the power-off of a reboot, and wait until it is read as on.
 
-    wait: seconds before the order. Returns what went wrong, empty if nothing did. Never fails: the
-    node has been fenced.
+    wait: seconds before the command is sent.
+
+    Returns the error text, or "" on success. It does not raise, because the node is already fenced.
     """
-    power.deadline.begin_anew(wait + ON_AGAIN)
+    power.deadline.begin_anew(wait + POWER_ON_TIMEOUT)
     try:
         with power.phases("wait"):
             power.deadline.pause(wait)

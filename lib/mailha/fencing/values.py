@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The values of options, as far as fence agents take more than mailha.agent.values does."""
+"""Parse the option values for which fence agents accept more than mailha.agent.values does."""
 
 from __future__ import annotations
 
@@ -11,64 +11,64 @@ from typing import Any
 from mailha.agent.values import Boolean, Choice, Host, Invalid, Seconds, numeric, shown
 from mailha.fencing.failures import NameUnknown
 
-LONGEST_TIME = 3600
-"""Seconds. Nothing that fencing waits for takes an hour; whoever writes more meant milliseconds."""
+MAX_TIME = 3600
+"""Maximum seconds. Fencing never waits for an hour; a larger value was meant as milliseconds."""
 
 
-def line(text: str) -> str:
-    """Return any text that can be printed, without the blanks around it. Raises Invalid."""
+def parse_line(text: str) -> str:
+    """Parse any printable text and strip surrounding spaces. Raises Invalid."""
     value = text.strip()
     if not value.isprintable():
-        raise Invalid(f"{shown(text)} has a character in it that cannot be printed, or is not "
-                      "UTF-8, where a line of text is expected")
+        raise Invalid(f"{shown(text)} contains an unprintable character or is not UTF-8, expected "
+                      "a line of text")
     return value
 
 
-def level(text: str) -> bool:
-    """Return whether a switch is on that may also be a count: verbose=2. Raises Invalid."""
+def parse_verbose(text: str) -> bool:
+    """Parse a boolean that may also be a count, as in verbose=2. Raises Invalid."""
     value = text.strip()
     return int(value) > 0 if value.isascii() and value.isdigit() and len(value) < 10 \
         else Boolean().parse(text)
 
 
-def number(text: str) -> float:
-    """Return any number or length of time, of what has no effect: only its kind must be right.
+def parse_number(text: str) -> float:
+    """Parse any number or duration, for an option that has no effect. Raises Invalid.
 
-    Definitions have retry_on=-1 and login_timeout=7200. Raises Invalid.
+    There is no range check, because existing definitions have retry_on=-1 and login_timeout=7200.
     """
     value = text.strip()
     return Seconds(0, 2**31 - 1).parse(value[1:] if value.startswith("-") else value)
 
 
-def pause(text: str) -> float:
-    """Return the seconds of a wait; a negative number is none, as in Pacemaker. Raises Invalid."""
-    return 0.0 if number(text) and text.strip().startswith("-") \
-        else Seconds(0, LONGEST_TIME).parse(text)
+def parse_delay(text: str) -> float:
+    """Parse a delay in seconds. A negative value means 0, as in Pacemaker. Raises Invalid."""
+    return 0.0 if parse_number(text) and text.strip().startswith("-") \
+        else Seconds(0, MAX_TIME).parse(text)
 
 
-def slowness(text: str) -> float:
-    """Return seconds, at most LONGEST_TIME, whatever was written for "for ever". Raises Invalid."""
-    return min(Seconds(0, 2**31 - 1).parse(text), float(LONGEST_TIME))
+def parse_timeout(text: str) -> float:
+    """Parse a timeout in seconds, and cap a huge value ("forever") at MAX_TIME. Raises Invalid."""
+    return min(Seconds(0, 2**31 - 1).parse(text), float(MAX_TIME))
 
 
-def choice(text: str, choices: tuple[str, ...]) -> str:
-    """Return one of some words, in any case of letters, as it is declared. Raises Invalid."""
+def parse_choice(text: str, choices: tuple[str, ...]) -> str:
+    """Return the matching choice in its declared spelling, ignoring case. Raises Invalid."""
     declared = {word.lower(): word for word in choices}
     return declared.get(text.strip().lower()) or Choice(*choices).parse(text)
 
 
-def address(text: str) -> str:
-    """Return where a controller is: a numeric address, or a name in lower case. Raises Invalid.
+def parse_address(text: str) -> str:
+    """Parse a BMC's numeric address or host name (returned in lower case). Raises Invalid.
 
-    Unlike that of a mail server, a name may have an underscore in it, as people have in their
-    /etc/hosts; an IPv6 address may have a zone, or stand in brackets. Nothing is looked up.
+    Unlike the name of a mail server, this name may contain underscores, which are common in
+    /etc/hosts. An IPv6 address may have a zone or brackets. The name is not resolved.
     """
     value = text.strip()
     if value.startswith("[") and value.endswith("]"):
         value = value[1:-1]
-    plain, _, interface = value.partition("%")
-    if ":" in numeric(plain) and _is_interface(interface):
-        return f"{numeric(plain)}%{interface}"
+    host, _, interface = value.partition("%")
+    if ":" in numeric(host) and _is_interface(interface):
+        return f"{numeric(host)}%{interface}"
     if "_" in value:
         with suppress(Invalid):
             Host().parse(value.replace("_", "x"))
@@ -76,41 +76,41 @@ def address(text: str) -> str:
     return Host().parse(value)
 
 
-def is_numeric(place: str) -> bool:
-    """Tell whether what address() returned needs no name to be resolved."""
-    return bool(numeric(place.partition("%")[0]))
+def is_numeric(host: str) -> bool:
+    """Return True if a result of parse_address() is a numeric address."""
+    return bool(numeric(host.partition("%")[0]))
 
 
-def resolve(place: str, port: int, seconds: float) -> list[tuple[int, Any]]:
-    """Return the family and the socket address for each address that a place has.
+def resolve(host: str, port: int, seconds: float) -> list[tuple[int, Any]]:
+    """Return (family, socket address) for each address of a host. Raises NameUnknown.
 
-    A name is looked up in a thread: a dead name server holds whoever asks for as long as
-    resolv.conf says, and cannot be told to hurry. Raises NameUnknown.
+    A name is resolved in a thread, because getaddrinfo() has no timeout argument. With a dead name
+    server it blocks for as long as resolv.conf specifies.
     """
-    found: list[tuple[int, Any]] = []
-    why = ["no name server answers"]
+    addresses: list[tuple[int, Any]] = []
+    cause = ["no name server responds"]
 
     def look_up() -> None:
         try:
-            found.extend((family, address) for family, _, _, _, address in socket.getaddrinfo(
-                place, port, type=socket.SOCK_DGRAM))
+            addresses.extend((family, address) for family, _, _, _, address in socket.getaddrinfo(
+                host, port, type=socket.SOCK_DGRAM))
         except (OSError, UnicodeError) as error:
-            why[0] = getattr(error, "strerror", None) or str(error)
+            cause[0] = getattr(error, "strerror", None) or str(error)
 
-    if is_numeric(place):
+    if is_numeric(host):
         look_up()
     else:
         thread = threading.Thread(target=look_up, daemon=True)
         thread.start()
         thread.join(seconds)
-    if not found:
-        raise NameUnknown(f"the name {place} cannot be resolved on this node: {why[0]}",
-                          remedy="put the controller's address into ip, or its name into "
-                                 "/etc/hosts: fencing has to work without a name server")
-    return found
+    if not addresses:
+        raise NameUnknown(f"cannot resolve {host} on this node: {cause[0]}",
+                          remedy="set ip to the BMC's address, or add its name to /etc/hosts, "
+                                 "because fencing must work without a name server")
+    return addresses
 
 
 def _is_interface(name: str) -> bool:
-    """Say whether a network interface may be called so (dev_valid_name of the kernel)."""
+    """Return True if this is a valid interface name (dev_valid_name in the kernel)."""
     return 0 < len(name) < 16 and name.isascii() and name.isprintable() \
-        and not any(letter in "/: %" for letter in name)
+        and not any(char in "/: %" for char in name)
