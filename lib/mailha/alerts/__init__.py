@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Alerts: when they are sent, and how they leave the cluster.
+"""Alerts: when they are sent, and how they are delivered.
 
 states      one alert for a new problem, a daily reminder, one all-clear
-records     what the timer remembers, and how the nodes share it
+records     the state of the timer, and how the nodes share it
 delivery    SMTP to an outside relay, and the webhook
+selftest    the test alert
 events      mailha-alert, the agent for Pacemaker's events
 """

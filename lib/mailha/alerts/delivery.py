@@ -39,7 +39,7 @@ SILENCE = 15.0
 """Seconds for one reply, and for a connection before the server's next address is tried."""
 
 SMTP_PORT, SUBMISSION_PORT, TLS_PORT = 25, 587, 465
-"""The default without a login, the default with one, and the port that begins with TLS."""
+"""The default port without a login, the default with a login, and the port for implicit TLS."""
 
 LONGEST_QUOTE = 300
 """Characters of a server's reply that an error shows."""
@@ -95,12 +95,12 @@ def attempt(machine: Machine, settings: WatchSettings, alert: Alert) -> list[Att
 
 
 def describe(settings: WatchSettings) -> str:
-    """Return where alerts go, without any secret; "" if no path can work."""
+    """Return the destinations of alerts, without any secret; "" if no path can work."""
     return ", and ".join(filter(None, (describe_path(settings, path) for path in _paths(settings))))
 
 
 def describe_path(settings: WatchSettings, path: str) -> str:
-    """Return where one path leads, as in "by webhook to HOST"; "" if its settings cannot work."""
+    """Return the destination of one path, as in "by webhook to HOST"; "" for invalid settings."""
     try:
         return _PATHS[path](settings).describe()
     except errors.Failed:
@@ -148,24 +148,26 @@ def _attempt(machine: Machine, settings: WatchSettings, alert: Alert, name: str)
 
 
 class _Relay:
-    """The path by email. Raises errors.Failed for settings that cannot work."""
+    """Delivery by email. Raises errors.Failed for invalid settings."""
 
     def __init__(self, settings: WatchSettings) -> None:
         self._recipients = settings.alert_to.replace(",", " ").split()
         self._from = settings.alert_from
         self._user, self._password = settings.alert_user, settings.alert_password
         if not self._recipients:
-            raise _wrong("alert-to is not set", "name the email addresses that get alerts")
+            raise _invalid_setting("alert-to is not set", "set it to the recipients of alerts")
         if not settings.alert_relay:
-            raise _wrong("alert-to is set, but alert-relay is not",
-                         "name a mail server outside the cluster")
+            raise _invalid_setting("alert-to is set, but alert-relay is not",
+                                   "set it to a mail server outside the cluster")
         for name, address in [*(("alert-to", recipient) for recipient in self._recipients),
                               ("alert-from", self._from)]:
             if address and not _ADDRESS.fullmatch(address):
-                raise _wrong(f"{name} has '{errors.plain(address)}', which is not an email address",
-                             "write user@example.com in ASCII, without a name")
+                raise _invalid_setting(
+                    f"{name} has '{errors.plain(address)}', which is not an email address",
+                    "write user@example.com in ASCII, without a name")
         if bool(self._user) != bool(self._password):
-            raise _wrong("only one of alert-user and alert-password is set", "set both or neither")
+            raise _invalid_setting("only one of alert-user and alert-password is set",
+                                   "set both or neither")
         self._host, self._port = _host_and_port(settings.alert_relay,
                                                 SUBMISSION_PORT if self._user else SMTP_PORT)
         self._name = settings.alert_relay
@@ -173,7 +175,7 @@ class _Relay:
         self.title = f"the relay {_endpoint(self._host, self._port)}"
 
     def describe(self) -> str:
-        """Return where this path leads."""
+        """Return the destination of this path."""
         return f"by email to {errors.listed(self._recipients)} through {self._name}"
 
     def send(self, machine: Machine, alert: Alert) -> str:
@@ -201,12 +203,13 @@ class _Relay:
         context = ssl.create_default_context()
         if not self._user:
             context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-        # With a local_hostname, smtplib does not ask DNS for the name of this node.
+        # With a local_hostname, smtplib does not query DNS for the name of this node.
         smtp = smtplib.SMTP_SSL(self._host, self._port, "-", timeout=SILENCE, context=context) \
             if self._port == TLS_PORT else smtplib.SMTP(self._host, self._port, "-", SILENCE)
         assert smtp.sock is not None
-        own = smtp.sock.getsockname()[0].partition("%")[0]
-        smtp.local_hostname = host_name or (f"[IPv6:{own}]" if ":" in own else f"[{own}]")
+        local_address = smtp.sock.getsockname()[0].partition("%")[0]
+        smtp.local_hostname = host_name or (f"[IPv6:{local_address}]" if ":" in local_address
+                                            else f"[{local_address}]")
         smtp.ehlo_or_helo_if_needed()
         if self._port == TLS_PORT:
             return smtp
@@ -221,7 +224,7 @@ class _Relay:
             smtp.ehlo_or_helo_if_needed()
         elif self._user:
             raise errors.Failed(f"{self.title} does not offer STARTTLS, so the password was not "
-                                "sent", remedy="name a port with TLS in alert-relay: 587 or 465")
+                                "sent", remedy="use a port with TLS in alert-relay: 587 or 465")
         return smtp
 
     def _log_in(self, smtp: smtplib.SMTP) -> None:
@@ -233,7 +236,7 @@ class _Relay:
             lines = ["AUTH LOGIN", _base64(self._user), _base64(self._password)]
         else:
             raise errors.Failed(f"{self.title} offers neither AUTH PLAIN nor AUTH LOGIN", remedy=(
-                "name its port for submission in alert-relay, or remove alert-user and "
+                "use its submission port in alert-relay, or remove alert-user and "
                 "alert-password"))
         for line in lines:
             reply = smtp.docmd(line)
@@ -262,7 +265,7 @@ class _Relay:
         return refused
 
     def _message(self, machine: Machine, alert: Alert, sender: str) -> bytes:
-        """Return the alert as a message in 7 bits, which every relay accepts."""
+        """Return the alert as a 7-bit message, which every relay accepts."""
         message = EmailMessage(email.policy.SMTP)
         message["From"] = email.utils.formataddr((header(f"mailha on {alert.node}"), sender))
         message["To"] = ", ".join(self._recipients)
@@ -273,18 +276,18 @@ class _Relay:
         message.set_content(_printable_lines(alert.body), cte="quoted-printable")
         return bytes(message)
 
-    def _refusal(self, what: str, reply: tuple[int, bytes | str], remedy: str) -> errors.Failed:
+    def _refusal(self, subject: str, reply: tuple[int, bytes | str], remedy: str) -> errors.Failed:
         code, text = reply
         quote = _quote(text, [self._login, _base64(self._password), self._password])
         if code < 0:
-            return errors.Failed(f"{self.title} does not answer in SMTP",
+            return errors.Failed(f"{self.title} does not speak SMTP",
                                  remedy="check the port in alert-relay")
-        return errors.Failed(f"{self.title} refused {what}: '{code} {quote}'", remedy=(
+        return errors.Failed(f"{self.title} refused {subject}: '{code} {quote}'", remedy=(
             "the error is temporary: try again" if 400 <= code < 500 else remedy))
 
 
 class _Webhook:
-    """The path by HTTPS. Raises errors.Failed for a URL that cannot work."""
+    """Delivery by HTTPS. Raises errors.Failed for an invalid URL."""
 
     def __init__(self, settings: WatchSettings) -> None:
         try:
@@ -295,8 +298,8 @@ class _Webhook:
         except ValueError:
             is_valid = False
         if not is_valid:
-            raise _wrong("alert-webhook is not an https URL",
-                         "write https://HOST[:PORT]/PATH, in ASCII and without blanks")
+            raise _invalid_setting("alert-webhook is not an https URL",
+                                   "write https://HOST[:PORT]/PATH, in ASCII and without spaces")
         self._target = (url.path or "/") + (f"?{url.query}" if url.query else "")
         self._headers = {"Content-Type": "application/json",
                          "User-Agent": f"mailha/{mailha.__version__}"}
@@ -311,7 +314,7 @@ class _Webhook:
         self.title = f"the webhook at {_endpoint(self._host, self._port)}"
 
     def describe(self) -> str:
-        """Return where this path leads."""
+        """Return the destination of this path."""
         return f"by webhook to {self._host}"
 
     def send(self, machine: Machine, alert: Alert) -> str:
@@ -333,7 +336,7 @@ class _Webhook:
         except OSError as error:
             raise _network_error(self.title, "alert-webhook", error) from None
         except http.client.HTTPException:
-            raise errors.Failed(f"{self.title} does not answer in HTTP",
+            raise errors.Failed(f"{self.title} does not speak HTTP",
                                 remedy="check alert-webhook") from None
         raise errors.Failed(f"{self.title} refused the alert: '{response.status} {quote}'",
                             remedy="check alert-webhook and the receiver's log")
@@ -344,7 +347,7 @@ _PATHS: dict[str, Callable[[WatchSettings], _Relay | _Webhook]] = {"email": _Rel
 
 
 def header(text: str) -> str:
-    """Return a text for one header. Python would decode an encoded word, also to a line break."""
+    """Make a text safe for a header. Python would decode an encoded word, even to a line break."""
     return errors.plain(text).replace("=?", "= ?")
 
 
@@ -368,8 +371,8 @@ def _host_and_port(text: str, default_port: int) -> tuple[str, int]:
         else (text, default_port)
     if not _is_host(host) or not 0 < port < 65536:
         # The value is not shown: it may be a URL with a password.
-        raise _wrong("alert-relay is not HOST or HOST:PORT",
-                     "write it like smtp.example.net:587 or [2001:db8::25]:25")
+        raise _invalid_setting("alert-relay is not HOST or HOST:PORT",
+                               "write it like smtp.example.net:587 or [2001:db8::25]:25")
     return host, port
 
 
@@ -387,7 +390,7 @@ def _endpoint(host: str, port: int) -> str:
 
 
 def _qualified_name(machine: Machine, node: str) -> str:
-    """Return the name of a node with its domain, or "". DNS may be down, so it is not asked."""
+    """Return the fully qualified name of a node, or "". DNS is not used, since it may be down."""
     names = [node]
     with contextlib.suppress(OSError):
         hosts = re.sub("#.*", "", machine.files.read("/etc/hosts").decode(errors="replace"))
@@ -409,12 +412,12 @@ def _quote(reply: bytes | str, secrets: list[str]) -> str:
     return text if len(text) <= LONGEST_QUOTE else f"{text[:LONGEST_QUOTE]}..."
 
 
-def _wrong(reason: str, remedy: str) -> errors.Failed:
+def _invalid_setting(reason: str, remedy: str) -> errors.Failed:
     return errors.Failed(f"{FILE}: {reason}", remedy=remedy)
 
 
 def _network_error(title: str, setting: str, error: OSError) -> errors.Failed:
-    """Return the error for a connection that failed. setting: the one that names the server."""
+    """Return the error for a failed connection. setting: the setting that names the server."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return errors.Failed(f"the certificate of {title} is not trusted: "
                              f"{error.verify_message.rstrip('.')}", remedy=_PRIVATE_CA)
@@ -424,9 +427,9 @@ def _network_error(title: str, setting: str, error: OSError) -> errors.Failed:
     if isinstance(error, socket.gaierror):
         return errors.Failed(f"cannot resolve the name of {title}: {error.strerror}",
                              remedy=f"check {setting} and /etc/resolv.conf")
-    # smtplib replaces the timeout by an error of its own.
+    # smtplib wraps the timeout in its own exception.
     if isinstance(error, socket.timeout) or isinstance(error.__context__, socket.timeout):
-        return errors.Failed(f"{title} did not answer within {SILENCE:g} s",
+        return errors.Failed(f"{title} did not respond within {SILENCE:g} s",
                              remedy=f"check {setting} and the firewall")
     return errors.Failed(f"the connection to {title} failed: {error.strerror or error}",
                          remedy=f"check {setting} and the firewall")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The alert agent mailha-alert: an email for a failover, and for a resource that has failed.
+"""The alert agent mailha-alert: sends an email for a failover, and for a failed resource.
 
 Clusters of earlier releases use it. It reports events through the local sendmail; `mailha watch`
 reports states, by a path that does not depend on the cluster.
@@ -32,29 +32,31 @@ VARIABLE = "CRM_alert_"
 SENDMAIL = "/usr/sbin/sendmail"
 
 FAILOVER = 20.0
-"""Seconds that the message about a fenced node waits for the mail server. Pacemaker gives an alert
-agent 30. If the start takes longer, a second message reports it."""
+"""Seconds that the message about a fenced node waits for the mail server. Pacemaker stops an alert
+agent after 30 s. If the start takes longer, a second message reports it.
+"""
 
 SEND = 5.0
 """Seconds for sendmail, which queues the message."""
 
 ANSWER = 2.0
-"""Seconds for an answer of Pacemaker."""
+"""Seconds for a query of Pacemaker."""
 
 SENT = "/run/crm/mailha-alert"
-"""Has a file for each message since the boot. Pacemaker makes /run/crm for its own user."""
+"""Holds a file for each message since the boot. Pacemaker creates /run/crm for the user
+hacluster."""
 
 QUIET = 3600.0
 """Seconds for which a message is not repeated, so that a flapping monitor fills no mailbox."""
 
 QUIET_START = 600.0
-"""The same for a start. It is shorter, because that message says where the mail server runs."""
+"""The same time for a start. It is shorter, because that message names the active node."""
 
 PROBE, CANCELLED = "0", "1"
 """The interval of a probe, and the status of an operation that was cancelled."""
 
 RUNS = "the mail server runs"
-"""The key in the history for all messages that say where the mail server runs."""
+"""The key in the history for all messages that name the active node."""
 
 TEST = "test"
 """The kind of event for a test message. Pacemaker has no such event."""
@@ -67,9 +69,9 @@ class History:
         self._machine = machine
         self._recipient = recipient
 
-    def is_new(self, what: str, quiet: float) -> bool:
+    def is_new(self, key: str, quiet: float) -> bool:
         """Return True, and record the message, unless it was sent in the last `quiet` seconds."""
-        path = self._path(what)
+        path = self._path(key)
         try:
             last = self._machine.files.modified(path)
             if last is not None and abs(self._machine.clock.wall() - last) < quiet:
@@ -77,32 +79,35 @@ class History:
             self._machine.files.make_directory(SENT)
             self._machine.files.write_atomic(path, b"")
         except MailhaError:
-            pass        # better twice than not at all
+            pass        # a duplicate is better than a lost message
         return True
 
-    def forget(self, what: str) -> None:
+    def forget(self, key: str) -> None:
         """Remove the record of a message that was not sent."""
         try:
-            self._machine.files.remove(self._path(what))
+            self._machine.files.remove(self._path(key))
         except MailhaError:
             pass
 
-    def _path(self, what: str) -> str:
-        return f"{SENT}/{hashlib.sha256(f'{self._recipient} {what}'.encode()).hexdigest()}"
+    def _path(self, key: str) -> str:
+        return f"{SENT}/{hashlib.sha256(f'{self._recipient} {key}'.encode()).hexdigest()}"
 
 
-def describe(event: Mapping[str, str], here: str) -> str:
-    """Return what has happened, or "" for an event that needs no alert. here: this node."""
+def describe(event: Mapping[str, str], local_node: str) -> str:
+    """Return the summary of an event, or "" if it needs no alert.
+
+    The summary is the subject, on which administrators may filter, and the key in the history.
+    """
     kind, node = event.get("kind", ""), event.get("node", "")
     if kind == TEST:
         return "test: alerts about this cluster arrive here"
     if kind == "fencing":
-        return "" if _short(node) == _short(here) else _fencing(event, node)
+        return "" if _short(node) == _short(local_node) else _fencing(event, node)
     return _resource(event, node) if kind == "resource" else ""
 
 
 def _fencing(event: Mapping[str, str], node: str) -> str:
-    """Describe the result of a fencing; return "" if the node was switched on."""
+    """Describe the result of a fencing; return "" if the node was powered on."""
     # "Operation reboot of bob by alice for pacemaker-controld.812@alice: OK (ref=...)"
     match = re.search(r"Operation (\w+) of .*?: (.*?)(?: \(ref=.*)?$", event.get("desc", ""))
     if match is None or match[1] == "on":
@@ -135,25 +140,23 @@ def _short(name: str) -> str:
     return name.partition(".")[0].lower()
 
 
-def compose(recipient: str, moment: str, what: str, reason: str) -> EmailMessage:
+def compose(recipient: str, timestamp: str, summary: str, reason: str) -> EmailMessage:
     """Return the message for an event. reason: "" if none is known."""
     message = EmailMessage()
     message["To"] = header(recipient)
-    message["Subject"] = header(f"mail cluster: {what}")
+    message["Subject"] = header(f"mail cluster: {summary}")
     message["Auto-Submitted"] = "auto-generated"
-    message.set_content(f"{moment} {what}.\n\n".lstrip() + (f"{reason}\n\n" if reason else "") +
+    message.set_content(f"{timestamp} {summary}.\n\n".lstrip()
+                        + (f"{reason}\n\n" if reason else "") +
                         "On one of the nodes, as root:\n"
-                        "    mailha status       does mail flow, and what is to be done\n"
-                        "    mailha why          what has happened\n"
-                        "    mailha check        is every detail of the cluster safe\n")
+                        "    mailha status       shows whether mail flows, and what to do\n"
+                        "    mailha why          shows what has happened\n"
+                        "    mailha check        checks every detail of the cluster\n")
     return message
 
 
-def mail_server(machine: Machine, service: str, lost: str) -> str:
-    """Wait until all resources have started; return the node of the mail server, or "".
-
-    lost: the node that was switched off.
-    """
+def mail_server(machine: Machine, service: str, fenced_node: str) -> str:
+    """Wait until all resources have started; return the node of the mail server, or ""."""
     deadline = machine.clock.monotonic() + FAILOVER
     while True:
         is_late = machine.clock.monotonic() > deadline
@@ -162,9 +165,9 @@ def mail_server(machine: Machine, service: str, lost: str) -> str:
         except MailhaError:
             pass
         else:
-            places = status.places.get(service, set()) - {lost}
-            if places and service not in status.changing and (is_late or not status.changing):
-                return min(places)
+            nodes = status.places.get(service, set()) - {fenced_node}
+            if nodes and service not in status.changing and (is_late or not status.changing):
+                return min(nodes)
         if is_late:
             return ""
         machine.clock.sleep(1.0)
@@ -182,16 +185,16 @@ def reason_of(machine: Machine, event: Mapping[str, str]) -> str:
                  if (failure.resource, failure.node, failure.action) == operation), "")
 
 
-def failover(machine: Machine, history: History, service: str, lost: str) -> str:
+def failover(machine: Machine, history: History, service: str, fenced_node: str) -> str:
     """Describe the state of the mail server after a node was fenced.
 
     The start of the mail server is a second event, whose message is suppressed meanwhile.
     """
     history.forget(RUNS)
     history.is_new(RUNS, QUIET_START)
-    place = mail_server(machine, service, lost)
-    if place:
-        return f"{service} runs on {place}"
+    node = mail_server(machine, service, fenced_node)
+    if node:
+        return f"{service} runs on {node}"
     history.forget(RUNS)
     return f"{service} does not run yet"
 
@@ -201,22 +204,22 @@ def main() -> int:
     event = {name[len(VARIABLE):]: plain(value) for name, value in os.environ.items()
              if name.startswith(VARIABLE)}
     event["service"] = os.environ.get("service", "")
-    what, recipient = describe(event, os.uname().nodename), event.get("recipient", "")
-    if not what or not recipient:
+    summary, recipient = describe(event, os.uname().nodename), event.get("recipient", "")
+    if not summary or not recipient:
         return 0
     machine = Machine()
     history = History(machine, recipient)
-    key, quiet = (RUNS, QUIET_START) if has_started(event) else (what, QUIET)
+    key, quiet = (RUNS, QUIET_START) if has_started(event) else (summary, QUIET)
     if event["kind"] != TEST and not history.is_new(key, quiet):
         return 0
     reason = ""
     if event["kind"] == "fencing" and event.get("rc") == "0" and event["service"]:
-        what += f"; {failover(machine, history, event['service'], event.get('node', ''))}"
+        summary += f"; {failover(machine, history, event['service'], event.get('node', ''))}"
     elif event["kind"] == "resource" and not has_started(event):
         reason = reason_of(machine, event)
     try:
         machine.children.run([SENDMAIL, "-i", "-t"], timeout=SEND, stdin=bytes(
-            compose(recipient, event.get("timestamp", ""), what, reason)))
+            compose(recipient, event.get("timestamp", ""), summary, reason)))
     except MailhaError as error:
         print(f"mailha-alert: {error}", file=sys.stderr)
         history.forget(key)

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the timer remembers about alerts, and how the nodes share it.
+"""The timer's record of alerts, and how the nodes share it.
 
-The node that sends the all-clear may be another one than the node that sent the alert. So the
-ledger is also a private node attribute, which Pacemaker passes on and never writes into the CIB.
+The all-clear may come from another node than the alert. The ledger is therefore also a private node
+attribute, which Pacemaker distributes but never writes to the CIB.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from mailha.site.watch_settings import RUN_DIRECTORY, STATE_DIRECTORY
 
 FILE = f"{RUN_DIRECTORY}/alerts.json"
 LEDGER = f"{STATE_DIRECTORY}/ledger.json"
-"""A copy of the ledger for the next boot. A full disk only makes it old."""
+"""A copy of the ledger for the next boot. On a full disk the copy is only out of date."""
 
 ATTRIBUTE = ("/usr/sbin/attrd_updater", "--name", "mailha-alerts")
 TIMEOUT = 5.0
@@ -34,7 +34,7 @@ class AlertRecord:
     """The state of the alerts on this node.
 
     runs: see mailha.alerts.states. outbox: alerts that no path has accepted yet, the oldest first.
-    error: why not.
+    error: why their delivery failed.
     """
 
     ledger: Ledger = field(default_factory=Ledger)
@@ -44,7 +44,7 @@ class AlertRecord:
 
 
 def read(machine: Machine) -> AlertRecord:
-    """Return the record of this node, without asking the other one."""
+    """Return the record of this node, without querying the other node."""
     return documents.read(machine, FILE, AlertRecord) or AlertRecord()
 
 
@@ -58,7 +58,7 @@ def load(machine: Machine) -> AlertRecord:
 
 
 def save(machine: Machine, record: AlertRecord) -> None:
-    """Write the record, and pass the ledger on. Raises errors.Failed."""
+    """Write the record, and publish the ledger to the other nodes. Raises errors.Failed."""
     documents.write(machine, FILE, record)
     if not record.ledger.serial:
         return

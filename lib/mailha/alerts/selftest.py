@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The test alert, from this node or from another one.
+"""Send a test alert from this node or from another node.
 
-To compare the settings, the caller passes digests of its own to the other node, on the standard
-input of SSH. The answer has only the names that differ, so no node prints a digest of a password.
+To compare the settings, the caller passes digests of its settings to the other node, on the
+standard input of SSH. The reply contains only the names that differ, so no node prints a digest of
+a password.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ class Trial:
 
 
 def own_name() -> str:
-    """Return the name of this node, without asking Pacemaker."""
+    """Return the name of this node, without querying Pacemaker."""
     return os.uname().nodename
 
 
@@ -56,14 +57,14 @@ def other_nodes(machine: Machine) -> list[str]:
         nodes = quorum.parse_partial(text_files.decode(machine.files.read(COROSYNC))).nodes
     except OSError:
         return []
-    own = own_name().partition(".")[0].lower()
-    return [node for node in nodes if node.partition(".")[0].lower() != own]
+    local = own_name().partition(".")[0].lower()
+    return [node for node in nodes if node.partition(".")[0].lower() != local]
 
 
 def run(machine: Machine) -> Trial:
     """Send a test alert from this node by each path."""
-    settings, flaws = watch_settings.read(machine)
-    result = Trial(warnings=[str(flaw) for flaw in flaws],
+    settings, problems = watch_settings.read(machine)
+    result = Trial(warnings=[str(problem) for problem in problems],
                    has_timer=bool(machine.files.link(watch_settings.LINK)))
     node = own_name()
     alert = delivery.Alert(
@@ -83,36 +84,36 @@ def run(machine: Machine) -> Trial:
 
 
 def ask(machine: Machine, node: str) -> Trial:
-    """Let another node send a test alert. Raises errors.Failed if it cannot be asked."""
+    """Let another node send a test alert. Raises errors.Failed if the node gives no result."""
     reason = "it is not paired with this node, and root has no SSH key for it"
     try:
         for output in ssh.ask(machine, node, ssh.ALERT, TIMEOUT,
                               json.dumps(_digests(machine)).encode()):
             try:
-                answered = json.loads(output)
-                return Trial(**{name: answered[name] for name in asdict(Trial())})
+                reply = json.loads(output)
+                return Trial(**{name: reply[name] for name in asdict(Trial())})
             except (ValueError, TypeError, KeyError):
-                reason = "its answer is not understood"
+                reason = "its reply is invalid"
     except ChildTimedOut:
-        reason = f"it did not answer within {TIMEOUT:g} s"
+        reason = f"it did not respond within {TIMEOUT:g} s"
     except ChildFailed as error:
         # The error itself begins with the long command line of ssh.
         reason = error.stderr.decode(errors="replace").strip().rpartition("\n")[2] or error.reason
-    raise errors.Failed(f"cannot ask {node}: {reason}",
+    raise errors.Failed(f"cannot run the test on {node}: {reason}",
                         remedy=f"run 'mailha alert test --here' on {node}")
 
 
 def answer(machine: Machine, request: str) -> str:
-    """Send a test alert for ask() on another node, and return the result. Raises errors.Failed."""
+    """Send a test alert on behalf of another node, and return the result. Raises errors.Failed."""
     try:
-        theirs = dict(json.loads(request))
+        peer_digests = dict(json.loads(request))
     except (ValueError, TypeError):
-        raise errors.Failed("'mailha alert test' on another node uses this option",
+        raise errors.Failed("this option is only for 'mailha alert test' on another node",
                             remedy="use --here") from None
     result = run(machine)
     # Another release may know other settings.
     result.different = [name for name, digest in _digests(machine).items()
-                        if theirs.get(name, digest) != digest]
+                        if peer_digests.get(name, digest) != digest]
     return json.dumps(asdict(result))
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha alert test``: prove that an alert from each node is accepted."""
+"""``mailha alert test``: test that the relay or webhook accepts an alert from each node."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from mailha.node.machine import Machine
 from mailha.site import watch_settings
 
 DESCRIPTION = f"""\
-Test the path of alerts, which {watch_settings.FILE} sets: an outside mail relay,
-a webhook, or both."""
+Test the delivery of alerts by an outside mail relay, a webhook, or both. The settings are in
+{watch_settings.FILE}."""
 
 TEST = """\
 Send a test alert from this node and from the other node, by each path. It prints one line for each
@@ -24,11 +24,11 @@ accepted the alert and the nodes have the same settings, else 1."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
-    """Give the parser its arguments."""
+    """Add the arguments to the parser."""
     verbs = parser.add_subparsers(metavar="VERB", dest="verb", required=True)
     test = verbs.add_parser("test", help="send a test alert from both nodes", description=TEST)
     where = test.add_mutually_exclusive_group()
-    where.add_argument("--here", action="store_true", help="send it from this node alone")
+    where.add_argument("--here", action="store_true", help="send it from this node only")
     where.add_argument("--for-peer", action="store_true", help=argparse.SUPPRESS)
 
 
@@ -47,8 +47,8 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
         return 0 if works else 1
     others = selftest.other_nodes(machine)
     if not others:
-        raise errors.Failed("this node knows no other node", remedy="run 'mailha setup' first; "
-                            "'mailha alert test --here' tests this node alone")
+        raise errors.Failed("no other node is configured", remedy="run 'mailha setup' first; "
+                            "'mailha alert test --here' tests only this node")
     for node in others:
         try:
             result = selftest.ask(machine, node)
@@ -67,8 +67,7 @@ def _show(terminal: Terminal, node: str, result: Trial, here: bool) -> bool:
              *(f"warning: {warning}" for warning in result.warnings)]
     if result.different:
         lines.append(f"DIFFERENT from {selftest.own_name()}: {', '.join(result.different)}"
-                     "; copy the "
-                     f"right {watch_settings.FILE} to the other node")
+                     f"; copy the correct {watch_settings.FILE} to the other node")
     # Setup tests a node before it enables the timer.
     if result.sent and not result.has_timer and not here:
         lines.append("warning: no real alert is sent, because the timer is off; run 'systemctl "
