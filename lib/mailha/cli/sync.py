@@ -1,11 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha sync``: the administrator's side of configuration that follows the active node.
+"""``mailha sync``: the administrator's commands for config-sync.
 
-One module for each group of verbs: sync_pair makes two nodes known to each other, sync_status and
-sync_diff look, sync_control speaks to the sender, sync_kept brings back what was kept. Two verbs
-are called by no person: ``send`` is what the unit of a resource runs, and ``receive`` what a peer's
-key may start, by root's authorized_keys. With it the peer may also ask what this node has, for
-`mailha check` there, and let it log in and send a letter, for `mailha drill`.
+Each group of verbs has a module: sync_pair, sync_status, sync_diff, sync_control and sync_kept. Two
+verbs are for programs only. The systemd unit of a resource runs ``send``. ``receive`` is the forced
+command of a peer's key in root's authorized_keys; it also runs the commands that mailha.sync.ssh
+lists, such as those of `mailha check` and `mailha drill`.
 """
 
 from __future__ import annotations
@@ -22,49 +21,49 @@ from mailha.sync import receiving, sending, ssh
 
 DESCRIPTION = """\
 The configuration of the mail servers follows the active node: while the resource of
-ocf:mailha:config-sync is started on a node, that node sends what changes to its peers. These
-commands pair nodes, show what is replicated and what is not, and repair."""
+ocf:mailha:config-sync is started on a node, that node sends every change to its peers. These
+commands pair nodes, show which files are replicated, and restore overwritten files."""
 
 PROGRAMS = ("send", "receive")
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
-    """Give the parser its arguments."""
+    """Add the arguments to the parser."""
     verbs = parser.add_subparsers(metavar="VERB", dest="verb", required=True)
     for module in (sync_pair, sync_status, sync_diff, sync_control, sync_kept):
         module.declare(verbs)
-    send = verbs.add_parser("send", description="Send what changes to the peers, until SIGTERM. "
-                            "The unit mailha-sync@RESOURCE.service runs this.")
+    send = verbs.add_parser("send", description="Send changes to the peers until SIGTERM. "
+                            "The unit mailha-sync@RESOURCE.service runs this command.")
     send.add_argument("resource", metavar="RESOURCE")
     send.set_defaults(act=lambda machine, _, options: sending.main(machine, options.resource))
-    receive = verbs.add_parser("receive", description="Do what a sender asks for. A peer "
-                               "starts this over SSH.")
+    receive = verbs.add_parser("receive", description="Serve one request of a sender. A peer "
+                               "runs this command over SSH.")
     receive.set_defaults(act=_receive)
     verbs.choices = _Choices(verbs.choices)
 
 
 def _receive(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    """Do what another node asks for by its SSH command."""
-    asked = os.environ.get("SSH_ORIGINAL_COMMAND", "")
-    if asked in ssh.QUESTIONS:
+    """Serve the request in the SSH command of another node."""
+    command = os.environ.get("SSH_ORIGINAL_COMMAND", "")
+    if command in ssh.QUESTIONS:
         program = sys.argv[0]
-        os.execv(program, [program, *asked.split()[1:]])
-    receiving.serve(machine, asked)
+        os.execv(program, [program, *command.split()[1:]])
+    receiving.serve(machine, command)
 
 
 class _Choices(Dict[str, argparse.ArgumentParser]):
-    """The verbs; those that no person calls are understood, and not listed where one is wrong."""
+    """The verbs. Those in PROGRAMS are accepted, but error messages do not list them."""
 
     def __iter__(self) -> Iterator[str]:
-        """Give those that people call."""
+        """Iterate over the verbs for administrators."""
         return (name for name in super().__iter__() if name not in PROGRAMS)
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Tell whether only root may do it: all of it, as keys and kept copies are root's."""
+    """Return True: only root can read the keys and the kept copies."""
     return True
 
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    """Do what the verb says. Raises errors.MailhaError."""
+    """Run the verb. Raises errors.MailhaError."""
     options.act(machine, terminal, options)

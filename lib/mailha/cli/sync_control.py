@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha sync push``, ``pause``, ``resume`` and ``accept-generation``: what changes something."""
+"""``mailha sync push``, ``pause``, ``resume`` and ``accept-generation``."""
 
 from __future__ import annotations
 
@@ -26,32 +26,33 @@ SHOWN = 20
 def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
     """Add the verbs."""
     push = verbs.add_parser(
-        "push", help="compare everything with every peer now, and send what differs",
-        description="Compare everything with every peer now, and send what differs. Done when all "
-        "of it is on the peers' disks.")
-    push.add_argument("--force", action="store_true", help="delete on the peers, too, where the "
-                      "limit for deletions holds it up, or a directory that was emptied here")
+        "push", help="compare all files with every peer now, and send the differences",
+        description="Compare all files with every peer now, and send the differences. The command "
+        "returns when the peers have written them to disk.")
+    push.add_argument("--force", action="store_true", help="also delete on the peers if the limit "
+                      "for deletions is exceeded, or if a directory was emptied on this node")
     push.add_argument("--timeout", type=float, default=USUAL_TIMEOUT, metavar="SECONDS",
-                      help="give up after so long (default %(default).0f)")
+                      help="time limit (default %(default).0f)")
     push.set_defaults(act=_push)
     pause = verbs.add_parser(
         "pause", help="send nothing from this node until 'resume'",
         description="Send nothing from this node until 'mailha sync resume', for example while "
-        "software is updated. It outlasts restarts and reboots; the resource's monitor and "
+        "software is updated. The pause survives restarts and reboots. The resource's monitor and "
         "crm_mon show it.")
-    pause.add_argument("--reason", metavar="TEXT", default="", help="for the others to read")
+    pause.add_argument("--reason", metavar="TEXT", default="",
+                       help="a note for other administrators")
     pause.set_defaults(act=_pause)
     resume = verbs.add_parser("resume", help="send again", description="Send from this node "
-                              "again; everything is compared.")
+                              "again, beginning with a full comparison.")
     resume.set_defaults(act=_resume)
     accept = verbs.add_parser(
-        "accept-generation", help="let a sender with an older generation in again",
-        description="Let this node take what the sender with GENERATION sends, although it has "
-        "seen a newer one. That is right after the shared disk was restored from a backup, and "
-        "only then: the newer one may come from the node that is active.")
+        "accept-generation", help="accept a sender with an older generation again",
+        description="Accept files from the sender with GENERATION, although this node has seen a "
+        "newer generation. Use this only after the shared disk was restored from a backup: in any "
+        "other case the newer generation may belong to the active node.")
     accept.add_argument("generation", metavar="GENERATION", type=int, nargs="?",
-                        help="that of the sender, as 'mailha sync status' shows it there; without "
-                             "it only what this node has seen is shown")
+                        help="the sender's generation, from 'mailha sync status' on the sender; "
+                             "without it, only show the newest generation that this node has seen")
     accept.set_defaults(act=_accept_generation)
     for parser in (push, pause, resume):
         sync_resource.argument(parser)
@@ -59,27 +60,29 @@ def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
 
 
 def _push(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    """Push, and fail if something could not be brought over."""
+    """Push, and fail if a file could not be copied."""
     if not options.timeout > 0:
-        raise errors.Failed("the timeout has to be more than 0 seconds", remedy="give more")
+        raise errors.Failed("the timeout must be more than 0 seconds",
+                            remedy="increase --timeout")
     places = sync_resource.chosen(machine, options)
     answer = control.ask(machine, places.resource, {
         "do": "push", "force": options.force, "timeout": options.timeout},
         options.timeout + ANSWER_TIMEOUT)
-    left = []
+    incomplete = []
     for peer in answer["peers"]:
-        problems = peer["problems"] + [{"path": each["path"], "reason": each["why"]}
-                                       for each in peer["differing"]]
-        state = peer["state"] if not problems else f"{len(problems)} paths are not as here"
+        problems = peer["problems"] + [{"path": difference["path"], "reason": difference["why"]}
+                                       for difference in peer["differing"]]
+        state = peer["state"] if not problems else f"{len(problems)} paths differ"
         terminal.say(f"{peer['node']}: {state}")
-        for each in problems[:SHOWN]:
-            terminal.say(f"{printable(each['path'])}: {each['reason']}", indent=4)
+        for problem in problems[:SHOWN]:
+            terminal.say(f"{printable(problem['path'])}: {problem['reason']}", indent=4)
         if problems or peer["unsent"] or peer["reason"]:
-            left.append(peer)
-    if left:
-        raise errors.Failed("not everything is on " + ", ".join(
-            f"{peer['node']}{': ' + peer['reason'] if peer['reason'] else ''}" for peer in left),
-            remedy=left[0]["remedy"] or "'mailha sync status --all' shows what is not, and why")
+            incomplete.append(peer)
+    if incomplete:
+        raise errors.Failed("the configuration is not in sync on " + ", ".join(
+            f"{peer['node']}{': ' + peer['reason'] if peer['reason'] else ''}"
+            for peer in incomplete),
+            remedy=incomplete[0]["remedy"] or "'mailha sync status --all' shows the details")
 
 
 def _pause(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
@@ -88,12 +91,12 @@ def _pause(machine: Machine, terminal: Terminal, options: argparse.Namespace) ->
         control.ask(machine, places.resource, {"do": "pause", "reason": options.reason},
                     ANSWER_TIMEOUT)
         terminal.say(f"{places.resource} is paused: nothing is sent from this node until 'mailha "
-                     "sync resume'. What changes until then is sent at that moment.")
+                     "sync resume', which also sends the changes made in the meantime.")
     except NoSender:
         Pause(machine, places).begin(options.reason)
-        terminal.say(f"No sender of {places.resource} runs here. When one starts on this node it "
-                     "will send nothing until 'mailha sync resume'. The node where it runs now is "
-                     "not paused by this.")
+        terminal.say(f"No sender of {places.resource} runs on this node. If one starts here, it "
+                     "will send nothing until 'mailha sync resume'. This does not pause the node "
+                     "where the sender runs now.")
 
 
 def _resume(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
@@ -111,29 +114,30 @@ def _accept_generation(machine: Machine, terminal: Terminal, options: argparse.N
     try:
         state = SyncState(machine, places)
         newest = state.generation
-        seen = f"generation {newest} of {state.node or 'no node'}"
+        description = f"generation {newest} of {state.node or 'no node'}"
     except StateDamaged as error:
-        newest, seen = 0, error.reason
+        newest, description = 0, error.reason
     if options.generation is None:
-        terminal.say(f"{places.resource}: this node has seen {seen}.")
+        terminal.say(f"{places.resource}: this node has seen {description}.")
         return
     if options.generation < 0:
-        raise errors.Failed(f"{options.generation} is no generation", remedy="see 'mailha sync "
-                            "status' on the node that sends")
+        raise errors.Failed(f"{options.generation} is not a valid generation",
+                            remedy="see 'mailha sync status' on the sending node")
     if options.generation > newest > 0:
-        raise errors.Failed(f"{options.generation} is newer than {seen}, so nothing holds it up",
-                            remedy="see 'mailha sync status' on the node that sends for what does")
-    _refuse_sender(machine, places)
+        raise errors.Failed(
+            f"{options.generation} is newer than {description}, so it is accepted already",
+            remedy="'mailha sync status' on the sending node shows what blocks the sender")
+    _refuse_on_sender(machine, places)
     accept_generation(machine, places, options.generation)
-    terminal.say(f"{places.resource}: this node takes what a sender with generation "
-                 f"{options.generation} or a newer one sends; before, it had seen {seen}.")
+    terminal.say(f"{places.resource}: this node now accepts senders with generation "
+                 f"{options.generation} or newer. Before, it had seen {description}.")
 
 
-def _refuse_sender(machine: Machine, places: Places) -> None:
-    """Refuse on the node that sends: there nothing is taken from anybody."""
+def _refuse_on_sender(machine: Machine, places: Places) -> None:
+    """Raise errors.Failed on the sending node, which accepts no files from any peer."""
     try:
         control.ask(machine, places.resource, {"do": "status"}, ANSWER_TIMEOUT)
     except NoSender:
         return
-    raise errors.Failed(f"this node is the one that sends {places.resource}",
-                        remedy="call it on the node that refuses")
+    raise errors.Failed(f"this node is the sender of {places.resource}",
+                        remedy="run the command on the node that refuses the sender")

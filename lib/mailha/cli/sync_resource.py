@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Which resource of config-sync a command line means, and what this node knows of it."""
+"""The argument that selects a config-sync resource."""
 
 from __future__ import annotations
 
@@ -9,42 +9,42 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.sync.settings import RUN_DIRECTORY, STATE_DIRECTORY, Places
 
-HELP = "name of the resource; needed only where this node knows several"
+HELP = "name of the resource; needed only if this node has several"
 
 
 def argument(parser: argparse.ArgumentParser) -> None:
-    """Let a verb name its resource, as the other commands do."""
+    """Add the resource as a positional argument."""
     parser.add_argument("resource", metavar="RESOURCE", nargs="?", default="", help=HELP)
 
 
 def option(parser: argparse.ArgumentParser) -> None:
-    """The same for a verb that is about something else, such as a path."""
+    """Add the resource as an option, for a verb with another positional argument."""
     parser.add_argument("-r", "--resource", metavar="RESOURCE", default="", help=HELP)
 
 
 def known(machine: Machine) -> list[str]:
-    """Return the names of all resources that this node has sent or received for."""
-    found = {*machine.files.names(RUN_DIRECTORY), *machine.files.names(STATE_DIRECTORY)}
-    return sorted(name for name in found if not name.startswith("."))
+    """Return the names of all resources that have sent from this node or to it."""
+    names = {*machine.files.names(RUN_DIRECTORY), *machine.files.names(STATE_DIRECTORY)}
+    return sorted(name for name in names if not name.startswith("."))
 
 
 def chosen(machine: Machine, options: argparse.Namespace) -> Places:
-    """Return the places of the resource that is meant. Raises errors.Failed."""
+    """Return the paths of the selected resource. Raises errors.Failed."""
     names = known(machine)
     if options.resource:
         places = Places(options.resource)
         if options.resource not in names:
-            raise errors.Failed(f"this node knows no resource '{options.resource}' of config-sync",
-                                remedy=_choice(names))
+            raise errors.Failed(f"unknown config-sync resource '{options.resource}'",
+                                remedy=_remedy(names))
         return places
     if len(names) != 1:
-        raise errors.Failed("this node knows no resource of config-sync" if not names else
-                            "this node knows several resources of config-sync",
-                            remedy=_choice(names))
+        raise errors.Failed("this node has no config-sync resource" if not names else
+                            "this node has several config-sync resources",
+                            remedy=_remedy(names))
     return Places(names[0])
 
 
-def _choice(names: list[str]) -> str:
+def _remedy(names: list[str]) -> str:
     if not names:
-        return "start the resource in the cluster; a peer knows it when it has been sent to once"
-    return f"name {' or '.join(names)}"
+        return "start the resource in the cluster; the standby has it after the first transfer"
+    return f"specify {' or '.join(names)}"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha sync status``: who sends, who has everything, and what needs somebody's attention."""
+"""``mailha sync status``: show the sender, the state of its peers, and open problems."""
 
 from __future__ import annotations
 
@@ -27,16 +27,16 @@ from mailha.sync.selection import select
 from mailha.sync.settings import Places
 
 FORMAT = 1
-"""Of the JSON document."""
+"""The version of the JSON document."""
 
 ANSWER_TIMEOUT = 10.0
 SHOWN = 10
-"""Paths of a kind that are listed; --all lists them all."""
+"""The number of paths in each list, unless --all is given."""
 
 DESCRIPTION = """\
-Show every resource of config-sync on this node: on the active node its peers and how far they are,
-on the others which generation they follow. What is not replicated, what differs and which copies
-wait for somebody to look at them is listed, and any other tool that carries the same files."""
+Show every config-sync resource on this node. The active node shows the state of its peers, a
+standby the generation that it receives. The command also lists the files that are not replicated or
+that differ, the kept copies that need review, and other tools that copy the same files."""
 
 
 RIVALS = (
@@ -45,7 +45,7 @@ RIVALS = (
     (r"\s*include", ("/etc/csync2*",)),
     (r"[^#]*\b(rsync|csync2|unison)\b", ("/etc/crontab", "/etc/cron.*/*", "/var/spool/cron/*",
                                          "/var/spool/cron/crontabs/*")))
-"""Lines that name what another tool replicates, and the files in which they stand."""
+"""For each other replication tool: the lines that name its paths, and its configuration files."""
 
 WITHHELD_HEADING = "withheld, because it identifies this node; maintain it by hand on each node"
 
@@ -54,7 +54,7 @@ _PATH = re.compile(r"(?<![\w:.*/-])/[\w.+-][\w./+-]*")
 
 def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
     """Add the verb."""
-    parser = verbs.add_parser("status", help="show how far every peer is, and what is withheld",
+    parser = verbs.add_parser("status", help="show the state of each peer, and the withheld files",
                               description=DESCRIPTION)
     sync_resource.argument(parser)
     parser.add_argument("--all", action="store_true", help="list every path")
@@ -65,113 +65,113 @@ def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
 def _act(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     names = [sync_resource.chosen(machine, options).resource] if options.resource \
         else sync_resource.known(machine)
-    found = [_look(machine, Places(name)) for name in names]
+    resources = [_resource_status(machine, Places(name)) for name in names]
     paired = [peer.node for peer in peers.peers(machine)]
     if options.json:
-        terminal.line(json.dumps({"format": FORMAT, "paired": paired, "resources": found},
+        terminal.line(json.dumps({"format": FORMAT, "paired": paired, "resources": resources},
                                  indent=2))
         return
     terminal.say(f"Paired with {', '.join(paired)}." if paired else
-                 "This node is paired with no other: 'mailha sync pair NODE'.")
-    if not found:
-        terminal.say("No resource of config-sync has run on this node or sent to it yet.")
-    for each in found:
+                 "This node is not paired with any node; run 'mailha sync pair NODE'.")
+    if not resources:
+        terminal.say("No config-sync resource has run on this node or sent to it yet.")
+    for status in resources:
         terminal.say()
-        _show(terminal, each, None if options.all else SHOWN)
+        _show(terminal, status, None if options.all else SHOWN)
 
 
-def _look(machine: Machine, places: Places) -> dict[str, Any]:
-    """Return all that is known of a resource on this node."""
-    found: dict[str, Any] = {"resource": places.resource, "sender": None}
+def _resource_status(machine: Machine, places: Places) -> dict[str, Any]:
+    """Return the status of a resource on this node, as a JSON object."""
+    status: dict[str, Any] = {"resource": places.resource, "sender": None}
     try:
-        found["sender"] = control.ask(machine, places.resource, {"do": "status"}, ANSWER_TIMEOUT)
+        status["sender"] = control.ask(machine, places.resource, {"do": "status"}, ANSWER_TIMEOUT)
     except NoSender:
         pass
     except errors.MailhaError as error:
-        found["trouble"] = str(error)
+        status["trouble"] = str(error)
     try:
         state = SyncState(machine, places)
-        found["received"] = {"generation": state.generation, "node": state.node}
+        status["received"] = {"generation": state.generation, "node": state.node}
     except errors.MailhaError as error:
-        found["received"] = {"error": str(error)}
-    # The sender may not answer, but a pause of this node is a file.
-    found["paused"] = (found["sender"] or {}).get("paused") or Pause(machine, places).reason()
+        status["received"] = {"error": str(error)}
+    # The pause is stored in a file, so it is known even if the sender does not respond.
+    status["paused"] = (status["sender"] or {}).get("paused") or Pause(machine, places).reason()
     copies = Kept(machine, places).listing()
-    found["kept"] = len(copies)
-    found["open"] = [{"path": copy.path, "when": copy.when, "why": copy.why, "place": copy.place}
-                     for copy in copies if copy.why in OPEN]
-    found["rivals"] = _rivals(machine, places)
-    return found
+    status["kept"] = len(copies)
+    status["open"] = [{"path": copy.path, "when": copy.when, "why": copy.why, "place": copy.place}
+                      for copy in copies if copy.why in OPEN]
+    status["rivals"] = _other_tools(machine, places)
+    return status
 
 
-def _rivals(machine: Machine, places: Places) -> list[str]:
-    """Say which files let another tool replicate the same; known where the resource is started."""
+def _other_tools(machine: Machine, places: Places) -> list[str]:
+    """Describe the other tools that replicate the same paths. Only the sender knows its paths."""
     try:
         roots = select(machine, settings.read(machine, places.resource)).roots
     except errors.MailhaError:
         return []
-    found = []
-    for says, patterns in RIVALS:
-        for file in [each for pattern in patterns for each in glob.glob(machine.root + pattern)]:
+    duplicates = []
+    for expression, patterns in RIVALS:
+        for file in [match for pattern in patterns for match in glob.glob(machine.root + pattern)]:
             file = file[len(machine.root):]
             try:
                 text = machine.files.read(file).decode("utf-8", "replace")
             except (OSError, errors.MailhaError):
-                continue        # a directory, or no text of such a tool
-            paths = {path for line in text.splitlines() if re.match(says, line)
+                continue        # a directory, or not a configuration file
+            paths = {path for line in text.splitlines() if re.match(expression, line)
                      for path in _PATH.findall(line)
                      if any(overlap(path.rstrip("/"), root) for root in roots)}
             if paths:
-                found.append(f"{file} replicates {', '.join(sorted(paths))} as well")
-    return found
+                duplicates.append(f"{file} also replicates {', '.join(sorted(paths))}")
+    return duplicates
 
 
-def _show(terminal: Terminal, found: dict[str, Any], most: int | None) -> None:
-    """Print what is known of a resource."""
-    sender, name = found["sender"], found["resource"]
-    if found.get("trouble"):
-        terminal.warn(found["trouble"])
-    if found["paused"]:
-        terminal.warn(f"{name}: {found['paused']}; 'mailha sync resume' ends it" if "administrator"
-                      in found["paused"] else f"{name}: {found['paused']}")
+def _show(terminal: Terminal, status: dict[str, Any], limit: int | None) -> None:
+    """Print the status of a resource."""
+    sender, name = status["sender"], status["resource"]
+    if status.get("trouble"):
+        terminal.warn(status["trouble"])
+    if status["paused"]:
+        terminal.warn(f"{name}: {status['paused']}; 'mailha sync resume' ends it" if "administrator"
+                      in status["paused"] else f"{name}: {status['paused']}")
     if sender is None:
-        _show_receiver(terminal, name, found["received"])
+        _show_receiver(terminal, name, status["received"])
     else:
-        _show_sender(terminal, name, sender, most)
-    _list(terminal, "waiting for somebody to look at it, as a copy that is kept here",
-          [(each["path"], f"{WORDS[each['why']]}, {moment(each['when'])}")
-           for each in found["open"]], most)
-    if found["open"]:
-        terminal.say("'mailha sync kept' shows them; 'mailha sync kept --seen PATH' takes one off "
-                     "this list.", indent=2)
-    for tool in found["rivals"]:
-        terminal.warn(f"{tool}; two that carry the same file undo each other's work: take it out "
-                      "of one of them")
+        _show_sender(terminal, name, sender, limit)
+    _list(terminal, "kept copies on this node that need review",
+          [(copy["path"], f"{WORDS[copy['why']]}, {moment(copy['when'])}")
+           for copy in status["open"]], limit)
+    if status["open"]:
+        terminal.say("'mailha sync kept' shows them; 'mailha sync kept --seen PATH' marks one as "
+                     "reviewed.", indent=2)
+    for tool in status["rivals"]:
+        terminal.warn(f"{tool}; two tools that copy the same file overwrite each other's changes: "
+                      "remove the path from one of them")
 
 
 def _show_receiver(terminal: Terminal, name: str, received: dict[str, Any]) -> None:
     if "error" in received:
         terminal.warn(received["error"])
     elif received["node"]:
-        terminal.say(f"{name}: this node receives; generation {received['generation']} of "
-                     f"{received['node']} is the newest that it has seen.")
+        terminal.say(f"{name}: this node receives; the newest generation it has seen is "
+                     f"{received['generation']} of {received['node']}.")
     else:
-        terminal.say(f"{name}: nobody has sent to this node yet.")
+        terminal.say(f"{name}: no node has sent to this node yet.")
 
 
-def _show_sender(terminal: Terminal, name: str, sender: dict[str, Any], most: int | None) -> None:
+def _show_sender(terminal: Terminal, name: str, sender: dict[str, Any], limit: int | None) -> None:
     since = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(sender["since"]))
     terminal.say(f"{name}: {sender['node']} sends {sender['files']} paths, generation "
                  f"{sender['generation']}, since {since}.")
     if sender.get("release") != mailha.__version__:
         terminal.say(f"The sender was started before the update to mailha {mailha.__version__}. "
-                     f"When both nodes have this release: 'crm_resource --restart -r {name}'.",
+                     f"When both nodes have this release, run 'crm_resource --restart -r {name}'.",
                      indent=2)
     if sender["trouble"]:
         terminal.warn(sender["trouble"])
     if sender.get("due"):
-        terminal.warn(f"{name}: what {sender['node']} was sent before it was active is not in "
-                      f"force, since this failed: {', '.join(sender['due'])}")
+        terminal.warn(f"{name}: changes that {sender['node']} received as the standby are not in "
+                      f"effect, because these commands failed: {', '.join(sender['due'])}")
     if sender["peers"]:
         rows: list[tuple[str, ...]] = [
             ("peer", "state", "unsent", "oldest", "differing", "conflicts", "set aside", "equal")]
@@ -184,50 +184,52 @@ def _show_sender(terminal: Terminal, name: str, sender: dict[str, Any], most: in
             notes.append("; ".join(filter(None, (peer["reason"], peer["remedy"]))))
         terminal.table(rows, notes)
     for peer in sender["peers"]:
-        _list(terminal, f"not as it should be on {peer['node']}",
-              [(each["path"], each["reason"]) for each in peer["problems"]] +
-              [(each["path"], describe(each)) for each in peer["differing"]], most)
-        _list(terminal, f"could not be done on {peer['node']} after files had changed",
-              sorted(peer.get("hooks", {}).items()), most)
-        _list(terminal, f"named by the configuration, not sent, and not on {peer['node']}",
-              [(path, "copy it, or name it in 'include'")
-               for path in peer.get("missing", ())], most)
+        _list(terminal, f"out of sync on {peer['node']}",
+              [(problem["path"], problem["reason"]) for problem in peer["problems"]] +
+              [(difference["path"], describe(difference)) for difference in peer["differing"]],
+              limit)
+        _list(terminal, f"commands that failed on {peer['node']} after a change",
+              sorted(peer.get("hooks", {}).items()), limit)
+        _list(terminal, f"used by the configuration, but not sent and missing on {peer['node']}",
+              [(path, "copy it, or add it to 'include'")
+               for path in peer.get("missing", ())], limit)
         if peer.get("crowded"):
             terminal.warn(f"{peer['node']}: {peer['crowded']}")
         if peer["conflicts"] or peer["set_aside"]:
-            terminal.say(f"{peer['node']} keeps copies that wait for somebody to look at them: "
-                         "'mailha sync kept' there.", indent=2)
-    _list(terminal, WITHHELD_HEADING, sorted(sender["withheld"].items()), most)
+            terminal.say(f"{peer['node']} keeps copies that need review: run 'mailha sync kept' "
+                         f"on {peer['node']}.", indent=2)
+    _list(terminal, WITHHELD_HEADING, sorted(sender["withheld"].items()), limit)
 
 
 def describe(difference: Mapping[str, str]) -> str:
-    """Return how a path differs on a peer, see mailha.sync.comparing."""
-    known = difference.get("known", "")
-    if known == "changed":          # the word of earlier releases
-        known = CONFLICT
-    if known == WITHHELD:
+    """Describe how a path differs on a peer; see mailha.sync.comparing."""
+    standing = difference.get("known", "")
+    if standing == "changed":          # the value in earlier releases
+        standing = CONFLICT
+    if standing == WITHHELD:
         return difference.get("reason", difference["why"])
-    if known == FOREIGN:
-        return f"{difference['why']}, and never replicated: remove it there, or 'exclude' it"
-    return difference["why"] + (f", {WORDS[known]}" if known in OPEN else "")
+    if standing == FOREIGN:
+        return f"{difference['why']}, and never replicated: remove it on the peer, or 'exclude' it"
+    return difference["why"] + (f", {WORDS[standing]}" if standing in OPEN else "")
 
 
-def _list(terminal: Terminal, heading: str, items: list[tuple[str, str]], most: int | None) -> None:
-    """Print some paths with what is to be said of each."""
+def _list(terminal: Terminal, heading: str, items: list[tuple[str, str]],
+          limit: int | None) -> None:
+    """Print a heading and a list of paths, each with its text."""
     if not items:
         return
     terminal.say(f"{heading}:", indent=2)
-    for path, text in items[:most]:
+    for path, text in items[:limit]:
         terminal.say(f"{errors.printable(path)}: {text}", indent=4)
-    if most is not None and len(items) > most:
-        terminal.say(f"and {len(items) - most} more; --all shows them", indent=4)
+    if limit is not None and len(items) > limit:
+        terminal.say(f"and {len(items) - limit} more; --all shows them", indent=4)
 
 
-def _ago(moment: float) -> str:
-    """Return how long ago both sides were last found equal."""
-    return "never" if not moment else f"{max(0.0, time.time() - moment):.0f} s ago"
+def _ago(timestamp: float) -> str:
+    """Format how long ago the nodes were last found equal."""
+    return "never" if not timestamp else f"{max(0.0, time.time() - timestamp):.0f} s ago"
 
 
 def moment(when: str) -> str:
-    """Return the moment of a copy's name (UTC) as people read it."""
+    """Format the UTC timestamp in the name of a kept copy."""
     return f"{when[:4]}-{when[4:6]}-{when[6:8]} {when[9:11]}:{when[11:13]}:{when[13:15]} UTC"
