@@ -1,15 +1,17 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Users, passwords, lines of /etc/hosts and SSH keys follow the active node.
+"""Replicate users, passwords, lines of /etc/hosts and SSH keys from the active node.
 
 The account files cannot be copied whole, because each node has its own system accounts. The active
-node exports what follows into one file, config-sync copies that file, and the standby merges it.
+node exports the shared entries to one file, config-sync copies that file, and the standby merges
+it.
 
-The merge has three inputs: the export, this node's files, and the base, which is what this node
-last merged or exported. Only a difference between the export and the base changes anything.
+The merge has three inputs: the export, this node's files, and the base, which is the state that
+this node last merged or exported. Only a difference between the export and the base changes
+anything.
 
-An entry that does not fit on this node, such as a user whose uid is taken, is pending. Each merge
-tries it again, and each export passes it on unchanged: otherwise the other node would delete the
-user after a failover.
+An entry that conflicts with this node's files, such as a user whose uid is in use, is pending. Each
+merge tries it again, and each export passes it on unchanged: otherwise the other node would delete
+the user after a failover.
 """
 
 from __future__ import annotations
@@ -54,7 +56,7 @@ SOURCES = (*(f"/etc/{name}" for name in FIELDS), hosts.FILE)
 
 TABLES = (*FIELDS, "members", "passwords", "hosts", "keys", "passed_on")
 Tables = Dict[str, Dict[str, str]]
-"""What follows the active node, by table and key.
+"""The replicated entries, by table and key.
 
 passwd, shadow, group, gshadow: the line of each human account; groups are without their members.
 members: "GROUP:USER" as keys. passwords: the hash of each system account that has one. hosts: lines
@@ -64,10 +66,11 @@ users and groups that are pending on the exporter.
 
 
 class _Base(NamedTuple):
-    """What this node remembers.
+    """The state of the last merge or export on this node.
 
-    administrators: those that it had before its first merge or export. digest: of the export that
-    it merged last. known_keys: for each user, the SSH keys that came from an active node.
+    administrators: the node's administrators before its first merge or export. digest: the digest
+    of the last merged export. known_keys: for each user, the SSH keys that came from an active
+    node.
     """
 
     administrators: list[str]
@@ -84,7 +87,8 @@ class _AccountFile:
         self.path = f"/etc/{name}"
         self._text = _read(machine, self.path)
         if self._text is None and name in ("passwd", "group"):
-            raise errors.Failed(f"there is no {self.path}", remedy=f"restore it from {self.path}-")
+            raise errors.Failed(f"{self.path} does not exist",
+                                remedy=f"restore it from {self.path}-")
         self._lines = self._text.removesuffix("\n").split("\n") if self._text else []
         self.rows: dict[str, list[str]] = {}
         self._names: dict[int, str] = {}
@@ -112,22 +116,22 @@ class _AccountFile:
 
 def administrators(machine: Machine) -> list[str]:
     """Return the human members of ADMIN_GROUPS, and the human users that sudoers names."""
-    named: set[str] = set()
+    sudoers: set[str] = set()
     for path in ("/etc/sudoers", *(f"/etc/sudoers.d/{name}"
                                    for name in machine.files.names("/etc/sudoers.d"))):
         with suppress(errors.Failed):
             for line in (_read(machine, path) or "").replace("\\\n", " ").splitlines():
                 users, _, rest = line.partition("#")[0].strip().partition("=")
                 if not users.startswith(("Defaults", "Cmnd_Alias", "Host_Alias", "Runas_Alias")):
-                    named.update(re.split(r"[\s,]+", rest) if users.startswith("User_Alias") else
-                                 re.split(r"\s+", re.sub(r"\s*,\s*", ",", users))[0].split(","))
+                    sudoers.update(re.split(r"[\s,]+", rest) if users.startswith("User_Alias") else
+                                   re.split(r"\s+", re.sub(r"\s*,\s*", ",", users))[0].split(","))
     gids = set()
     for name, row in _AccountFile(machine, "group").rows.items():
-        if name in ADMIN_GROUPS or f"%{name}" in named:
-            named.update(_members(row))
+        if name in ADMIN_GROUPS or f"%{name}" in sudoers:
+            sudoers.update(_members(row))
             gids.add(row[2])
     return sorted(name for name, row in _AccountFile(machine, "passwd").rows.items()
-                  if _is_human(row) and (name in named or row[3] in gids))
+                  if _is_human(row) and (name in sudoers or row[3] in gids))
 
 
 def snapshot(machine: Machine, contents: Contents) -> str:
@@ -159,11 +163,11 @@ def export(machine: Machine, contents: Contents, keys: Mapping[str, str] | None 
         text = _export_text(machine, _combined(tables, pending))
         if text != stored:
             _store(machine, text)
-        known = {user: sorted({*base.known_keys.get(user, ()),
-                               *tables["keys"].get(user, "").splitlines()})
-                 for user in tables["passwd"]}
+        known_keys = {user: sorted({*base.known_keys.get(user, ()),
+                                    *tables["keys"].get(user, "").splitlines()})
+                      for user in tables["passwd"]}
         _write_base(machine, _Base(base.administrators, _digest(text), tables, pending,
-                                   {user: lines for user, lines in known.items() if lines}))
+                                   {user: lines for user, lines in known_keys.items() if lines}))
 
 
 def receive(machine: Machine, contents: Contents, text: str) -> list[str]:
@@ -180,27 +184,27 @@ def merge(machine: Machine, contents: Contents) -> list[str]:
         return []
     with _state_locked(machine):
         base, text = _read_base(machine), _read(machine, FILE) or ""
-        node, wanted = _parse(text)
+        node, incoming = _parse(text)
         if node == _node_name(machine):
             # This node's files are at least as new as its own export.
-            wanted = _combined(base.tables, base.pending)
-        # The own administrators must be on the disk before the merge adds others.
+            incoming = _combined(base.tables, base.pending)
+        # Record this node's administrators before the merge adds others.
         _write_base(machine, base)
         with _locked(machine, SHADOW_LOCK):
-            merger = _Merger(machine, base, wanted)
+            merger = _Merger(machine, base, incoming)
             merger.run()
             old = _read(machine, hosts.FILE) or ""
-            new = hosts.merged(machine, contents, old, base.tables["hosts"], wanted["hosts"])
+            new = hosts.merged(machine, contents, old, base.tables["hosts"], incoming["hosts"])
             if new != old:
                 _replace(machine, hosts.FILE, new)
-        tables = {table: {key: value for key, value in wanted[table].items()
+        tables = {table: {key: value for key, value in incoming[table].items()
                           if key not in merger.pending[table]} for table in TABLES}
         homes = {user: home for user, home in _homes(machine).items() if user in tables["passwd"]}
-        known, failures = ssh_keys.install(machine, contents, homes, tables["keys"],
-                                           base.known_keys)
+        known_keys, failures = ssh_keys.install(machine, contents, homes, tables["keys"],
+                                                base.known_keys)
         _write_base(machine, _Base(base.administrators, _digest(text), tables, merger.pending,
-                                   known))
-    # An ordinary user can cause such a failure, and does not need to log in on the standby.
+                                   known_keys))
+    # Any user can cause such a failure, and only administrators need to log in on the standby.
     admins = administrators(machine) if failures else []
     return merger.warnings + [reason for user, reason in failures.items() if user in admins]
 
@@ -208,11 +212,11 @@ def merge(machine: Machine, contents: Contents) -> list[str]:
 class _Merger:
     """One merge into the four account files. The caller holds SHADOW_LOCK."""
 
-    def __init__(self, machine: Machine, base: _Base, wanted: Tables) -> None:
+    def __init__(self, machine: Machine, base: _Base, incoming: Tables) -> None:
         self._machine = machine
         self._protected = base.administrators
         self._base = base.tables
-        self._wanted = wanted
+        self._incoming = incoming
         self._files = {name: _AccountFile(machine, name) for name in FIELDS}
         self._rows = {name: file.rows for name, file in self._files.items()}
         self.pending = _no_tables()
@@ -229,7 +233,7 @@ class _Merger:
             file.save(self._machine)
 
     def _removed(self, table: str) -> set[str]:
-        return self._base[table].keys() - self._wanted[table].keys()
+        return self._base[table].keys() - self._incoming[table].keys()
 
     def _delete(self) -> None:
         users, groups = self._rows["passwd"], self._rows["group"]
@@ -242,8 +246,8 @@ class _Merger:
             if not deleted.isdisjoint(_members(row)):
                 row[3] = ",".join(name for name in _members(row) if name not in deleted)
         # A renamed group has the gid of the old one, which the users may keep.
-        renamed = {line.split(":")[2] for line in self._wanted["group"].values()}
-        primary = {row[3] for name, row in users.items() if name not in self._wanted["passwd"]}
+        renamed = {line.split(":")[2] for line in self._incoming["group"].values()}
+        primary = {row[3] for name, row in users.items() if name not in self._incoming["passwd"]}
         for name in self._removed("group"):
             group = groups.get(name)
             if group is None or (_is_human(group) and group[2] not in primary - renamed
@@ -257,7 +261,7 @@ class _Merger:
         for name, row in self._rows[table].items():
             owners.setdefault(row[2], []).append(name)
         blocked = {line.split(":")[2] for line in self.pending["group"].values()}
-        for name, line in self._wanted[table].items():
+        for name, line in self._incoming[table].items():
             row, conflict = line.split(":"), ""
             if line != self._base[table].get(name):
                 conflict = self._conflict(table, row, owners.get(row[2], []))
@@ -268,12 +272,12 @@ class _Merger:
                 self.warnings.append(f"{'user' if table == 'passwd' else 'group'} {name} is not "
                                      f"copied: {conflict}")
             for part in (table, secrets):
-                value = self._wanted[part].get(name)
+                value = self._incoming[part].get(name)
                 if value is not None and conflict:
                     self.pending[part][name] = value
                 elif value not in (None, self._base[part].get(name)) and (
                         part == table or name in self._rows[table]):
-                    new = self._wanted[part][name].split(":")
+                    new = self._incoming[part][name].split(":")
                     if table == "group" and name in self._rows[part]:
                         new[3] = self._rows[part][name][3]
                     self._rows[part][name] = new
@@ -287,8 +291,9 @@ class _Merger:
             return ""
         for owner in owners:
             # The active node may have two names for one id.
-            if _id_in(self._wanted[table], owner) != number or any(
-                    f"{table}:{account}" in self._wanted["passed_on"] for account in (name, owner)):
+            if _id_in(self._incoming[table], owner) != number or any(
+                    f"{table}:{account}" in self._incoming["passed_on"]
+                    for account in (name, owner)):
                 return (f"{kind} {number} belongs to {owner} on this node; give {owner} another "
                         f"{kind} with '{command}'")
         if local is not None and local[2] != _id_in(self._base[table], name):
@@ -296,9 +301,9 @@ class _Merger:
         return ""
 
     def _update_members(self) -> None:
-        for key in sorted(self._wanted["members"].keys() ^ self._base["members"].keys()):
+        for key in sorted(self._incoming["members"].keys() ^ self._base["members"].keys()):
             group, _, user = key.partition(":")
-            add = key in self._wanted["members"]
+            add = key in self._incoming["members"]
             if add and (group not in self._rows["group"] or user not in self._rows["passwd"]
                         or group in self.pending["group"] or user in self.pending["passwd"]):
                 self.pending["members"][key] = ""
@@ -309,8 +314,8 @@ class _Merger:
                         row[3] = ",".join([*others, user] if add else others)
 
     def _update_passwords(self) -> None:
-        for name in {*self._wanted["passwords"], *self._base["passwords"]}:
-            new, old = self._wanted["passwords"].get(name), self._base["passwords"].get(name)
+        for name in {*self._incoming["passwords"], *self._base["passwords"]}:
+            new, old = self._incoming["passwords"].get(name), self._base["passwords"].get(name)
             user, row = self._rows["passwd"].get(name), self._rows["shadow"].get(name)
             if user is None or row is None or not _is_system(user):
                 if new is not None:
@@ -321,7 +326,7 @@ class _Merger:
 
 def _collect(machine: Machine, contents: Contents, base: _Base, keys: Mapping[str, str]
              ) -> tuple[Tables, Tables]:
-    """Return what this node's files hold, and what is still pending."""
+    """Return the entries in this node's files, and the entries that are still pending."""
     rows = {name: _AccountFile(machine, name).rows for name in FIELDS}
     tables = _no_tables()
     for table, secrets in (("passwd", "shadow"), ("group", "gshadow")):
@@ -335,7 +340,7 @@ def _collect(machine: Machine, contents: Contents, base: _Base, keys: Mapping[st
                                  if user in tables["passwd"] or _is_human(row))
     for name, row in rows["shadow"].items():
         if name in rows["passwd"] and _is_system(rows["passwd"][name]) and len(row[1]) >= 13:
-            tables["passwords"][name] = row[1]          # "*", "!" and "!*" are no hashes
+            tables["passwords"][name] = row[1]          # "*", "!" and "!*" are not hashes
     tables["hosts"] = dict.fromkeys(
         hosts.shared(machine, contents, _read(machine, hosts.FILE) or ""), "")
     tables["keys"] = {user: text for user, text in {**base.tables["keys"], **keys}.items()
@@ -368,7 +373,7 @@ def _combined(tables: Tables, pending: Tables) -> Tables:
 
 
 def _is_entry(table: str, row: list[str]) -> bool:
-    """Return False for comments, lines of NIS and damaged lines."""
+    """Return False for comments, NIS lines and damaged lines."""
     numbers = {"passwd": row[2:4], "group": row[2:3]}.get(table, [])
     return len(row) == FIELDS[table] and row[0][:1] not in ("", "+", "-", "#") \
         and all(number.isdecimal() for number in numbers)
@@ -468,7 +473,7 @@ def _read(machine: Machine, path: str) -> str | None:
 def _replace(machine: Machine, path: str, text: str) -> None:
     """Replace a file in /etc atomically, and keep its owner, mode and extended attributes."""
     target, data = os.path.realpath(machine.root + path), os.fsencode(text)
-    temporary = target + "+"            # as the shadow tools call it
+    temporary = target + "+"            # the name that the shadow tools use
     try:
         if not os.path.exists(target):
             machine.files.write_atomic(path, data)
@@ -507,7 +512,7 @@ def _replace(machine: Machine, path: str, text: str) -> None:
 def _copy_attributes(source: str, target: str) -> None:
     try:
         for name in os.listxattr(source):
-            if name not in ("security.ima", "security.evm"):        # they seal the old content
+            if name not in ("security.ima", "security.evm"):        # signatures of the old content
                 os.setxattr(target, name, os.getxattr(source, name))
     except OSError as error:
         if error.errno != errno.ENOTSUP:

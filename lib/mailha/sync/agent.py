@@ -1,12 +1,15 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""ocf:mailha:config-sync: configuration follows the active node.
+"""ocf:mailha:config-sync: the configuration follows the active node.
 
-The start takes the next generation for this node and lets its sender begin. A peer is not asked for
-anything: mail must not wait for the other node, which may be the one that has just died. The stop
-validates nothing; its proof is the sender's lock, which ends with the process. That a change was
-not sent is no failure of it: a failed stop would have the node switched off, and the change would
-still not be sent. The monitor reads what the sender's last comparison has found. Nothing that is
-wrong with a peer is worse than "degraded": mail must never move because the other node is down.
+start increments the generation and starts the sender. It does not contact a peer: mail must not
+wait for the other node, which may have just failed.
+
+stop validates nothing. It succeeds when the sender's lock is free, and the lock ends with the
+process. An unsent change does not fail the stop: a failed stop would fence the node, and the change
+would still be unsent.
+
+monitor reports the result of the sender's last comparison. A problem with a peer is at most
+"degraded", because mail must never fail over when the other node is down.
 """
 
 from __future__ import annotations
@@ -35,126 +38,130 @@ PARAMETERS = (
     Parameter("profile", Choice(*PROFILES, SITE, NONE), required=True,
               reloadable=True,
               short="the product whose configuration is replicated",
-              long="".join(f"{name}: {each.summary}.\n" for name, each in PROFILES.items())
+              long="".join(f"{name}: {profile.summary}.\n" for name, profile in PROFILES.items())
               + f"{SITE}: /etc, /usr/local, the accounts, and what {contents.FILE} lists; "
               "'mailha setup' writes that file.\n"
-              + f"{NONE}: nothing but what include names."),
+              + f"{NONE}: only the paths in include."),
     Parameter("include", Paths(slash=True), reloadable=True,
-              short="further files and directories",
+              short="additional files and directories",
               long="""\
-Absolute paths, separated by blanks or commas. A directory, or a path that ends with a slash, is
-replicated with all below it, except for what never is. A file that is named here is replicated
-even though it would be withheld or is one that never is; only the state and keys of mailha itself
-stay."""),
+Absolute paths, separated by spaces or commas. A directory, or a path that ends with a slash, is
+replicated recursively, except for the files that are never replicated. A file that is listed here
+is replicated even if it would otherwise be withheld or never replicated. Only the state and keys of
+mailha cannot be included."""),
     Parameter("exclude", Words(unique=False), reloadable=True,
               short="patterns of paths that are not replicated",
               long="""\
-Patterns of the shell (*, ?, [...]) for whole paths, separated by blanks or commas, such as
-/etc/apache2/sites-enabled/* or *.local. What matches a directory holds for all below it. The
-standby node keeps what it has there."""),
+Shell patterns (*, ?, [...]) for whole paths, separated by spaces or commas, such as
+/etc/apache2/sites-enabled/* or *.local. A pattern that matches a directory excludes everything
+below it. The standby keeps its own files at these paths."""),
     Parameter("peers", Words(), reloadable=True,
-              short="the nodes that get the configuration",
+              short="the nodes that receive the configuration",
               long="""\
-The names of the nodes that are sent to. Not set: all other nodes of the cluster. A node that is not
-paired ('mailha sync pair NODE') is reported."""),
+The names of the nodes to send to. The default is all other nodes of the cluster. The monitor
+reports a node that is not paired ('mailha sync pair NODE')."""),
     Parameter("generation_dir", Path(), unique_group="generation",
-              short="where on the shared disk the starts are counted",
+              short="directory on the shared disk for the generation counter",
               long="""\
-A directory on the disk that moves with the mail service, such as /var/spool/cyrus. A file in it
-holds the number of the starts, which keeps a node that was active before from overwriting the
-configuration of the one that is. Not set: the number is a property in the cluster's configuration.
-Set it where there is such a disk: only the active node can write there."""),
+A directory on the mail disk, such as /var/spool/cyrus. A file in it counts the starts of this
+resource. This number, the generation, prevents a formerly active node from overwriting the
+configuration of the active node. By default the generation is a cluster property. Set this
+parameter if there is a mail disk, because only the active node can write to it."""),
     Parameter("apply_sysctl", Boolean(), default="false", reloadable=True,
-              short="load changed kernel settings on the standby node",
+              short="load changed kernel settings on the standby",
               long="""\
-Whether a change of /etc/sysctl.conf or /etc/sysctl.d is put into force on the standby node at
-once (sysctl --system). Not set, it is from its next boot on."""),
+If true, the standby applies a change of /etc/sysctl.conf or /etc/sysctl.d immediately
+(sysctl --system). Otherwise the change takes effect at its next boot."""),
 )
 
 LONGEST_QUESTION = 20.0
 SHARE = 0.4
-"""Of what is left of the budget, for an answer of the cluster's or of the shared disk, and for what
-was still due here; a map that cannot be made must not fail a start."""
+"""The share of the remaining time for one step of a start: a query of the cluster, a write to the
+shared disk, or the pending hooks. A table that cannot be built must not fail the start.
+"""
 
 SHORT_QUESTION = 2.0
-"""Seconds in which the cluster has to answer where nothing depends on it."""
+"""Seconds for a query of the cluster whose result is optional."""
 
 LEAST = 3.0
-"""Seconds that have to be left for the sender when all else is done."""
+"""Seconds that must remain for the sender after all other steps."""
 
 KILL_AFTER = 8.0
-"""Seconds after which it is killed. It lets go by itself after 5 (FLUSH of the sender)."""
+"""Seconds until the sender gets SIGKILL. It normally exits within 5 (sending.FLUSH)."""
 
 LONGEST_ANSWER = 30.0
-"""Seconds for the sender's answer to a monitor, and 0.7 of what is left of the budget at most."""
+"""Seconds that a monitor waits for the sender, but at most 70% of the remaining time."""
 
 PAUSE = 0.05
 
 
 def contradictions(values: Mapping[str, Any]) -> Iterable[str]:
-    """Yield what contradicts itself among the values."""
+    """Yield a message for each conflict between the parameters."""
     if values["profile"] == NONE and not values["include"]:
-        yield ("nothing is to be replicated: profile is 'none' and include is not set; set profile "
-               "to the product, or include to paths")
+        yield ("nothing to replicate: profile is 'none' and include is not set; set profile "
+               "to a product, or list paths in include")
 
 
 def start(call: Call, machine: Machine) -> None:
-    """Let this node send. Does nothing if it does.
+    """Start the sender on this node, unless it is running.
 
-    Raises errors.NotInstalled without the unit, errors.WrongParameter for what can be replicated
-    nowhere, and errors.Failed if the number cannot be raised or the sender does not begin.
+    Raises errors.NotInstalled if the unit is missing, errors.WrongParameter for a path that no node
+    can replicate, and errors.Failed if the generation cannot be incremented or the sender does not
+    start.
     """
     _require_unit(call, machine)
     places = Places(call.resource)
     if control.holder(machine, call.resource):
-        # It may have begun a moment ago: by systemd, after it died.
-        _wait(call, machine)
-        call.log.info("it is already sending")
+        # systemd may have restarted it a moment ago, after a crash.
+        _wait_for_sender(call, machine)
+        call.log.info("the sender is already running")
         return
-    wanted = settings_of(call, _configuration(call, machine), generation=0)
-    selected = selection.select(machine, wanted)
-    wanted.generation = next_generation(call, machine, wanted.node)
-    # For every profile, since a reload may change it: the unit can write only to what exists now.
+    new_settings = settings_of(call, _configuration(call, machine), generation=0)
+    selected = selection.select(machine, new_settings)
+    new_settings.generation = next_generation(call, machine, new_settings.node)
+    # The unit can write only to directories that exist now, and a reload may change the profile.
     machine.files.make_directory(accounts.DIRECTORY, 0o700)
-    _merge_accounts(call, machine, wanted)
-    _run_what_is_due(call, machine, wanted, selected)
-    wanted.write(machine)
+    _merge_accounts(call, machine, new_settings)
+    _run_pending_hooks(call, machine, new_settings, selected)
+    new_settings.write(machine)
     machine.files.remove(places.ended)
     machine.systemd.reset_failed(places.unit, timeout=call.left() / 4)
     machine.systemd.start(places.unit, timeout=call.left() / 4)
     try:
-        _wait(call, machine)
+        _wait_for_sender(call, machine)
     except errors.MailhaError:
-        # What is not started must not be started by systemd later on.
+        # After a failed start, systemd must not start the sender later.
         machine.files.remove(places.settings)
         raise
-    call.log.info(f"sends as generation {wanted.generation} to "
-                  f"{', '.join(wanted.peers) or 'every node that it is paired with'}")
+    call.log.info(f"sending with generation {new_settings.generation} to "
+                  f"{', '.join(new_settings.peers) or 'all paired nodes'}")
 
 
 def reload(call: Call, machine: Machine) -> None:
-    """Hand changed parameters over to the sender.
+    """Pass changed parameters to the sender.
 
-    Raises errors.Failed if there is none or it does not take them; it goes on with what it had.
+    Raises errors.Failed if no sender runs, or if it rejects them and keeps its old settings.
     """
-    had = settings.read(machine, call.resource)
-    wanted = settings_of(call, _configuration(call, machine), generation=had.generation)
-    selection.select(machine, wanted)
-    _merge_accounts(call, machine, wanted)
-    _hand_over(call, machine, had, wanted)
-    call.log.info("the changed parameters are in force")
+    old_settings = settings.read(machine, call.resource)
+    new_settings = settings_of(call, _configuration(call, machine),
+                               generation=old_settings.generation)
+    selection.select(machine, new_settings)
+    _merge_accounts(call, machine, new_settings)
+    _apply_settings(call, machine, old_settings, new_settings)
+    call.log.info("the changed parameters are in effect")
 
 
 def stop(call: Call, machine: Machine) -> None:
-    """Stop the sender and prove it. Raises errors.Failed if it survives SIGKILL.
+    """Stop the sender and verify that it has exited. Raises errors.Failed if it survives SIGKILL.
 
-    It is signalled directly: while Pacemaker itself is being stopped, systemd would hold back an
-    order until Pacemaker has ended, which waits for us. Without its settings no other one begins.
+    The signal goes directly to the process. While Pacemaker is stopping, systemd would delay a stop
+    job until Pacemaker has exited, and Pacemaker waits for this agent. Removing the settings file
+    prevents a new sender from starting.
     """
     try:
         machine.files.remove(Places(call.resource).settings)
     except errors.MailhaError as error:
-        call.log.warning(f"{error}; until that is cured its unit could be started by hand")
+        call.log.warning(f"{error}; until this is fixed, the sender's unit can be started by hand")
     kill_at = machine.clock.monotonic() + min(KILL_AFTER, call.left() / 2)
     sent = None
     while True:
@@ -163,21 +170,21 @@ def stop(call: Call, machine: Machine) -> None:
             break
         if call.left() < LEAST:
             raise errors.Failed(f"the sender (process {sender.pid}) survives SIGKILL",
-                                remedy=f"see what it hangs in: cat /proc/{sender.pid}/stack")
-        number = signal.SIGTERM if machine.clock.monotonic() < kill_at else signal.SIGKILL
-        if (sender.pid, number) != sent:
-            sent = sender.pid, number
-            machine.processes.signal(sender, number)
+                                remedy=f"see where it hangs: cat /proc/{sender.pid}/stack")
+        signal_number = signal.SIGTERM if machine.clock.monotonic() < kill_at else signal.SIGKILL
+        if (sender.pid, signal_number) != sent:
+            sent = sender.pid, signal_number
+            machine.processes.signal(sender, signal_number)
         machine.clock.sleep(PAUSE)
     if call.in_cluster:
         withdraw(machine, call.resource)
 
 
 def monitor(call: Call, machine: Machine) -> None:
-    """Return if everything is equal on both sides.
+    """Return normally if the nodes are in sync.
 
-    Raises errors.Degraded with what is not, errors.NotRunning if it was stopped, and errors.Failed
-    if the sender is dead.
+    Raises errors.Degraded if they are not, errors.NotRunning if the resource is stopped, and
+    errors.Failed if the sender has died.
     """
     if call.is_probe:
         if not control.holder(machine, call.resource):
@@ -188,15 +195,15 @@ def monitor(call: Call, machine: Machine) -> None:
         code, reason = control.verdict(machine, call.resource,
                                        min(LONGEST_ANSWER, call.left() * 0.7))
     except control.SilentSender as error:
-        raise errors.Degraded(error.reason, remedy=f"systemd starts it again if it hangs; {journal}"
-                              ) from None
+        raise errors.Degraded(error.reason,
+                              remedy=f"systemd restarts it if it hangs; {journal}") from None
     except control.NoSender:
         unit = _unit(call, machine)
         if unit is not None and unit.active in ("active", "activating"):
-            raise errors.Degraded("the sender was gone, and systemd starts it again",
+            raise errors.Degraded("the sender has exited, and systemd is restarting it",
                                   remedy=journal) from None
         if not machine.files.exists(Places(call.resource).settings):
-            raise errors.NotRunning("it is stopped") from None
+            raise errors.NotRunning("the sender is stopped") from None
         raise errors.Failed("the sender is dead", remedy=journal) from None
     if call.in_cluster:
         _follow_cluster(call, machine)
@@ -205,100 +212,102 @@ def monitor(call: Call, machine: Machine) -> None:
 
 
 def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
-    """Yield what a start on this node would be refused for."""
+    """Yield the errors that would prevent a start on this node."""
     try:
         _require_unit(call, machine)
     except (errors.NotInstalled, errors.WrongParameter) as error:
         yield error
     except errors.MailhaError as error:
-        call.log.debug(f"systemd could not be asked: {error}")
+        call.log.debug(f"cannot query systemd: {error}")
     selection.select(machine, settings_of(call, None, generation=0))
 
 
 def next_generation(call: Call, machine: Machine, node: str) -> int:
-    """Raise the number of the starts, and return it; it survives a power cut then.
+    """Increment the generation, store it on disk, and return it.
 
-    It is higher than any that this node has seen, so that a disk restored from a backup goes on
-    counting from there. Raises errors.Failed.
+    The result is higher than any generation that this node has seen, even if the disk was restored
+    from a backup. Raises errors.Failed.
     """
-    least = SyncState(machine, Places(call.resource)).generation + 1
+    minimum = SyncState(machine, Places(call.resource)).generation + 1
     directory = call.parameters["generation_dir"]
     timeout = call.left() * SHARE
     if directory:
         _require_mount(machine, directory)
-        return raise_in_file(machine, directory, call.resource, node, least, timeout)
+        return raise_in_file(machine, directory, call.resource, node, minimum, timeout)
     if call.in_cluster:
-        return raise_in_cluster(machine, call.resource, least, timeout)
-    return least            # by hand, outside of a cluster, nobody else can be active
+        return raise_in_cluster(machine, call.resource, minimum, timeout)
+    return minimum          # outside a cluster, no other node can be active
 
 
 def _require_mount(machine: Machine, directory: str) -> None:
-    """Raise errors.Failed if nothing is mounted where the number is kept.
+    """Raise errors.Failed if the directory for the generation is on the system disk.
 
-    Written to the disk of the operating system, it would count the starts of this node alone.
+    A counter on the system disk would count only the starts on this node.
     """
-    found = mounts.mount_of(machine, directory).mount_point
-    # /var may have a file system of its own, which is as little on both nodes as the root is.
-    if found in ("/", mounts.mount_of(machine, STATE_DIRECTORY).mount_point):
-        raise errors.Failed(f"generation_dir={directory} is on no disk of its own",
-                            remedy="put the Filesystem resource before this one, or mount it")
+    mount_point = mounts.mount_of(machine, directory).mount_point
+    # /var may be a separate file system, but it is as local as the root file system.
+    if mount_point in ("/", mounts.mount_of(machine, STATE_DIRECTORY).mount_point):
+        raise errors.Failed(f"generation_dir={directory} is on the system disk",
+                            remedy="start the Filesystem resource first, or mount the mail disk")
 
 
 def _require_unit(call: Call, machine: Machine) -> None:
-    """Raise errors.NotInstalled if the sender cannot be run here at all.
+    """Raise errors.NotInstalled if this node cannot run the sender.
 
-    Raises errors.WrongParameter for a name of the resource that can be a unit's nowhere.
+    Raises errors.WrongParameter if the resource name is not valid in a unit name.
     """
     if not Places(call.resource).has_unit():
         raise errors.WrongParameter(
-            f"a resource called '{call.resource}' can have no sender: the name of systemd's unit, "
-            "of which it is a part, takes letters without accents, digits and : _ . - and has 255 "
-            "of them at most", remedy="give the resource another name")
+            f"the resource name '{call.resource}' is not valid in a systemd unit name, which "
+            "allows only A-Z a-z 0-9 : _ . - and at most 255 characters",
+            remedy="rename the resource")
     unit = _unit(call, machine)
     if unit is None:
-        raise errors.NotInstalled("systemd, which runs the sender, does not run here",
+        raise errors.NotInstalled("systemd is not running, and the sender needs it",
                                   remedy="boot this node with systemd")
     if unit.load == "masked":
         raise errors.NotInstalled(f"the unit {unit.name} is masked",
                                   remedy=f"systemctl unmask '{unit.name}'")
     if unit.load != "loaded":
         raise errors.NotInstalled(f"systemd has no unit {unit.name} ({unit.load})",
-                                  remedy="install the package again, or systemctl daemon-reload")
+                                  remedy="reinstall the package, or run systemctl daemon-reload")
 
 
 def _configuration(call: Call, machine: Machine) -> Cib | None:
-    """Return the cluster's configuration, None outside of one. Raises errors.Failed."""
+    """Return the CIB, or None outside a cluster. Raises errors.Failed."""
     if not call.in_cluster:
         return None
     return read(machine, min(LONGEST_QUESTION, call.left() * SHARE))
 
 
 def _follow_cluster(call: Call, machine: Machine) -> None:
-    """Let the sender know which nodes the cluster has by now, and which addresses it moves."""
+    """Pass the cluster's current nodes and floating addresses to the sender."""
     try:
-        had = settings.read(machine, call.resource)
-        now = settings_of(call, read(machine, SHORT_QUESTION), generation=had.generation)
-        wanted = replace(had, peers=now.peers, floating=now.floating)
-        if wanted != had:
-            _hand_over(call, machine, had, wanted)
-            call.log.info(f"sends to {', '.join(wanted.peers)} now")
+        old_settings = settings.read(machine, call.resource)
+        current = settings_of(call, read(machine, SHORT_QUESTION),
+                              generation=old_settings.generation)
+        new_settings = replace(old_settings, peers=current.peers, floating=current.floating)
+        if new_settings != old_settings:
+            _apply_settings(call, machine, old_settings, new_settings)
+            call.log.info(f"now sending to {', '.join(new_settings.peers)}")
     except errors.MailhaError as error:
-        call.log.debug(f"the next monitor looks again which nodes there are: {error}")
+        call.log.debug(f"cannot update the list of peers, the next monitor tries again: {error}")
 
 
-def _hand_over(call: Call, machine: Machine, had: SyncSettings, wanted: SyncSettings) -> None:
-    """Let the sender go on with other settings. Raises as reload() does."""
-    wanted.write(machine)
+def _apply_settings(call: Call, machine: Machine, old_settings: SyncSettings,
+                    new_settings: SyncSettings) -> None:
+    """Make the sender load new settings. Raises like reload()."""
+    new_settings.write(machine)
     try:
         control.ask(machine, call.resource, {"do": "reload"}, call.left() / 2)
     except errors.MailhaError:
-        had.write(machine)
+        old_settings.write(machine)
         raise
 
 
-def _merge_accounts(call: Call, machine: Machine, wanted: SyncSettings) -> None:
+def _merge_accounts(call: Call, machine: Machine, new_settings: SyncSettings) -> None:
     """Merge the other node's last export. The sender exports nothing before that is done."""
-    if wanted.profile != SITE:
+    if new_settings.profile != SITE:
         return
     try:
         for warning in accounts.merge(machine, contents.read(machine)):
@@ -307,24 +316,24 @@ def _merge_accounts(call: Call, machine: Machine, wanted: SyncSettings) -> None:
         call.log.warning(str(error))
 
 
-def _run_what_is_due(call: Call, machine: Machine, wanted: SyncSettings, selected: Selection
-                     ) -> None:
-    """Run what was still to be done for the last changes that this node was sent."""
-    profile = selection.profile(wanted)
+def _run_pending_hooks(call: Call, machine: Machine, new_settings: SyncSettings, selected: Selection
+                       ) -> None:
+    """Run the hooks that are still pending for the last changes that this node received."""
+    profile = selection.profile(new_settings)
     try:
         failures = hooks.run_due(
             machine, call.resource, selected, list(profile.services) if profile else [],
-            sysctl=wanted.apply_sysctl, timeout=call.left() * SHARE)
+            sysctl=new_settings.apply_sysctl, timeout=call.left() * SHARE)
         for name, reason in failures.items():
             call.log.warning(f"{name}: {reason}")
     except errors.MailhaError as error:
         call.log.warning(str(error))
 
 
-def _wait(call: Call, machine: Machine) -> None:
-    """Wait until the sender answers: who asks next is the monitor, and it must not find nobody.
+def _wait_for_sender(call: Call, machine: Machine) -> None:
+    """Wait until the sender responds, so that the first monitor finds it.
 
-    Raises errors.Failed with what the sender has said if it ends.
+    Raises errors.Failed with the sender's error if it exits.
     """
     while True:
         try:
@@ -345,7 +354,7 @@ def _wait(call: Call, machine: Machine) -> None:
 
 
 def _unit(call: Call, machine: Machine) -> Unit | None:
-    """Return what systemd says of the unit, None where there is no systemd."""
+    """Return the state of the sender's unit, or None if systemd is not running."""
     if not machine.systemd.running():
         return None
     name = Places(call.resource).unit
@@ -354,53 +363,53 @@ def _unit(call: Call, machine: Machine) -> Unit | None:
 
 AGENT = Agent(
     "config-sync",
-    short="Keeps the standby node's configuration as the active one's",
+    short="Replicates the configuration from the active node to the standby",
     long="""
-After a failover the mail server needs its configuration on the other node: what was changed on the
-active node must be there before the node dies. This resource replicates it by rsync over SSH, at
-every change, and in one direction only: from the node on which it runs to the others. Colocate it
-with the group of the mail service and order it after the group. Then it runs where the mail runs,
-and its troubles never become troubles of the mail.
+After a failover the mail server needs its configuration on the other node, so every change must
+arrive there before the active node fails. This resource replicates each change by rsync over SSH,
+in one direction only: from the node where it runs to the other nodes. Colocate it with the group of
+the mail service and order it after the group. It then runs on the active node, and its failures do
+not affect mail.
 
-It replicates what the profile of the product names, what the parameter include adds, and files in
-/etc that the product's configuration names: included ones, certificates, keys, passwords. It never
-replicates what makes a node itself: host name, network, disks, cluster, boot, accounts, keys of the
-SSH server, which services start at boot. A file that holds this node's full name or one of its
-fixed addresses is withheld, unless include names it. The standby never deletes or replaces a file
-that it would withhold; maintain such files by hand. 'mailha sync diff' shows what differs and why
-it is not sent.
+It replicates the paths of the product's profile, the paths in the parameter include, and the files
+in /etc that the product's configuration refers to: included files, certificates, keys, passwords.
+It never replicates node-specific files: host name, network, disks, cluster, boot loader, accounts,
+SSH host keys, and the list of services that start at boot. A file that contains this node's fully
+qualified name or one of its fixed addresses is withheld, unless it is listed in include. The
+standby never deletes or replaces a file that it would withhold; maintain such files by hand.
+'mailha sync diff' shows which files differ and why they are not sent.
 
-The profile site replicates all of /etc and /usr/local except what belongs to a node, and withholds
+The profile site replicates all of /etc and /usr/local except the node-specific files, and withholds
 no file because of its content. It also merges users, passwords and lines of /etc/hosts into the
 standby's own files.
 
-Pair the nodes once: 'mailha sync pair --offer' prints on each of them a line that '--accept' takes
-on the other; where root may log in, 'mailha sync pair NODE' does it all. That gives each of them a
-key which can do nothing on the other but this; as this decides over the configuration of the other,
-/etc/mailha/sync/key is worth as much as root's password there.
+Pair the nodes once. If root can log in to the other node, run 'mailha sync pair NODE'. Otherwise
+run 'mailha sync pair --offer' on each node, and pass the printed line to '--accept' on the other
+node. Each node gets a key that the other node accepts only for mailha. The key controls the other
+node's configuration, so protect /etc/mailha/sync/key like root's password.
 
-There is no daemon on the standby node. rsync brings the files into a directory of mailha's own;
-only what is exactly what the active node has announced is put into place from there, whole and on
-the disk. What it replaces is kept, and 'mailha sync restore' brings it back.
+No daemon runs on the standby. rsync copies the files into a staging directory. A file is installed
+only if it is exactly the file that the active node announced; it is written to disk and replaces
+the old file atomically. The old file is kept, and 'mailha sync restore' restores it.
 
-A number that is raised at each start keeps a node that was active before from overwriting anything
-when it comes back. What it had not sent is set aside there and reported. The number is a file on
-the shared disk (generation_dir) or a property in the cluster's configuration.
+Each start increments a number, the generation. It prevents a formerly active node from overwriting
+files when it comes back. That node keeps copies of the changes that it had not sent, and the
+monitor reports them. The generation is a file on the shared disk (generation_dir) or a cluster
+property.
 
-start succeeds without a peer, because mail must not wait for it. The sender compares the whole
-content of both sides at its start and every half minute, and monitor tells what it has found.
-Anything that is wrong with a peer, a file that differs, a change that is not acknowledged, a
-connection that is refused, is "degraded" (190) and never a failure; only a dead sender is one. stop
-waits 5 seconds for what has not been acknowledged, and not at all if no peer can be reached.
-'crm_mon -A' shows the state of each peer, the age of the oldest change that was not acknowledged,
-and the number of differences and conflicts.
+start succeeds without a peer, because mail must not wait. The sender compares the content of all
+files at its start and every 30 seconds, and monitor reports the result. Any problem with a peer
+(a file that differs, an unacknowledged change, a refused connection) is "degraded" (190). Only a
+dead sender is a failure. stop waits up to 5 seconds for unacknowledged changes, and does not wait
+if no peer is reachable. 'crm_mon -A' shows the state of each peer, the age of the oldest
+unacknowledged change, and the number of differences and conflicts.
 
-It pauses by itself while a package manager works, and as long as the packages of the product differ
-between the nodes.
+Replication pauses automatically while a package manager runs, and while the product's package
+versions differ between the nodes.
 
-So that nothing of this ever moves the mail, give it the meta-attribute critical=false (Pacemaker
-2.1 and later). For Pacemaker 2.0 leave it out of the group and colocate it with the group by a
-finite score, as the examples show.
+Set the meta-attribute critical=false (Pacemaker 2.1 and later), so that this resource never causes
+a failover. With Pacemaker 2.0, leave it out of the group and colocate it with the group by a finite
+score, as the examples show.
 """,
     parameters=PARAMETERS,
     actions=(

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the cluster says to a sender, and what it is told: parameters, nodes, attributes."""
+"""The sender's interface to Pacemaker: parameters, nodes, floating addresses, node attributes."""
 
 from __future__ import annotations
 
@@ -13,27 +13,27 @@ from mailha.node.machine import Machine
 from mailha.sync.settings import SyncSettings
 
 NONE = "none"
-"""The profile that names nothing."""
+"""The empty profile."""
 
 ADDRESS_AGENTS = {"ocf:heartbeat:IPaddr2": "ip", "ocf:heartbeat:IPaddr": "ip",
                   "ocf:heartbeat:IPv6addr": "ipv6addr", "ocf:heartbeat:IPsrcaddr": "ipaddress",
                   "ocf:heartbeat:aws-vpc-move-ip": "ip",
                   "ocf:heartbeat:awsvip": "secondary_private_ip",
                   "ocf:heartbeat:gcp-vpc-move-vip": "alias_ip"}
-"""Agents that move an address, and the parameter that names it."""
+"""The agents for floating addresses, each with the parameter that holds the address."""
 
 ATTRIBUTES = ("state", "lag", "differing", "conflicts")
-"""How a sender is, as crm_mon -A shows it for its node: mailha-sync-RESOURCE-NAME."""
+"""The node attributes mailha-sync-RESOURCE-NAME, which crm_mon -A shows for the sender's node."""
 
 LONGEST_UPDATE = 5.0
-"""Seconds for one of them. That the cluster does not answer is no trouble of the sender's."""
+"""Seconds for the update of one attribute. The sender ignores a timeout."""
 
 
 def settings_of(call: Call, cib: Cib | None, *, generation: int) -> SyncSettings:
-    """Return the settings of the sender. cib: the cluster's configuration, if there is one.
+    """Return the settings of the sender. cib: None outside a cluster.
 
-    In a cluster, the peers are its other nodes unless they are named, and the addresses that it
-    moves are nobody's own.
+    In a cluster, the default peers are all other nodes, and the floating addresses come from the
+    CIB.
     """
     values = call.parameters
     peers: tuple[str, ...] = values["peers"]
@@ -49,20 +49,20 @@ def settings_of(call: Call, cib: Cib | None, *, generation: int) -> SyncSettings
 
 
 def addresses(cib: Cib) -> tuple[str, ...]:
-    """Return the addresses that the cluster moves, whatever rule decides on them."""
-    found: set[str] = set()
+    """Return all floating addresses in the CIB, including those that depend on a rule."""
+    floating: set[str] = set()
     for resource in every(cib):
         parameter = ADDRESS_AGENTS.get(resource.agent)
         if parameter:
-            found.update(value.split("/")[0] for value in resource.values(parameter) if value)
-    return tuple(sorted(found))
+            floating.update(value.split("/")[0] for value in resource.values(parameter) if value)
+    return tuple(sorted(floating))
 
 
 def show(machine: Machine, resource: str, attributes: Mapping[str, str], shown: dict[str, str]
          ) -> None:
-    """Set those attributes that have changed. shown: what they are now, kept for the next time."""
+    """Set the attributes that have changed. shown: their current values, which this updates."""
     for name, value in attributes.items():
-        # Each change makes the cluster think again about where everything should run.
+        # Each change makes Pacemaker run its scheduler.
         if shown.get(name) != value:
             if not _update(machine, resource, name, "-B", value, "-d", "2s"):
                 return
@@ -70,7 +70,7 @@ def show(machine: Machine, resource: str, attributes: Mapping[str, str], shown: 
 
 
 def withdraw(machine: Machine, resource: str) -> None:
-    """Take the attributes of a resource away, as far as the cluster answers."""
+    """Delete the attributes of a resource. Stop at the first error."""
     for name in ATTRIBUTES:
         if not _update(machine, resource, name, "-D"):
             return

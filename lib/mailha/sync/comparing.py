@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Compare this node with the sender's list of files, and decide what to change.
 
-A deletion is the one change that a mistake of the sender multiplies: an /etc that is not mounted
-looks like one from which everything was deleted. So only what was replicated is ever deleted, not
-too much at a time, and never all that a directory held, unless an administrator says so.
+Deletions are dangerous: if /etc is not mounted on the sender, all files appear to be deleted. So
+the receiver deletes only files that were replicated. It also limits their number and never empties
+a directory, unless the administrator forces it.
 
 A file that this node would not send is neither deleted nor replaced, unless it is the version that
 both nodes agreed on.
@@ -36,42 +36,43 @@ from mailha.sync.settings import RUN_DIRECTORY, Places
 from mailha.sync.withheld import identifying_files
 
 DIFFERS, ONLY_HERE, ONLY_THERE = "differs", "only here", "only there"
-"""How a path differs, as the sender sees it."""
+"""How a path differs, from the sender's point of view. These values are part of the protocol."""
 
 AGREED, FOREIGN = "agreed", "foreign"
-"""How what is here stands to what was agreed on: it is that, or it was never replicated; else one
-of mailha.sync.kept.OPEN."""
+"""The standing of a local file: it is the agreed version, or it was never replicated. The other
+possible values are those of mailha.sync.kept.OPEN.
+"""
 
 EMPTIED, TOO_MANY = "emptied", "too-many-deletions"
-"""Codes of deletions that wait for somebody."""
+"""The codes of deletions that the administrator must confirm."""
 
 WITHHELD = "withheld"
 """The code of a file that stays because it identifies this node."""
 
 ALWAYS_DELETED = 10
-"""So many paths may be deleted within RECENT seconds in any case."""
+"""This many paths may always be deleted within RECENT seconds."""
 MOST_DELETED = 100
-"""And never more than so many, nor more than this share of all that is replicated."""
+"""The upper limit for deletions. LARGEST_SHARE of all replicated paths is a second limit."""
 LARGEST_SHARE = 0.2
 FORCE = "'mailha sync push --force'"
 
 
 class Comparison:
-    """How this node stands to an order.
+    """The differences between this node and a request.
 
-    present: what is here, by path. changed: what there has to be in its place. gone: paths that are
-    to be deleted, the deepest first. lost: those of them that do not come under another name.
-    standing: of each of them, see above. foreign: paths that are only here and stay. equal:
-    fingerprints of what is as it should be, None for what is absent on both nodes. leftovers: what
-    a receiver that was killed had begun. problems: (code, reason) by path. skipped: paths of
-    the sender's operating system that this node does not take. withheld: the problems whose code
-    is WITHHELD, each with how it differs.
+    present: the local entries, by path. changed: the entries to install. gone: the paths to delete,
+    deepest first. lost: the deleted paths that were not just renamed. standing: for each changed or
+    deleted path, see AGREED. foreign: paths that exist only on this node and stay. equal: the
+    fingerprints of the paths that are in sync, None if a path exists on neither node. leftovers:
+    temporary files of a killed receiver. problems: (code, reason) by path. skipped: paths of the
+    sender's operating system that this node ignores. withheld: how each path with the problem code
+    WITHHELD differs.
     """
 
-    def __init__(self, machine: Machine, order: Order, state: SyncState, manifest: Manifest
+    def __init__(self, machine: Machine, request: Order, state: SyncState, manifest: Manifest
                  ) -> None:
         self._machine = machine
-        self._order = order
+        self._request = request
         self._state = state
         self._manifest = manifest
         self.changed: dict[str, SyncEntry] = {}
@@ -82,76 +83,79 @@ class Comparison:
         self.equal: dict[str, str | None] = {}
         self.problems: dict[str, tuple[str, str]] = {}
         self.withheld: dict[str, str] = {}
-        selection = with_own_rules(machine, order.selection)
+        selection = with_own_rules(machine, request.selection)
         scanner = Scanner(machine, selection)
-        scan = scanner.scan(order.whole)
-        single = scanner.scan([path for path in order.entries if path not in scan.entries],
+        scan = scanner.scan(request.whole)
+        single = scanner.scan([path for path in request.entries if path not in scan.entries],
                               deep=False)
         self.present = {**scan.entries, **single.entries}
-        stays = {**scan.left_out, **scan.unstable, **single.left_out, **single.unstable}
+        untouched = {**scan.left_out, **scan.unstable, **single.left_out, **single.unstable}
         self.leftovers = [path for path in scan.left_out
                           if fnmatch(os.path.basename(path), TEMPORARY)]
-        here = _sent_here(machine, order.resource)
-        self.skipped = self._without_owner() if order.selection.site else set()
+        local_senders = _local_senders(machine, request.resource)
+        self.skipped = self._without_owner() if request.selection.site else set()
         self._occupied: set[str] = set()
-        self._keep_directories_of(stays)
-        for path, entry in order.entries.items():
+        self._keep_directories_of(untouched)
+        for path, entry in request.entries.items():
             if path in self.skipped:
                 continue
             reason = selection.why_not(path, link=entry.kind == SYMLINK)
-            for name, theirs in here.items():
-                if not reason and not theirs.why_not(path):
-                    reason = (f"this node sends it itself, as '{name}', and two that carry the "
-                              "same path undo each other's work; 'exclude' it in one of them")
-            if reason or path in stays:
-                self.problems[path] = "never", reason or f"what is there stays: {stays[path]}"
+            for name, local_selection in local_senders.items():
+                if not reason and not local_selection.why_not(path):
+                    reason = (f"the receiver sends this path itself, with the resource '{name}', "
+                              "so the two would overwrite each other; 'exclude' it in one of them")
+            if reason or path in untouched:
+                self.problems[path] = "never", (
+                    reason or f"the receiver keeps its own file: {untouched[path]}")
             else:
-                self._judge(path, entry)
+                self._compare_entry(path, entry)
         for path in sorted({*self.present, *manifest.paths()}, reverse=True):
-            if path not in order.entries and path not in stays and order.covers(path) \
+            if path not in request.entries and path not in untouched and request.covers(path) \
                     and not selection.why_not(path):
-                self._judge_gone(path)
-        self._spare_withheld(selection)
-        if not order.force:
+                self._compare_absent(path)
+        self._protect_withheld(selection)
+        if not request.force:
             self._limit_deletions()
 
     def differences(self) -> list[dict[str, str]]:
-        """Return how each path differs, for the sender: "foreign" is known of what stays."""
-        found = []
+        """Return how each path differs, for the sender. Only paths that stay are "foreign"."""
+        differences = []
         for path in self.changed:
-            why, known = DIFFERS if path in self.present else ONLY_HERE, self.standing[path]
-            found.append({"path": path, "why": why, "known": "" if known == FOREIGN else known})
+            why, standing = DIFFERS if path in self.present else ONLY_HERE, self.standing[path]
+            differences.append({"path": path, "why": why, "known": "" if standing == FOREIGN
+                                else standing})
         for path in (*self.gone, *self.foreign):
-            found.append({"path": path, "why": ONLY_THERE,
-                          "known": self.standing.get(path, FOREIGN)})
-        if not self._order.generation:      # a sender gets these among the problems
-            found += [{"path": path, "why": why, "known": WITHHELD,
-                       "reason": self.problems[path][1]} for path, why in self.withheld.items()]
-        return sorted(found, key=lambda each: each["path"])
+            differences.append({"path": path, "why": ONLY_THERE,
+                                "known": self.standing.get(path, FOREIGN)})
+        if not self._request.generation:      # a sender gets these among the problems
+            differences += [{"path": path, "why": why, "known": WITHHELD,
+                             "reason": self.problems[path][1]}
+                            for path, why in self.withheld.items()]
+        return sorted(differences, key=lambda difference: difference["path"])
 
     def _may_be_system(self, path: str) -> bool:
         """Return True if a path may belong to a node's operating system and not to the site."""
-        return path.startswith(CONFIGURATION) and not self._order.selection.is_strict(path)
+        return path.startswith(CONFIGURATION) and not self._request.selection.is_strict(path)
 
     def _without_owner(self) -> set[str]:
         """Return the paths of the sender's operating system whose owner does not exist here."""
         users = set(account_names(self._machine, "/etc/passwd").values())
         groups = set(account_names(self._machine, "/etc/group").values())
-        unowned = {path for path, entry in self._order.entries.items()
+        unowned = {path for path, entry in self._request.entries.items()
                    if not ((entry.owner in users or entry.owner.startswith("#"))
                            and (entry.group in groups or entry.group.startswith("#")))}
-        return {path for path in self._order.entries
+        return {path for path in self._request.entries
                 if self._may_be_system(path) and within(unowned, path)}
 
     def _keep_directories_of(self, paths: Iterable[str]) -> None:
-        """Note that some paths stay, so the directories above them cannot be deleted."""
+        """Record that some paths stay, so the directories above them cannot be deleted."""
         self._occupied.update(ancestors(paths))
 
     @cached_property
     def _system_paths(self) -> set[str]:
-        return ownership.system_paths(self._machine, self._order.patterns)
+        return ownership.system_paths(self._machine, self._request.patterns)
 
-    def _judge(self, path: str, entry: SyncEntry) -> None:
+    def _compare_entry(self, path: str, entry: SyncEntry) -> None:
         present = self.present.get(path)
         if present is not None and present.fingerprint == entry.fingerprint:
             self.equal[path] = entry.fingerprint
@@ -163,16 +167,16 @@ class Comparison:
             self.standing[path] = UNDELETED if self._state.was_sender and path in self._manifest \
                 else AGREED
 
-    def _judge_gone(self, path: str) -> None:
+    def _compare_absent(self, path: str) -> None:
         present = self.present.get(path)
         if present is None:
             self.equal[path] = None
             return
         standing = self._standing(path, present)
-        if not self._order.selection.is_strict(path) and (
+        if not self._request.selection.is_strict(path) and (
                 path not in self._manifest or path in self._occupied
                 or path in self._system_paths):
-            self.equal[path] = None             # from now on it is this node's own
+            self.equal[path] = None             # from now on the path belongs to this node
             self._keep_directories_of([path])
         elif standing == FOREIGN:
             self.foreign.append(path)
@@ -180,40 +184,41 @@ class Comparison:
             self.standing[path] = standing
             self.gone.append(path)
 
-    def _spare_withheld(self, selection: Selection) -> None:
+    def _protect_withheld(self, selection: Selection) -> None:
         """Turn each change to a file that this node would withhold into a problem."""
         unshared = [path for path in (*self.changed, *self.gone, *self.foreign)
                     if path in self.present
                     and self.present[path].fingerprint not in self._manifest.fingerprints(path)]
-        words = identifying_files(self._machine, Places(self._order.resource), selection, unshared)
+        words = identifying_files(self._machine, Places(self._request.resource), selection,
+                                  unshared)
         for path, word in words.items():
             if self.changed.pop(path, None):
                 self.withheld[path] = DIFFERS
-                reason = (f"the file there has that node's own '{word}' and is not replaced; copy "
+                reason = (f"the peer's file contains its own '{word}' and is not replaced; copy "
                           "the correct version by hand, or 'exclude' it")
             else:
                 self.withheld[path] = ONLY_THERE
-                reason = (f"only that node has it, with its own '{word}', and it is not deleted; "
-                          f"copy it to {self._order.node} by hand, or 'exclude' it")
+                reason = (f"only the peer has the file; it contains the peer's '{word}' and is not "
+                          f"deleted; copy it to {self._request.node} by hand, or 'exclude' it")
             self.problems[path] = WITHHELD, reason
         spared = {*self.withheld, *ancestors(self.withheld)}
         self.gone = [path for path in self.gone if path not in spared]
         self.foreign = [path for path in self.foreign if path not in spared]
 
     def _standing(self, path: str, present: SyncEntry) -> str:
-        known = self._manifest.fingerprints(path)
-        if present.fingerprint in known:
+        fingerprints = self._manifest.fingerprints(path)
+        if present.fingerprint in fingerprints:
             return AGREED
-        if known and self._state.was_sender:
+        if fingerprints and self._state.was_sender:
             return UNSENT
-        if self._may_be_system(path) or (self._order.selection.site and path == accounts.FILE):
-            return AGREED if known else FOREIGN
-        if known:
+        if self._may_be_system(path) or (self._request.selection.site and path == accounts.FILE):
+            return AGREED if fingerprints else FOREIGN
+        if fingerprints:
             return CONFLICT
         return UNSENT if self._state.was_sender and self._state.complete else FOREIGN
 
     def _limit_deletions(self) -> None:
-        """Make problems of deletions that look like a mistake."""
+        """Turn deletions that look like a mistake into problems."""
         manifest, gone = self._manifest, frozenset(self.gone)
         renamed = Counter(entry.fingerprint for path, entry in self.changed.items()
                           if path not in self.present)
@@ -224,34 +229,34 @@ class Comparison:
             elif path in manifest:
                 self.lost.append(path)
         before = manifest.recently_deleted()
-        recent, of = before + len(self.lost), before + len(manifest)
+        recent, total = before + len(self.lost), before + len(manifest)
         if self.lost and recent > ALWAYS_DELETED and (recent > MOST_DELETED
-                                                      or recent > LARGEST_SHARE * of):
-            reason = (f"{recent} of {of} paths would be deleted within {RECENT:g} s; if that is "
-                      f"meant: {FORCE}")
+                                                      or recent > LARGEST_SHARE * total):
+            reason = (f"{recent} of {total} paths would be deleted within {RECENT:g} s; if that is "
+                      f"intended, run {FORCE}")
             self.problems.update((path, (TOO_MANY, reason)) for path in gone)
-        for root in self._order.selection.directories:
+        for root in self._request.selection.directories:
             inside = root + "/"
-            held = [path for path in manifest.paths() if path.startswith(inside)]
-            if any(path in gone for path in held) and not any(
-                    path.startswith(inside) for path in self._order.entries) \
-                    and all(path in gone or path in self.equal for path in held):
-                reason = (f"{root} was emptied on {self._order.node}, and all that was replicated "
-                          "in it would go; if that is meant, and nothing has to be mounted: "
-                          f"{FORCE}")
+            replicated = [path for path in manifest.paths() if path.startswith(inside)]
+            if any(path in gone for path in replicated) and not any(
+                    path.startswith(inside) for path in self._request.entries) \
+                    and all(path in gone or path in self.equal for path in replicated):
+                reason = (f"{root} is empty on {self._request.node}, so all replicated files in it "
+                          "would be deleted; check for a missing mount, and if the deletion is "
+                          f"intended, run {FORCE}")
                 self.problems.update((path, (EMPTIED, reason)) for path in gone
                                      if path == root or path.startswith(inside))
         self.gone = [path for path in self.gone if path not in self.problems]
 
 
-def _sent_here(machine: Machine, resource: str) -> dict[str, Selection]:
-    """Return what other resources send from this node, by the name of the resource."""
-    found = {}
+def _local_senders(machine: Machine, resource: str) -> dict[str, Selection]:
+    """Return the selections of the other resources that send from this node, by resource."""
+    selections = {}
     for name in machine.files.names(RUN_DIRECTORY):
         try:
             if not name.startswith(".") and name != resource \
                     and files.holder(machine.root + Places(name).sender_lock) is not None:
-                found[name] = select(machine, settings.read(machine, name))
+                selections[name] = select(machine, settings.read(machine, name))
         except (OSError, errors.MailhaError):
-            pass                # it has just ended, or it is no sender of ours
-    return found
+            pass                # the sender has just exited, or the directory is not a sender's
+    return selections

@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Talk to a running sender, over a socket that only root can use.
+"""The control socket of a running sender. Only root can use it.
 
-A request is one line of JSON with "do", and so is the answer, with "done" or with "error" (and
-"remedy"). "monitor" alone is answered by a code and a reason in plain text, as release 0.1.0 does:
-an update restarts no sender. That release also sends lines before the last, with its progress.
+A request is one line of JSON with the key "do". The reply is one line of JSON with "done", or with
+"error" and "remedy". Only "monitor" gets a code and a reason in plain text, as in release 0.1.0,
+because an update does not restart the sender. That release also sends progress lines before its
+reply.
 """
 
 from __future__ import annotations
@@ -32,14 +33,14 @@ class NoSender(errors.Failed):
 
 
 class SilentSender(errors.Failed):
-    """The sender took the question and did not answer in time."""
+    """The sender accepted the request but did not reply in time."""
 
 
 class Server:
-    """The sender's end, which answers each connection in a thread of its own.
+    """The sender's end of the socket. It serves each connection in a separate thread.
 
-    handlers: what can be asked for; each gets the request, returns the answer, and raises
-    errors.MailhaError. Raises errors.Failed if the socket cannot be made.
+    handlers: by request name; each gets the request and returns the reply, or raises
+    errors.MailhaError. Raises errors.Failed if the socket cannot be created.
     """
 
     def __init__(self, path: str, handlers: Mapping[str, Handler]) -> None:
@@ -48,19 +49,19 @@ class Server:
         try:
             if os.path.lexists(path):
                 os.unlink(path)
-            # The directory is root's alone, so nobody is quicker than the mode.
+            # Only root can enter the directory, so the socket is safe before the chmod.
             sockets.bind(self._listener, path)
             os.chmod(path, 0o600)
             self._listener.listen()
         except OSError as error:
             self._listener.close()
-            raise errors.Failed(f"cannot make the socket {path}: {error.strerror}") from None
+            raise errors.Failed(f"cannot create the socket {path}: {error.strerror}") from None
         threading.Thread(target=self._serve, daemon=True).start()
 
     def close(self) -> None:
-        """Take no more connections."""
+        """Stop accepting connections."""
         with suppress(OSError):
-            self._listener.shutdown(socket.SHUT_RDWR)       # wakes the thread that waits for one
+            self._listener.shutdown(socket.SHUT_RDWR)       # wakes the thread in accept()
         self._listener.close()
 
     def _serve(self) -> None:
@@ -70,11 +71,11 @@ class Server:
             except OSError:
                 return
             try:
-                threading.Thread(target=self._talk, args=(connection,), daemon=True).start()
-            except RuntimeError:        # the node can start no more processes at the moment
-                self._talk(connection)
+                threading.Thread(target=self._handle, args=(connection,), daemon=True).start()
+            except RuntimeError:        # no new thread can be started at the moment
+                self._handle(connection)
 
-    def _talk(self, connection: socket.socket) -> None:
+    def _handle(self, connection: socket.socket) -> None:
         """Answer one request."""
         try:
             with connection, connection.makefile("rb") as lines:
@@ -82,7 +83,7 @@ class Server:
                 answer = self._answer(lines.readline(LONGEST_REQUEST))
                 connection.sendall(answer.encode() if isinstance(answer, str) else _encode(answer))
         except OSError:
-            pass            # the client has gone
+            pass            # the client has disconnected
 
     def _answer(self, line: bytes) -> Mapping[str, Any] | str:
         try:
@@ -98,9 +99,9 @@ class Server:
 
 def ask(machine: Machine, resource: str, request: Mapping[str, Any], timeout: float
         ) -> dict[str, Any]:
-    """Ask the sender of a resource on this node, and return its answer.
+    """Send a request to the local sender of a resource, and return its reply.
 
-    Raises NoSender, SilentSender, and errors.Failed with what the sender says.
+    Raises NoSender, SenderUnresponsive, and errors.Failed with the sender's error.
     """
     for line in _lines(machine, resource, request, timeout):
         answer: dict[str, Any] = json.loads(line)
@@ -108,22 +109,22 @@ def ask(machine: Machine, resource: str, request: Mapping[str, Any], timeout: fl
             raise errors.Failed(str(answer["error"]), remedy=str(answer.get("remedy", "")))
         if answer.get("done") is True:
             return answer
-    raise NoSender(f"the sender of {resource} has just ended")
+    raise NoSender(f"the sender of {resource} has just exited")
 
 
 def verdict(machine: Machine, resource: str, timeout: float) -> tuple[int, str]:
-    """Return a monitor's exit code, and the reason for it. Raises NoSender and SilentSender."""
+    """Return a monitor's exit code and its reason. Raises NoSender and SenderUnresponsive."""
     for line in _lines(machine, resource, {"do": "monitor", "timeout": timeout * 0.8}, timeout):
         code, _, reason = os.fsdecode(line).strip().partition(" ")
         if not code.isdigit():
-            raise SilentSender("the sender gives an answer that cannot be understood")
+            raise SilentSender("the sender's reply is invalid")
         return int(code), reason
-    raise NoSender("the sender has just ended")
+    raise NoSender("the sender has just exited")
 
 
 def _lines(machine: Machine, resource: str, request: Mapping[str, Any], timeout: float
            ) -> Iterator[bytes]:
-    """Yield what the sender answers, line by line. Raises NoSender and SilentSender."""
+    """Yield the lines of the sender's reply. Raises NoSender and SenderUnresponsive."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC) as connection:
         connection.settimeout(timeout)
         try:
@@ -131,28 +132,29 @@ def _lines(machine: Machine, resource: str, request: Mapping[str, Any], timeout:
             connection.sendall(_encode(request))
         except OSError as error:
             raise NoSender(f"no sender of {resource} runs on this node: {error.strerror}",
-                           remedy="ask on the node where the resource is started") from None
+                           remedy="run the command on the node where the resource is started"
+                           ) from None
         try:
             with connection.makefile("rb") as lines:
                 yield from lines
         except socket.timeout:
             raise SilentSender(
-                f"the sender of {resource} did not answer within {timeout:g} s") from None
+                f"the sender of {resource} did not respond within {timeout:g} s") from None
         except OSError:
-            return              # it ended, and the caller says so
+            return              # the sender has exited; the caller reports that
 
 
 def holder(machine: Machine, resource: str) -> int:
-    """Return the pid of the sender of a resource, 0 if none lives.
+    """Return the pid of the sender of a resource, or 0 if none runs.
 
-    The kernel tells who holds the sender's lock, which ends with it. Raises errors.Failed if that
-    cannot be found out.
+    The kernel reports which process holds the sender's lock. Raises errors.Failed if that query
+    fails.
     """
     path = Places(resource).sender_lock
     try:
         return files.holder(machine.root + path) or 0
     except OSError as error:
-        raise errors.Failed(f"cannot ask who holds {path}: {error.strerror}") from None
+        raise errors.Failed(f"cannot query the lock {path}: {error.strerror}") from None
 
 
 def _encode(message: Mapping[str, Any]) -> bytes:

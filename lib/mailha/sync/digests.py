@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Remembered digests of large files, so that profile=site does not read all of /usr/local twice
-a minute. A digest is valid while the file's inode, size and ctime stay the same, and until reboot.
+"""Cache the digests of large files.
+
+Without the cache, profile=site would read all of /usr/local twice a minute. A digest is valid until
+the next boot, or until the file's inode, size or ctime changes.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ SMALLEST = 64 << 10
 """Bytes. Smaller files are always read."""
 
 QUIET = 5.0
-"""Seconds since a file's last change. Two writes in quick succession may leave the same ctime."""
+"""Seconds that a file must be unchanged, because two quick writes may leave the same ctime."""
 
 
 class DigestCache:
@@ -39,7 +41,7 @@ class DigestCache:
         return self._old.get(_key(status), "")
 
     def put(self, status: os.stat_result, digest: str) -> None:
-        """Remember the digest of a file, if it is large and has not changed just now."""
+        """Cache the digest of a file, if the file is large and has not changed recently."""
         if status.st_size >= SMALLEST and time.time() - status.st_ctime > QUIET:
             self._new[_key(status)] = digest
 

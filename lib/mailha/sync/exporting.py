@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The sender of profile=site keeps the export of this node's accounts up to date."""
+"""Keep the export of this node's accounts up to date, in the sender of profile=site."""
 
 from __future__ import annotations
 
@@ -33,14 +33,14 @@ class AccountExporter:
             self._export({})
 
     def refresh(self) -> None:
-        """Export with the current SSH keys. If the mail disk does not answer, the old keys stay."""
+        """Export with the current SSH keys. If the mail disk hangs, keep the old keys."""
         machine = self._machine
 
         def read_keys() -> bytes:
             return json.dumps(accounts.current_keys(machine, contents.read(machine))).encode()
 
         keys = {}
-        # In a child: a sender that waits for a dead disk could not be stopped.
+        # Read in a child process, because a sender that hangs on a dead disk cannot be stopped.
         with suppress(errors.MailhaError):
             keys = json.loads(machine.children.bounded(read_keys, timeout=KEYS_TIMEOUT))
         self._export(keys)
@@ -53,7 +53,7 @@ class AccountExporter:
                 self.trouble = ""
             except errors.MailhaError as error:
                 # The next full comparison tries again.
-                self.trouble = f"the accounts are not exported: {error}"
+                self.trouble = f"cannot export the accounts: {error}"
 
     def _current_signature(self) -> list[tuple[int, int, int]]:
         signature = []

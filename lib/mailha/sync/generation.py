@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Who may send: the fencing token, a number that rises with each start of a sender.
+"""The generation: a fencing token that increases with each start of a sender.
 
-It lies where only the active node can write: on the shared disk, or, where there is none, among the
-cluster's properties. Who holds the higher number was started later. A receiver takes nothing from
-an older one than the newest that it has seen, so a node that was active before cannot overwrite
-anything when it comes back. Within a generation the newest connection counts.
+It is stored where only the active node can write: on the shared disk or, without one, in a cluster
+property. The sender with the higher generation was started later. A receiver refuses any generation
+older than the newest that it has seen, so a formerly active node cannot overwrite files when it
+comes back. Within one generation, the newest connection wins.
 
-Also remembered is whether this node itself was the sender last. Then what differs here is what it
-had not sent.
+A node also records whether it was the last sender. If it was, its local differences are changes
+that it had not sent.
 """
 
 from __future__ import annotations
@@ -39,96 +39,99 @@ _HIGHEST = 2 ** 62
 _PAUSE = 0.01
 
 LOCK_TIMEOUT = 15.0
-"""Seconds to wait until another call of the same resource has put its files into place."""
+"""Seconds to wait until another process of the same resource has installed its files."""
 
 
-def raise_in_file(machine: Machine, directory: str, resource: str, node: str, least: int,
+def raise_in_file(machine: Machine, directory: str, resource: str, node: str, minimum: int,
                   timeout: float) -> int:
-    """Raise the number on the shared disk by one, or to `least` if that is more, and return it.
+    """Increment the generation on the shared disk, to at least `minimum`, and return it.
 
-    It survives a power cut then. The directory may belong to the mail software, so no link is
-    followed in it; and the disk may be dead, so a child touches it. Raises errors.Failed.
+    The new value is synced to disk. Symbolic links are not followed, because the mail software may
+    own the directory. A child process does the I/O, because the disk may hang. Raises
+    errors.Failed.
     """
     path = f"{directory.rstrip('/')}/{NAME}-{resource}"
-    place = machine.root + path
+    full_path = machine.root + path
 
-    def work() -> bytes:
-        """Return the new number, nothing if the old one cannot be read."""
+    def increment() -> bytes:
+        """Return the new generation, or nothing if the file is damaged."""
         number, size = 1, 0
-        if os.path.lexists(place):
-            with open(os.open(place, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as file:
+        if os.path.lexists(full_path):
+            with open(os.open(full_path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK),
+                      "rb") as file:
                 content = file.read(LARGEST)
-            found = _CONTENT.fullmatch(content)
-            if found is None:
+            match = _CONTENT.fullmatch(content)
+            if match is None:
                 return b""
-            number, size = int(found[1]) + 1, len(content)
-        number = max(number, least)
+            number, size = int(match[1]) + 1, len(content)
+        number = max(number, minimum)
         before, after = b"format 1\ngeneration %d\nnode " % number, b"\nend\n"
         try:
-            write_atomic(place, before + os.fsencode(node) + after, 0o600)
+            write_atomic(full_path, before + os.fsencode(node) + after, 0o600)
         except OSError as error:
             free = size - len(before + after)
             if error.errno not in (errno.ENOSPC, errno.EDQUOT) or free < 0:
                 raise
-            # In the space that it has: one sector, which a disk writes whole. The name is for
-            # people, and gets shorter or longer as it must.
-            with open(os.open(place, os.O_WRONLY | os.O_NOFOLLOW), "wb", buffering=0) as file:
+            # The disk is full, so overwrite the file in place. It fits into one sector, which a
+            # disk writes atomically. The node name is only informative, and is cut or padded.
+            with open(os.open(full_path, os.O_WRONLY | os.O_NOFOLLOW), "wb", buffering=0) as file:
                 file.write(before + os.fsencode(node)[:free].ljust(free) + after)
                 os.fsync(file.fileno())
         return b"%d" % number
 
     try:
-        answer = machine.children.bounded(work, timeout=timeout)
+        answer = machine.children.bounded(increment, timeout=timeout)
     except ChildFailed as error:
-        raise errors.Failed(f"cannot raise the generation in {path}: {error.reason}",
-                            remedy="see whether the shared disk is mounted there") from None
+        raise errors.Failed(f"cannot increment the generation in {path}: {error.reason}",
+                            remedy="check that the shared disk is mounted") from None
     if not answer:
         raise errors.Failed(
             f"the generation in {path} is damaged",
-            remedy="remove the file; the next start takes a number above what this node has seen")
+            remedy="remove the file; the next start continues above the newest generation that "
+                   "this node has seen")
     return int(answer)
 
 
-def raise_in_cluster(machine: Machine, resource: str, least: int, timeout: float) -> int:
-    """Do the same with a property of the cluster, which Pacemaker writes to the disks of all nodes.
+def raise_in_cluster(machine: Machine, resource: str, minimum: int, timeout: float) -> int:
+    """Increment the generation in a cluster property, which Pacemaker stores on all nodes.
 
-    timeout: seconds for each of two calls.
+    timeout: seconds for each of the two calls.
     """
     name = f"{PROPERTY}-{resource}"
     call = ["crm_attribute", "--type", "crm_config", "--name", name]
-    said = machine.children.run([*call, "--query", "--quiet", "--default", "0"],
-                                timeout=timeout).stdout.strip()
-    if not said.isdigit():
+    output = machine.children.run([*call, "--query", "--quiet", "--default", "0"],
+                                  timeout=timeout).stdout.strip()
+    if not output.isdigit():
         raise errors.Failed(
-            f"the cluster's property {name} is damaged", remedy="set it to a number above all that "
-            f"were: 'crm_attribute --name {name} --update NUMBER'")
-    number = max(int(said) + 1, least)
+            f"the cluster property {name} is not a number", remedy="set it higher than any "
+            f"earlier generation: 'crm_attribute --name {name} --update NUMBER'")
+    number = max(int(output) + 1, minimum)
     machine.children.run([*call, "--update", str(number)], timeout=timeout)
     return number
 
 
 class StateDamaged(errors.Failed):
-    """It is not known which generation was seen last."""
+    """The state file is damaged, so the newest generation is unknown."""
 
 
 @contextmanager
 def locked(machine: Machine, places: Places) -> Iterator[None]:
-    """Hold the lock of a resource's state, manifest and kept copies; their directory is made.
+    """Lock a resource's state, manifest and kept copies, and create their directory.
 
-    It is held only while files are put into place, and the kernel's lock ends with its process.
-    Raises errors.Failed if it is not free within LOCK_TIMEOUT.
+    The lock is held only while files are installed, and the kernel releases it when the process
+    exits. Raises errors.Failed after LOCK_TIMEOUT.
     """
     places.make(machine)
-    end = machine.clock.monotonic() + LOCK_TIMEOUT
+    deadline = machine.clock.monotonic() + LOCK_TIMEOUT
     while True:
         lock = machine.files.lock(places.lock)
         if lock is not None:
             break
-        if machine.clock.monotonic() > end:
+        if machine.clock.monotonic() > deadline:
             raise errors.Failed(
                 f"process {files.holder(machine.root + places.lock)} held {places.lock} for "
                 f"{LOCK_TIMEOUT:g} s",
-                remedy="see what it waits for, or kill it: that does no harm")
+                remedy="check why the process hangs, or kill it, which is safe")
         machine.clock.sleep(_PAUSE)
     try:
         yield
@@ -137,14 +140,15 @@ def locked(machine: Machine, places: Places) -> Iterator[None]:
 
 
 class SyncState:
-    """The record of a resource on this node; that of one that has seen nothing if there is none.
+    """The state file of a resource on this node. A missing file means generation 0.
 
-    Hold the lock before you read it if you want to change it. Raises StateDamaged, and
-    errors.Failed if it cannot be read.
+    To change the state, take the lock before reading it. Raises StateDamaged, and errors.Failed if
+    the file cannot be read.
 
-    generation: the newest that was seen; 0 if none. node: whose it is. session: number of the
-    newest connection. was_sender: whether this node was the last that sent. complete: whether,
-    as the sender, it had once sent everything, so that what was never agreed on is its own.
+    generation: the newest generation seen. node: the sender of that generation. session: the number
+    of the newest connection. was_sender: True if this node was the last sender. complete: True if
+    this node, as the sender, has sent all files at least once; a file that is not in the manifest
+    is then an unsent change.
     """
 
     def __init__(self, machine: Machine, places: Places) -> None:
@@ -161,9 +165,9 @@ class SyncState:
         except OSError as error:
             raise errors.Failed(f"cannot read {self._path}: {error.strerror}") from None
         except (ValueError, KeyError, TypeError):
-            raise StateDamaged(f"the record {self._path} is damaged",
-                               remedy="nothing is accepted until 'mailha sync accept-generation' "
-                                      "says which generation holds") from None
+            raise StateDamaged(f"the state file {self._path} is damaged",
+                               remedy="this node refuses all senders until you run "
+                                      "'mailha sync accept-generation'") from None
         self.generation: int = record["generation"]
         self.node: str = record["node"]
         self.session: int = record["session"]
@@ -171,21 +175,20 @@ class SyncState:
         self.complete = record.get("complete") is True
 
     def admit(self, generation: int, node: str) -> None:
-        """Let a sender in, in a new session.
+        """Accept a sender in a new session.
 
-        Raises Refused for a generation that is older, or that another node has had.
+        Raises Refused if its generation is older, or belongs to another node.
         """
         if generation < self.generation:
             raise Refused(
-                f"generation {generation} of {node} is older than {self.generation} of "
-                f"{self.node or 'the last sender'}, which was here before", code="generation",
-                remedy="if the shared disk was restored: 'mailha sync accept-generation'")
+                f"generation {generation} of {node} is older than generation {self.generation} of "
+                f"{self.node or 'the last sender'}", code="generation",
+                remedy="if the shared disk was restored, run 'mailha sync accept-generation'")
         if generation == self.generation and self.node not in ("", node):
             raise Refused(
-                f"generation {generation} is that of {self.node}, and {node} claims it too",
+                f"both {self.node} and {node} use generation {generation}",
                 code="generation",
-                remedy="two nodes have raised the same counter: see whether both have the right "
-                       "disk, then restart the resource")
+                remedy="check that both nodes use the same shared disk, then restart the resource")
         self.generation, self.node = generation, node
         self.session += 1
         self._write()
@@ -193,36 +196,36 @@ class SyncState:
     def check(self, generation: int, session: int) -> None:
         """Raise Refused unless a session is still the newest."""
         if self.generation != generation:
-            raise Refused(f"generation {self.generation} of {self.node} has come since",
+            raise Refused(f"generation {self.generation} of {self.node} has replaced this sender",
                           code="generation")
         if self.session != session:
-            raise Refused("a newer connection of the same sender has come since",
+            raise Refused("a newer connection of the same sender has replaced this connection",
                           code="superseded")
 
     def become_sender(self, generation: int, node: str) -> None:
-        """Record that this node sends from now on, and refuse the sender before it.
+        """Record that this node is now the sender, which locks out the previous sender.
 
-        Raises Refused as admit() does.
+        Raises Refused like admit().
         """
-        # Sender before as well: what it had once agreed on still holds.
+        # If this node was also the previous sender, its manifest is still complete.
         self.complete = self.complete and self.was_sender
         self.was_sender = True
         self.admit(generation, node)
 
     def sent_everything(self) -> None:
-        """Record that this node, if it is the sender, has once sent everything."""
+        """Record that this node, if it is the sender, has sent all files at least once."""
         if self.was_sender and not self.complete:
             self.complete = True
             self._write()
 
     def reconciled(self) -> None:
-        """Record that this node is equal to the sender."""
+        """Record that this node is in sync with the sender."""
         if self.was_sender or self.complete:
             self.was_sender = self.complete = False
             self._write()
 
     def _write(self) -> None:
-        """Write the record, so that it survives a power cut from here on. Raises errors.Failed."""
+        """Write the state file and sync it to disk. Raises errors.Failed."""
         record = {"format": FORMAT, "generation": self.generation, "node": self.node,
                   "session": self.session, "was_sender": self.was_sender,
                   "complete": self.complete}
@@ -230,9 +233,9 @@ class SyncState:
 
 
 def accept_generation(machine: Machine, places: Places, generation: int) -> None:
-    """Take a generation as the newest that was seen, even if it is older. Raises errors.Failed.
+    """Record a generation as the newest seen, even if it is older. Raises errors.Failed.
 
-    For an administrator who has restored the shared disk from a backup.
+    The administrator needs this after restoring the shared disk from a backup.
     """
     with locked(machine, places):
         try:
@@ -241,5 +244,5 @@ def accept_generation(machine: Machine, places: Places, generation: int) -> None
             machine.files.remove(places.state)
             state = SyncState(machine, places)
         state.generation, state.node = 0, ""
-        state.session = max(state.session, int(time.time()))    # newer than any that there was
+        state.session = max(state.session, int(time.time()))    # higher than any earlier session
         state.admit(generation, "")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The lines of /etc/hosts that follow the active node. A node's own lines stay on that node."""
+"""Replicate the lines of /etc/hosts, except the lines that describe a node."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ _MULTICAST = ("ff", *(f"{first}." for first in range(224, 240)))
 
 
 def shared(machine: Machine, contents: Contents, text: str) -> list[str]:
-    """Return the lines that follow, with the floating address in place of this node's own."""
+    """Return the lines to replicate, with the floating address in place of this node's address."""
     fixed = _fixed_addresses(machine)
     lines = (_shared_fields(line, contents) for line in text.split("\n"))
     return [_exported(fields, fixed, contents) for fields in lines if fields]
 
 
 def merged(machine: Machine, contents: Contents, text: str, base: Collection[str],
-           wanted: Collection[str]) -> str:
-    """Return the text of FILE after the changes that lead from `base` to `wanted`."""
-    added = [line for line in wanted if line not in base and _shared_fields(line, contents)]
-    removed = {line for line in base if line not in wanted}
+           incoming: Collection[str]) -> str:
+    """Return the text of FILE after the changes that lead from `base` to `incoming`."""
+    added = [line for line in incoming if line not in base and _shared_fields(line, contents)]
+    removed = {line for line in base if line not in incoming}
     if not added and not removed:
         return text
     fixed = _fixed_addresses(machine)
@@ -38,7 +38,7 @@ def merged(machine: Machine, contents: Contents, text: str, base: Collection[str
         fields = _shared_fields(line, contents)
         if fields:
             exported = _exported(fields, fixed, contents)
-            if " ".join(fields) in wanted or (exported in wanted and exported in base):
+            if " ".join(fields) in incoming or (exported in incoming and exported in base):
                 present.add(" ".join(fields))
             else:
                 names = [name for name in fields[1:]

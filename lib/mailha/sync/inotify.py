@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Which files have changed, as the kernel reports it: inotify(7), called by ctypes.
+"""Report changed files by inotify(7), called through ctypes.
 
-Events only save the wait for the next comparison. So a changed file is named, and of everything
-else (a directory that came, went or was renamed, a queue that overflowed) only EVERYTHING is said:
-compare all. What makes no event, such as a write through a mapping or a hard link, the next
-comparison finds as well.
+Events only shorten the wait for the next full comparison. A changed file is reported by its path.
+Any other event (a directory was created, deleted or renamed, or the queue overflowed) is reported
+as EVERYTHING, which starts a full comparison. That comparison also finds changes without an event,
+such as a write through mmap or a hard link.
 """
 
 from __future__ import annotations
@@ -31,54 +31,54 @@ _BUFFER = 1 << 20
 
 
 class Watching:
-    """Watches directories. Raises errors.Failed if the kernel has no room for another watcher.
+    """Watches directories. Raises errors.Failed if no inotify instance is available.
 
-    prefix: what is put before every path on the way to the kernel. trouble: why some directories
-    are not watched, with the remedy; "" if all are.
+    prefix: prepended to every path for the kernel. trouble: why some directories are not watched,
+    with the remedy; "" if all are.
     """
 
     def __init__(self, prefix: str = "") -> None:
         self._prefix = prefix
         self._directories: dict[int, str] = {}
-        self._enters: Callable[[str], bool] = bool
+        self._is_selected: Callable[[str], bool] = bool
         self.trouble = ""
         self._libc = ctypes.CDLL(None, use_errno=True)
         self._descriptor: int = self._libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
         if self._descriptor < 0:
-            number = ctypes.get_errno()
-            raise errors.Failed(f"cannot watch for changes: {os.strerror(number)}",
+            code = ctypes.get_errno()
+            raise errors.Failed(f"cannot watch for changes: {os.strerror(code)}",
                                 remedy="raise the sysctl fs.inotify.max_user_instances"
-                                if number == errno.EMFILE else "")
+                                if code == errno.EMFILE else "")
 
     def fileno(self) -> int:
-        """Return the descriptor that becomes readable when there is something to read."""
+        """Return the descriptor that becomes readable when an event arrives."""
         return self._descriptor
 
     def close(self) -> None:
-        """End it."""
+        """Close the inotify descriptor."""
         os.close(self._descriptor)
 
-    def watch(self, roots: Iterable[str], enters: Callable[[str], bool]) -> None:
-        """Watch the directories among some paths with all below them, and nothing else any more.
+    def watch(self, roots: Iterable[str], is_selected: Callable[[str], bool]) -> None:
+        """Watch the given paths recursively, and remove all other watches. Sets trouble.
 
-        Of a single file its directory is watched. enters: tells which paths count. Call it before
-        what is there is read, so that no change falls between. Sets trouble.
+        For a single file, its directory is watched. is_selected: returns True for the relevant
+        paths. Call this before reading the files, so that no change is missed.
         """
-        self.trouble, self._enters = "", enters
-        found = {}
-        for directory in self._below(roots):
-            number: int = self._libc.inotify_add_watch(
+        self.trouble, self._is_selected = "", is_selected
+        watches = {}
+        for directory in self._directories_below(roots):
+            watch: int = self._libc.inotify_add_watch(
                 self._descriptor, os.fsencode(self._prefix + directory), _WATCHED)
-            if number >= 0:
-                found[number] = directory.rstrip("/")
+            if watch >= 0:
+                watches[watch] = directory.rstrip("/")
             elif ctypes.get_errno() in (errno.ENOSPC, errno.ENOMEM):
-                self.trouble = (f"cannot watch {directory} for changes: this user may not watch "
-                                "more; raise the sysctl fs.inotify.max_user_watches")
-        for number in self._directories.keys() - found.keys():
-            self._libc.inotify_rm_watch(self._descriptor, number)
-        self._directories = found
+                self.trouble = (f"cannot watch {directory} for changes: the inotify watch limit is "
+                                "reached; raise the sysctl fs.inotify.max_user_watches")
+        for watch in self._directories.keys() - watches.keys():
+            self._libc.inotify_rm_watch(self._descriptor, watch)
+        self._directories = watches
 
-    def _below(self, roots: Iterable[str]) -> Iterator[str]:
+    def _directories_below(self, roots: Iterable[str]) -> Iterator[str]:
         for root in roots:
             top = self._prefix + root
             if os.path.islink(top) or not os.path.isdir(top):
@@ -86,11 +86,11 @@ class Watching:
                 continue
             for directory, names, _ in os.walk(top):
                 path = directory[len(self._prefix):]
-                names[:] = [name for name in names if self._enters(f"{path}/{name}")]
+                names[:] = [name for name in names if self._is_selected(f"{path}/{name}")]
                 yield path
 
     def read(self) -> set[str]:
-        """Return the files that have changed since the last time, or EVERYTHING among them."""
+        """Return the files that have changed since the last call. The set may hold EVERYTHING."""
         changes: set[str] = set()
         try:
             data = os.read(self._descriptor, _BUFFER)
@@ -98,14 +98,14 @@ class Watching:
             return changes
         offset = 0
         while offset < len(data):
-            number, mask, _, length = _EVENT.unpack_from(data, offset)
+            watch, mask, _, length = _EVENT.unpack_from(data, offset)
             offset += _EVENT.size + length
             name = os.fsdecode(data[offset - length:offset].rstrip(b"\0"))
-            directory = self._directories.get(number)
+            directory = self._directories.get(watch)
             if mask & (IN_Q_OVERFLOW | IN_UNMOUNT):
                 changes.add(EVERYTHING)
             elif directory is not None and not mask & IN_IGNORED:
                 path = f"{directory}/{name}" if name else directory
-                if self._enters(path):
+                if self._is_selected(path):
                     changes.add(path if name and not mask & IN_ISDIR else EVERYTHING)
         return changes

@@ -1,15 +1,15 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Previous copies of everything that was overwritten or deleted.
+"""Keep copies of all overwritten and deleted files.
 
-A copy of /etc/postfix/main.cf is called etc/postfix/main.cf~20261121T133501.123456Z~replaced. It is
-the old file itself under a second name where the file system allows it, with its owner, mode and
-attributes, in a directory that is root's alone. The last word tells why it was kept, see WORDS.
-Where a deletion was not sent, the file has come back, and the copy is an empty file that says so.
+A copy of /etc/postfix/main.cf is named etc/postfix/main.cf~20261121T133501.123456Z~replaced. It is
+a hard link to the old file if the file system allows that. It has the old owner, mode and
+attributes, and only root can enter its directory. The last word of the name is the reason, see
+DESCRIPTIONS. If a deletion was not sent before a failover, the file comes back, and an empty copy
+records the deletion.
 
-Of what was only replaced or deleted the ten newest of each path stay. A script that makes files
-with new names each day makes paths without end, so there is a limit for all copies together, too.
-What somebody still has to look at never goes for that, and neither does what is younger than
-SAFE_DAYS.
+The ten newest copies of each replaced or deleted path are kept. All copies together also have a
+limit, because a script may create new file names every day. That limit never removes a copy that
+needs review or is younger than SAFE_DAYS.
 """
 
 from __future__ import annotations
@@ -31,35 +31,39 @@ from mailha.sync.settings import Places
 REPLACED, DELETED = "replaced", "deleted"
 CONFLICT, UNSENT, UNDELETED = "conflict", "unsent", "undeleted"
 OPEN = (CONFLICT, UNSENT, UNDELETED)
-"""The reasons that an administrator has to see."""
+"""The reasons for which the administrator must review a copy."""
 
 WORDS = {REPLACED: "replaced", DELETED: "deleted",
-         CONFLICT: "changed on the standby node",
-         UNSENT: "changed on the active node, and not sent before the failover",
-         UNDELETED: "deleted on the active node, and not sent before the failover: it is back"}
-"""What people read for each of them, be it of a copy or of a file that still differs."""
+         CONFLICT: "changed on the standby",
+         UNSENT: "changed on the active node, but not sent before the failover",
+         UNDELETED: "deleted on the active node, but not sent before the failover, so it is back"}
+"""The text for each reason. It describes a copy, or a file that still differs."""
 
 GENERATIONS = 10
 MOST_OPEN = 100
-"""Copies of one path that an administrator has to see; of a path that flaps, the newest."""
+"""The limit for the copies of one path that need review. The newest are kept."""
 
 MOST_BYTES = 1 << 30
 MOST_COPIES = 20000
 LONGEST_DAYS = 366
 SAFE_DAYS = 14
 
-RULE = (f"Of each path the newest ten are kept; of all together {MOST_COPIES} copies or "
-        f"{MOST_BYTES >> 20} MiB, for {LONGEST_DAYS} days. What is younger than {SAFE_DAYS} days, "
-        "or waits for somebody to look at it, is never removed for that.")
+RULE = (f"The ten newest copies of each path are kept. The overall limits are {MOST_COPIES} "
+        f"copies, {MOST_BYTES >> 20} MiB and {LONGEST_DAYS} days. These limits never remove a copy "
+        f"that is younger than {SAFE_DAYS} days or needs review.")
 
 _NAME = re.compile(r"(?P<name>.*)~(?P<when>[0-9]{8}T[0-9]{6}\.[0-9]{6}Z)~"
                    rf"(?P<why>{'|'.join(WORDS)})", re.DOTALL)
 _LONGEST = 255
-_ELSEWHERE = (errno.EXDEV, errno.EPERM, errno.EMLINK, errno.ENOTSUP)
+_CANNOT_LINK = (errno.EXDEV, errno.EPERM, errno.EMLINK, errno.ENOTSUP)
 
 
 class Copy(NamedTuple):
-    """A kept copy. path: of the original. when: UTC. why. place: where the copy is. size: bytes."""
+    """A kept copy.
+
+    path: the original path. when: the time in UTC. why: the reason. place: the path of the copy.
+    size: in bytes.
+    """
 
     path: str
     when: str
@@ -78,45 +82,45 @@ class Kept:
         self._latest: dict[str, dict[str, str]] = {}
 
     def keep(self, path: str, why: str) -> str:
-        """Keep what is at a path now and return the place of the copy.
+        """Keep a copy of a file, and return the path of the copy.
 
-        For UNDELETED nothing is there, and it is noted that there was nothing. Raises
-        errors.Failed; then it may not be overwritten.
+        For UNDELETED the file does not exist, and an empty copy records that. Raises errors.Failed;
+        the caller must then not overwrite the file.
         """
-        above, _, name = path.rpartition("/")
-        short = _short(name)
-        self._machine.files.make_directory(self._directory + above, 0o700)
-        # Later than the one before, whatever became of the clock: the oldest by name goes first.
-        latest = self._latest_in(above)
+        folder, _, name = path.rpartition("/")
+        short = _shorten(name)
+        self._machine.files.make_directory(self._directory + folder, 0o700)
+        # Copies expire in the order of their names, so the time must rise even if the clock jumps.
+        latest = self._latest_in(folder)
         last = latest.get(short, "")
-        moment = self._machine.clock.wall()
-        while _when(moment) <= last:
-            moment = max(moment, _seconds(last)) + 2e-6
-        latest[short] = _when(moment)
-        place = f"{self._directory}{above}/{short}~{latest[short]}~{why}"
+        timestamp = self._machine.clock.wall()
+        while _format_time(timestamp) <= last:
+            timestamp = max(timestamp, _parse_time(last)) + 2e-6
+        latest[short] = _format_time(timestamp)
+        place = f"{self._directory}{folder}/{short}~{latest[short]}~{why}"
         try:
-            # Our own directory may be a link to a larger disk; what it holds is root's alone.
+            # The directory of the copies may be a link to a larger disk. Only root writes in it.
             with parent(self._root + self._directory, place[len(self._directory):]) as (
-                    copies, called):
+                    copies, copy_name):
                 if why == UNDELETED:
-                    os.close(os.open(called, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600,
+                    os.close(os.open(copy_name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600,
                                      dir_fd=copies))
                     return place
                 with parent(self._root, path) as (directory, name):
                     try:
-                        os.link(name, called, src_dir_fd=directory, dst_dir_fd=copies,
+                        os.link(name, copy_name, src_dir_fd=directory, dst_dir_fd=copies,
                                 follow_symlinks=False)
                     except OSError as error:
-                        if error.errno not in _ELSEWHERE:
+                        if error.errno not in _CANNOT_LINK:
                             raise
-                        clone(f"/proc/self/fd/{directory}/{name}", copies, called)
+                        clone(f"/proc/self/fd/{directory}/{name}", copies, copy_name)
                         write_out(self._root + self._directory, [place[len(self._directory):]])
         except OSError as error:
             raise failure("keep a copy as", place, error) from None
         return place
 
     def remove(self, places: Iterable[str]) -> None:
-        """Remove copies, and directories that held nothing else."""
+        """Remove copies, and the directories that become empty."""
         for place in places:
             try:
                 os.unlink(self._root + place)
@@ -124,24 +128,22 @@ class Kept:
                     place = os.path.dirname(place)
                     os.rmdir(self._root + place)
             except OSError:
-                pass        # one copy too many harms nobody; a directory that holds more stays
+                pass        # an extra copy is harmless, and a directory that is not empty stays
 
     def listing(self, path: str = "") -> list[Copy]:
-        """Return the copies of a path, of everything without one, the newest first."""
-        above, _, name = path.rpartition("/")
-        found = (copy for copy in self._in(above) if copy.path == f"{above}/{_short(name)}") \
-            if path else self._below("")
-        return sorted(found, key=lambda copy: copy.when, reverse=True)
+        """Return the copies of a path, or all copies for "", newest first."""
+        folder, _, name = path.rpartition("/")
+        copies = (copy for copy in self._copies_in(folder)
+                  if copy.path == f"{folder}/{_shorten(name)}") \
+            if path else self._copies_below("")
+        return sorted(copies, key=lambda copy: copy.when, reverse=True)
 
     def seen(self, copies: Iterable[Copy]) -> None:
-        """Note that an administrator has seen copies: from now on they are some among others.
-
-        Raises errors.Failed.
-        """
+        """Mark copies as reviewed, so that they expire like other copies. Raises errors.Failed."""
         for copy in copies:
             try:
                 if copy.why == UNDELETED:
-                    os.unlink(self._root + copy.place)      # there is nothing to come back to
+                    os.unlink(self._root + copy.place)      # it has no content to restore
                 else:
                     os.rename(self._root + copy.place,
                               self._root + copy.place[:-len(copy.why)] + REPLACED)
@@ -149,70 +151,71 @@ class Kept:
                 raise failure("rename", copy.place, error) from None
 
     def thin_out(self, copies: Iterable[Copy]) -> str:
-        """Remove what is too much; return why that is not enough, or "".
+        """Remove the copies that exceed the limits. Return a warning if too many remain, or "".
 
-        copies: all of them, the newest first.
+        copies: all copies, newest first.
         """
         counts: Counter[tuple[str, bool]] = Counter()
-        gone: list[Copy] = []
-        stay: list[Copy] = []
+        expired: list[Copy] = []
+        remaining: list[Copy] = []
         for copy in copies:
             kind = copy.path, copy.why in OPEN
             counts[kind] += 1
             too_many = counts[kind] > (MOST_OPEN if copy.why in OPEN else GENERATIONS)
-            (gone if too_many else stay).append(copy)
-        number, size = len(stay), sum(copy.size for copy in stay)
+            (expired if too_many else remaining).append(copy)
+        number, size = len(remaining), sum(copy.size for copy in remaining)
         now = self._machine.clock.wall()
-        oldest, safe = _when(now - LONGEST_DAYS * 86400), _when(now - SAFE_DAYS * 86400)
-        old = [copy for copy in reversed(stay) if copy.when < safe and copy.why not in OPEN]
+        oldest, safe = _format_time(now - LONGEST_DAYS * 86400), _format_time(
+            now - SAFE_DAYS * 86400)
+        old = [copy for copy in reversed(remaining) if copy.when < safe and copy.why not in OPEN]
         for copy in old:
             if copy.when < oldest or number > MOST_COPIES or size > MOST_BYTES:
-                gone.append(copy)
+                expired.append(copy)
                 number, size = number - 1, size - copy.size
-        self.remove(copy.place for copy in gone)
+        self.remove(copy.place for copy in expired)
         if number > MOST_COPIES or size > MOST_BYTES:
-            return (f"{number} copies of {size >> 20} MiB are kept, more than {MOST_COPIES} or "
-                    f"{MOST_BYTES >> 20} MiB, and all are younger than {SAFE_DAYS} days or not "
-                    "seen yet; see 'mailha sync kept' there")
+            return (f"{number} kept copies with {size >> 20} MiB exceed the limit of {MOST_COPIES} "
+                    f"copies or {MOST_BYTES >> 20} MiB, but all are younger than {SAFE_DAYS} days "
+                    "or need review; run 'mailha sync kept' on that node")
         return ""
 
-    def _latest_in(self, above: str) -> dict[str, str]:
-        """Return when the newest copy of each name in a directory was made."""
-        if above not in self._latest:
-            names = map(_NAME.fullmatch, self._machine.files.names(self._directory + above))
-            self._latest[above] = {found["name"]: found["when"] for found in names if found}
-        return self._latest[above]
+    def _latest_in(self, folder: str) -> dict[str, str]:
+        """Return the time of the newest copy of each name in a directory."""
+        if folder not in self._latest:
+            names = map(_NAME.fullmatch, self._machine.files.names(self._directory + folder))
+            self._latest[folder] = {match["name"]: match["when"] for match in names if match}
+        return self._latest[folder]
 
-    def _below(self, above: str) -> Iterator[Copy]:
+    def _copies_below(self, folder: str) -> Iterator[Copy]:
         top = len(self._root + self._directory)
-        for directory, _, _ in os.walk(self._root + self._directory + above):
-            yield from self._in(directory[top:])
+        for directory, _, _ in os.walk(self._root + self._directory + folder):
+            yield from self._copies_in(directory[top:])
 
-    def _in(self, above: str) -> Iterator[Copy]:
-        """Yield the copies of what lies in one directory."""
-        for called in self._machine.files.names(self._directory + above):
-            found = _NAME.fullmatch(called)
-            if found:
-                place = f"{self._directory}{above}/{called}"
+    def _copies_in(self, folder: str) -> Iterator[Copy]:
+        """Yield the copies of the files in one directory."""
+        for copy_name in self._machine.files.names(self._directory + folder):
+            match = _NAME.fullmatch(copy_name)
+            if match:
+                place = f"{self._directory}{folder}/{copy_name}"
                 try:
                     size = os.lstat(self._root + place).st_size
                 except OSError:
                     continue
-                yield Copy(f"{above}/{found['name']}", found["when"], found["why"], place, size)
+                yield Copy(f"{folder}/{match['name']}", match["when"], match["why"], place, size)
 
 
-def _when(moment: float) -> str:
-    """Return a moment, in seconds since 1970, as it stands in the name of a copy."""
-    second, fraction = divmod(round(moment * 1e6), 10 ** 6)
+def _format_time(timestamp: float) -> str:
+    """Format a Unix time for the name of a copy."""
+    second, fraction = divmod(round(timestamp * 1e6), 10 ** 6)
     return f"{time.strftime('%Y%m%dT%H%M%S', time.gmtime(second))}.{fraction:06d}Z"
 
 
-def _seconds(when: str) -> float:
+def _parse_time(when: str) -> float:
     return calendar.timegm(time.strptime(when[:15], "%Y%m%dT%H%M%S")) + float(when[15:-1])
 
 
-def _short(name: str) -> str:
-    """Return the name as it begins a copy's; a long one is cut, with a digest of the whole."""
+def _shorten(name: str) -> str:
+    """Return the first part of a copy's name. A long file name is cut, and gets a digest."""
     data = os.fsencode(name)
     if len(data) <= _LONGEST - 40:
         return name

@@ -1,17 +1,17 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What makes a node itself and therefore is never copied to another one.
+"""Recognise node-specific files, which are never copied to another node.
 
-By path it is the list NEVER. A pattern is that of fnmatch(3) over the whole path, in which "*"
-matches "/" as well; one that ends in "/" means a directory and all that it holds. An administrator
-who knows better names the very file in the parameter ``include``. The rules marked as absolute hold
-even then: they are our own keys and state, and the guards, which systemd obeys on the node for
-which they were written.
+By path: the list NEVER. Each pattern is an fnmatch(3) pattern for the whole path, in which "*" also
+matches "/". A pattern that ends in "/" matches a directory and everything below it. The
+administrator can override a rule by listing the file in the parameter ``include``. Absolute rules
+cannot be overridden. They protect the keys and state of mailha, and the guards, which are valid
+only on the node for which they were written.
 
-By content it is the Identity: lists cannot know in which file somebody has written the name of a
-node. A file that holds its full name or one of its fixed addresses is withheld, and said to be.
-Only as a whole word: 192.0.2.1 is not in 192.0.2.10, and a node called "mail" must not hold back
-each file that speaks of mail, so the short name does not count. The floating address is on both
-nodes in turn and belongs into their configuration.
+By content: the class Identity, because any file may contain the name of a node. A file that
+contains the node's fully qualified name or one of its fixed addresses is withheld and reported.
+Only whole words match: 192.0.2.1 does not match 192.0.2.10. The short name is ignored, because a
+node named "mail" would withhold every file that mentions mail. The floating address is ignored,
+because it belongs in the configuration of both nodes.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from mailha.node.sockets import canonical
 
 
 class NeverRule(NamedTuple):
-    """A pattern of paths that are not copied, and why; absolute: not even when named."""
+    """A pattern of paths that are not copied, and why. absolute: ``include`` cannot override it."""
 
     pattern: str
     reason: str
@@ -33,7 +33,7 @@ class NeverRule(NamedTuple):
 
 
 TEMPORARY = ".mailha-sync-*.new"
-"""What a file is called that mailha is just making."""
+"""The name pattern of mailha's temporary files."""
 
 
 def _rules(reason: str, *patterns: str, absolute: bool = False) -> tuple[NeverRule, ...]:
@@ -41,21 +41,21 @@ def _rules(reason: str, *patterns: str, absolute: bool = False) -> tuple[NeverRu
 
 
 ABSOLUTE: tuple[NeverRule, ...] = (
-    *_rules("it is state or a key of mailha itself", "/etc/mailha/", "/var/lib/mailha/",
+    *_rules("it contains state or keys of mailha", "/etc/mailha/", "/var/lib/mailha/",
             "/usr/lib/ocf/", absolute=True),
-    *_rules("it decides who may log in as root, mailha of the other node among them",
+    *_rules("it controls the logins as root, including the login of config-sync",
             "/root/.ssh/", absolute=True),
     *_rules("it is a guard of mailha, and each node has its own", "*/zz-mailha.conf",
             absolute=True),
-    *_rules("it belongs to the running system and not to its configuration", "/proc/", "/sys/",
+    *_rules("it is part of the running system, not configuration", "/proc/", "/sys/",
             "/dev/", "/run/", "/tmp/", "/var/tmp/", "/boot/", "/lost+found/", absolute=True),
-    *_rules("it is a file that mailha is just writing", f"*/{TEMPORARY}", absolute=True),
+    *_rules("it is a temporary file of mailha", f"*/{TEMPORARY}", absolute=True),
 )
 
 NODE: tuple[NeverRule, ...] = (
     *_rules("it names this node", "/etc/hostname", "/etc/HOSTNAME", "/etc/machine-id",
             "/etc/machine-info", "/etc/hostid", "/etc/mailname"),
-    *_rules("it holds lines of this node alone (127.0.1.1 on Debian)", "/etc/hosts"),
+    *_rules("it contains node-specific lines (127.0.1.1 on Debian)", "/etc/hosts"),
     *_rules("it describes the clock of this node", "/etc/adjtime"),
     *_rules("it describes the disks of this node", "/etc/fstab", "/etc/mtab", "/etc/crypttab",
             "/etc/mdadm/", "/etc/mdadm.conf", "/etc/blkid.tab*", "/etc/blkid.conf", "/etc/lvm/",
@@ -65,14 +65,14 @@ NODE: tuple[NeverRule, ...] = (
             "/etc/cryptsetup-initramfs/", "/etc/smartd.conf",
             "/etc/systemd/system/*.mount", "/etc/systemd/system/*.automount",
             "/etc/systemd/system/*.swap"),
-    *_rules("it lists what this node shares, which the cluster decides", "/etc/exports",
+    *_rules("it lists this node's NFS exports, which the cluster manages", "/etc/exports",
             "/etc/exports.d/"),
-    # With the cache of the other node, this one takes the pool on the shared disk at its next boot.
-    *_rules("it lists the pools of disks that this node takes when it boots", "/etc/zfs/"),
+    # With the other node's cache file, this node would import the shared pool at its next boot.
+    *_rules("it lists the ZFS pools that this node imports at boot", "/etc/zfs/"),
     *_rules("it names devices of this node", "/etc/udev/rules.d/70-persistent-*",
             "/etc/udev/rules.d/75-persistent-*", "/etc/udev/rules.d/60-net.rules",
             "/etc/udev/hwdb.bin"),
-    *_rules("it is an identity of this node", "/etc/ssh/ssh_host_*",
+    *_rules("it is a key or an identifier of this node", "/etc/ssh/ssh_host_*",
             "/etc/krb5.keytab", "/etc/ssl/private/ssl-cert-snakeoil.key",
             "/etc/ssl/certs/ssl-cert-snakeoil.pem", "/etc/pki/tls/private/localhost.key",
             "/etc/pki/tls/certs/localhost.crt", "/etc/pki/entitlement/", "/etc/pki/consumer/",
@@ -80,7 +80,7 @@ NODE: tuple[NeverRule, ...] = (
             "/etc/dropbear-initramfs/", "/etc/insights-client/machine-id", "/etc/salt/minion_id",
             "/etc/salt/pki/", "/etc/puppet/ssl/", "/etc/puppetlabs/puppet/ssl/",
             "/etc/chef/client.pem", "/etc/cloud/"),
-    *_rules("it may name an address of this node (ListenAddress)", "/etc/ssh/sshd_config",
+    *_rules("it may contain an address of this node (ListenAddress)", "/etc/ssh/sshd_config",
             "/etc/ssh/sshd_config.d/"),
     *_rules("it describes the hardware of this node", "/etc/ipmi*", "/etc/freeipmi/",
             "/etc/default/ipmi*", "/etc/default/openipmi", "/etc/sysconfig/ipmi",
@@ -89,7 +89,8 @@ NODE: tuple[NeverRule, ...] = (
 )
 
 BOOT: tuple[NeverRule, ...] = _rules(
-    "this node boots by it", "/etc/default/grub", "/etc/default/grub.d/", "/etc/sysconfig/grub",
+    "it configures how this node boots",
+    "/etc/default/grub", "/etc/default/grub.d/", "/etc/sysconfig/grub",
     "/etc/grub.d/", "/etc/grub2*.cfg", "/etc/sysconfig/bootloader", "/etc/sysconfig/kernel",
     "/etc/kernel/", "/etc/kernel-img.conf", "/etc/initramfs-tools/", "/etc/dracut.conf",
     "/etc/dracut.conf.d/", "/etc/modprobe.d/", "/etc/modules", "/etc/modules-load.d/",
@@ -110,23 +111,23 @@ CLUSTER: tuple[NeverRule, ...] = (
             "/var/lib/pcsd/", "/var/lib/pacemaker/",
             "/var/lib/corosync/", "/etc/default/corosync", "/etc/default/pacemaker",
             "/etc/sysconfig/corosync", "/etc/sysconfig/pacemaker"),
-    *_rules("it is the watchdog or the fencing of this node", "/etc/sysconfig/sbd",
+    *_rules("it configures the watchdog or the fencing of this node", "/etc/sysconfig/sbd",
             "/etc/default/sbd"),
-    *_rules("it belongs to another tool that replicates", "/etc/csync2*", "/etc/lsyncd*",
+    *_rules("it belongs to another replication tool", "/etc/csync2*", "/etc/lsyncd*",
             "/etc/default/lsyncd", "/etc/incron*", "/var/spool/incron/", "/etc/cron.d/csync2"),
 )
 
 PACKAGES: tuple[NeverRule, ...] = (
-    *_rules("accounts differ from node to node in their numbers", "/etc/passwd", "/etc/passwd-",
+    *_rules("uids and gids differ between the nodes", "/etc/passwd", "/etc/passwd-",
             "/etc/shadow", "/etc/shadow-", "/etc/group", "/etc/group-", "/etc/gshadow",
             "/etc/gshadow-", "/etc/subuid", "/etc/subuid-", "/etc/subgid", "/etc/subgid-",
             "/etc/.pwd.lock"),
-    *_rules("it is state of the packages of this node", "/etc/ld.so.cache", "/etc/apt/",
+    *_rules("it belongs to this node's package management", "/etc/ld.so.cache", "/etc/apt/",
             "/etc/yum.repos.d/", "/etc/yum/", "/etc/dnf/", "/etc/zypp/", "/etc/dpkg/",
             "/etc/alternatives/", "/etc/.updated", "/etc/selinux/", "/etc/rpm/",
             "/etc/ucf.conf", "/etc/ca-certificates.conf.dpkg-*", "/etc/.etckeeper", "/etc/.git/",
             "/etc/.gitignore"),
-    *_rules("it decides what starts at boot, and services of the cluster must not",
+    *_rules("it enables services at boot, and cluster services must not start at boot",
             "/etc/rc?.d/", "/etc/rc.d/rc?.d/", "/etc/init.d/rc?.d/", "/etc/init.d/boot.d/",
             "/etc/systemd/system/*.wants/", "/etc/systemd/system/*.requires/",
             "/etc/systemd/system/*.upholds/",
@@ -135,8 +136,8 @@ PACKAGES: tuple[NeverRule, ...] = (
 )
 
 EDITORS: tuple[NeverRule, ...] = _rules(
-    # Not by a leading dot alone: .pgpass and .my.cnf are configuration.
-    "an editor or a package leaves it behind", "*/.*.sw[a-z]", "*/.*.sw[a-z]x", "*/4913",
+    # A leading dot is not enough: .pgpass and .my.cnf are configuration.
+    "it is a leftover of an editor or a package", "*/.*.sw[a-z]", "*/.*.sw[a-z]x", "*/4913",
     "*/.#*", "*/#*#", "*~", "*.dpkg-new", "*.dpkg-tmp", "*.dpkg-old", "*.dpkg-dist",
     "*.dpkg-bak", "*.ucf-new", "*.ucf-old", "*.ucf-dist", "*.rpmnew", "*.rpmsave", "*.rpmorig",
     "*/.ocfs*", "*/.nfs????????*")
@@ -157,9 +158,10 @@ NEVER_IN_SITE: tuple[NeverRule, ...] = (
         pattern for name in ("passwd", "shadow", "group", "gshadow", "subuid", "subgid")
         for pattern in (f"/etc/{name}+", f"/etc/{name}.lock", f"/etc/{name}.edit",
                         f"/etc/{name}.[0-9]*", f"/etc/n{name}"))),
-    *_rules("it decides who administers this node", "/etc/sudoers*", "/etc/sudo*.conf",
+    *_rules("it controls the administrators' access to this node", "/etc/sudoers*",
+            "/etc/sudo*.conf",
             "/etc/ssh/"),
-    # The site's list names only what was installed when setup ran.
+    # The site's list contains only the packages that were installed when setup ran.
     *_rules("it belongs to the web console of this node", "/etc/cockpit/", "/etc/pam.d/cockpit",
             "/etc/motd.d/cockpit", "/etc/systemd/system/cockpit[.-]*"),
     *_rules("it belongs to the exporter of this node's metrics", *(
@@ -177,21 +179,21 @@ NEVER_IN_SITE: tuple[NeverRule, ...] = (
             "/etc/systemd/system/pacemaker.service.d/", "/etc/systemd/system/corosync.service.d/",
             "/etc/systemd/system/sbd.service.d/"),
 )
-"""What profile=site uses in place of NEVER."""
+"""The rules that profile=site uses in place of NEVER."""
 
 LINKS_OF_UNITS = "/etc/systemd/system/"
-LINK_REASON = "a link among the units enables, renames or masks a unit on this node alone"
-"""A mask that is copied masks the unit on the active node as well."""
+LINK_REASON = "it is a link that enables, renames or masks a systemd unit on this node only"
+"""A copied mask would also mask the unit on the active node."""
 
 
-# Part of a name on its left or right side; a dot is only if the name goes on behind it, since one
-# at the end ("mail.example.com.") makes it absolute.
+# The word boundaries of a host name. A dot on the right continues the name only if more follows:
+# a final dot ("mail.example.com.") just makes the name absolute.
 _LEFT, _RIGHT = rb"(?<![A-Za-z0-9_.-])", rb"(?![A-Za-z0-9_-]|\.[A-Za-z0-9_])"
-_SIX = re.compile(rb"(?<![A-Za-z0-9:.])[0-9A-Fa-f]{0,4}:[0-9A-Fa-f:]*:[0-9A-Fa-f.:]*")
+_IPV6 = re.compile(rb"(?<![A-Za-z0-9:.])[0-9A-Fa-f]{0,4}:[0-9A-Fa-f:]*:[0-9A-Fa-f.:]*")
 
 
 class Identity:
-    """The full name of a node and its fixed addresses; either may be missing."""
+    """The fully qualified name of a node and its fixed addresses; either may be missing."""
 
     def __init__(self, name: str = "", addresses: Iterable[str] = ()) -> None:
         self.name = name.strip(".").lower()
@@ -201,22 +203,22 @@ class Identity:
         if "." in self.name:
             words.append(self.name.encode("utf-8", "surrogateescape"))
         self._words = [(word, re.compile(_LEFT + re.escape(word) + _RIGHT)) for word in words]
-        self._six = frozenset(address for address in self.addresses if ":" in address)
+        self._ipv6 = frozenset(address for address in self.addresses if ":" in address)
 
     def found_in(self, content: bytes) -> str:
-        """Return the word of a content that is this node's own, "" if there is none."""
+        """Return the name or address of this node that occurs in the content, or ""."""
         lowered = content.lower()
-        for word, whole in self._words:
-            # The plain search is a hundred times faster, and nearly always says no.
-            if word in lowered and whole.search(lowered):
+        for word, expression in self._words:
+            # The substring search is 100 times faster, and almost never matches.
+            if word in lowered and expression.search(lowered):
                 return word.decode("utf-8", "surrogateescape")
-        if self._six and b":" in content:
-            for found in _SIX.finditer(content):
-                token = found.group()
-                # One address has many ways to be written, so each is compared as the kernel has it.
+        if self._ipv6 and b":" in content:
+            for match in _IPV6.finditer(content):
+                token = match.group()
+                # An IPv6 address has many spellings, so compare the canonical form.
                 text = token.rstrip(b":.").decode("ascii")
                 for candidate in (text, token.decode("ascii"), text.rpartition(":")[0]):
-                    if canonical(candidate) in self._six:
+                    if canonical(candidate) in self._ipv6:
                         return candidate
         return ""
 
@@ -224,39 +226,40 @@ class Identity:
 def gather(machine: Machine, floating: Collection[str]) -> Identity:
     """Return this node's identity.
 
-    floating: the addresses that the cluster moves; the rest of those that are here, but for
-    loopback and link-local ones, are fixed. Names are not looked up in DNS, which may be dead.
-    Raises errors.Failed if the addresses cannot be listed.
+    floating: the floating addresses. All other local addresses are fixed, except loopback and
+    link-local addresses. DNS is not used, because it may be down. Raises errors.Failed if the
+    addresses cannot be listed.
     """
-    moving = {canonical(address) for address in floating}
+    floating_set = {canonical(address) for address in floating}
     fixed = {address for address in machine.sockets.local_addresses()
-             if address not in moving and not address.startswith(("127.", "169.254.", "fe80:"))
+             if address not in floating_set
+             and not address.startswith(("127.", "169.254.", "fe80:"))
              and address not in ("::1", "0.0.0.0", "::")}
     return Identity(full_name(machine), fixed)
 
 
 def full_name(machine: Machine) -> str:
-    """Return the full name of this node, "" if it has none without asking a server.
+    """Return the fully qualified name of this node without using DNS, or "".
 
-    In this order: the host name if it has a domain, and the names in its line of /etc/hosts.
+    The host name is used if it has a domain, otherwise a name from the node's line in /etc/hosts.
     """
     name = os.uname().nodename.lower()
     if not machine.root:
-        own = name
+        host_name = name
     else:
-        own = _text(machine, "/etc/hostname").strip().lower() or name
-    if "." in own:
-        return own
-    for line in _text(machine, "/etc/hosts").lower().splitlines():
+        host_name = _read_text(machine, "/etc/hostname").strip().lower() or name
+    if "." in host_name:
+        return host_name
+    for line in _read_text(machine, "/etc/hosts").lower().splitlines():
         names = line.partition("#")[0].split()[1:]
-        if own in names:
-            for other in names:
-                if other.startswith(own + "."):
-                    return other
+        if host_name in names:
+            for alias in names:
+                if alias.startswith(host_name + "."):
+                    return alias
     return ""
 
 
-def _text(machine: Machine, path: str) -> str:
+def _read_text(machine: Machine, path: str) -> str:
     try:
         return machine.files.read(path).decode("utf-8", "surrogateescape")
     except OSError:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Which paths belong to this node's own packages. profile=site never deletes them."""
+"""Find the paths that belong to this node's packages. profile=site never deletes them."""
 
 from __future__ import annotations
 

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Why nothing is sent or taken: an administrator has said so, or packages change or differ.
+"""Pause replication: at the administrator's request, or while packages change or differ.
 
-While dpkg or rpm works, files are there that the other node must not have; and while the versions
-differ, what is right here may be wrong there. Both are read from the package manager's own files
-and locks, without starting it where that can be. What an administrator has said outlives the sender
-and the node: only he ends it.
+While dpkg or rpm runs, files exist that the other node must not get. While the package versions
+differ, a configuration that is valid on one node may be invalid on the other. Both conditions are
+read from the package manager's files and locks, if possible without running it. The administrator's
+pause survives restarts and reboots, and only the administrator ends it.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class Pause:
         self._reason = self._read()
 
     def reason(self) -> str:
-        """Return why nothing is sent, "" if everything is."""
+        """Return why replication is paused, or "" if it is not."""
         if self._reason:
             return self._reason
         working = busy(self._machine)
@@ -47,15 +47,15 @@ class Pause:
 
     def begin(self, reason: str) -> None:
         """Pause until end() is called. Raises errors.Failed."""
-        said = f"paused by the administrator since {time.strftime('%Y-%m-%d %H:%M:%S')}"
-        said += f": {reason}" if reason else ""
+        text = f"paused by the administrator since {time.strftime('%Y-%m-%d %H:%M:%S')}"
+        text += f": {reason}" if reason else ""
         self._places.make(self._machine)
         self._machine.files.write_atomic(self._path, json.dumps(
-            {"format": FORMAT, "reason": said}).encode() + b"\n", 0o600)
-        self._reason = said
+            {"format": FORMAT, "reason": text}).encode() + b"\n", 0o600)
+        self._reason = text
 
     def end(self) -> None:
-        """Send again. Raises errors.Failed."""
+        """End the pause. Raises errors.Failed."""
         self._machine.files.remove(self._path)
         self._reason = ""
 
@@ -65,60 +65,61 @@ class Pause:
         except FileNotFoundError:
             return ""
         except (OSError, ValueError, KeyError, TypeError, errors.MailhaError):
-            # Somebody wanted nothing to be sent; that his words are damaged does not change it.
+            # A damaged file still means that the administrator requested a pause.
             return f"paused by the administrator ({self._path} cannot be read)"
 
 
 def busy(machine: Machine) -> str:
-    """Return why packages are not to be trusted now ("dpkg is working"), "" if they are.
+    """Return which package manager is running ("dpkg is running on this node"), or "".
 
-    Raises nothing: a lock that cannot be looked at is not held.
+    Raises nothing: a lock that cannot be queried counts as free.
     """
     for path in LOCKS:
         try:
             if machine.files.is_locked(path):
-                return f"{'rpm' if 'rpm' in path else 'dpkg'} is working on this node"
+                return f"{'rpm' if 'rpm' in path else 'dpkg'} is running on this node"
         except errors.MailhaError:
             pass
     return ""
 
 
 def versions(machine: Machine, patterns: Sequence[str]) -> dict[str, str]:
-    """Return the version of each installed package that a pattern of fnmatch(3) matches.
+    """Return the version of each installed package that matches an fnmatch(3) pattern.
 
-    On a node with neither dpkg nor rpm there are none. Raises errors.Failed if they cannot be
-    listed. The list is kept until the database changes: rpm takes up to a second for it.
+    The result is empty on a node without dpkg and rpm. The list is cached until the package
+    database changes, because rpm needs up to a second. Raises errors.Failed if the packages cannot
+    be listed.
     """
     signature = _signature(machine)
     try:
-        kept = json.loads(machine.files.read(LIST, LARGEST))
+        cache = json.loads(machine.files.read(LIST, LARGEST))
     except (OSError, ValueError, errors.MailhaError):
-        kept = {}
-    if kept.get("of") != signature:
-        kept = {"of": signature, "versions": _read(machine)}
+        cache = {}
+    if cache.get("of") != signature:
+        cache = {"of": signature, "versions": _read(machine)}
         try:
             machine.files.make_directory(RUN_DIRECTORY)
-            machine.files.write_atomic(LIST, json.dumps(kept).encode(), 0o600)
+            machine.files.write_atomic(LIST, json.dumps(cache).encode(), 0o600)
         except errors.MailhaError:
-            pass                # it is only read again then
+            pass                # the next call reads the database again
     # profile=site has hundreds of exact names.
     wildcards = [pattern for pattern in patterns if not set(pattern).isdisjoint("*?[")]
     exact = set(patterns).difference(wildcards)
-    return {name: version for name, version in kept["versions"].items()
+    return {name: version for name, version in cache["versions"].items()
             if name in exact or any(fnmatch.fnmatchcase(name, pattern) for pattern in wildcards)}
 
 
 def _signature(machine: Machine) -> list[list[object]]:
-    """Return what changes whenever the database does."""
-    found: list[list[object]] = []
+    """Return a value that changes whenever the package database changes."""
+    signature: list[list[object]] = []
     for path in (DPKG_STATUS, *(f"{directory}/{name}" for directory in RPM_DATABASES
                                 for name in ("rpmdb.sqlite", "Packages.db", "Packages"))):
         try:
-            seen = os.stat(machine.root + path)
+            status = os.stat(machine.root + path)
         except OSError:
             continue
-        found.append([path, seen.st_ino, seen.st_size, seen.st_mtime_ns])
-    return found
+        signature.append([path, status.st_ino, status.st_size, status.st_mtime_ns])
+    return signature
 
 
 def _read(machine: Machine) -> dict[str, str]:
@@ -138,8 +139,8 @@ def _read(machine: Machine) -> dict[str, str]:
 
 
 def dpkg_versions(status: bytes) -> dict[str, str]:
-    """Return the version of each package that is installed, from the text of dpkg's status."""
-    found = {}
+    """Parse dpkg's status file, and return the version of each installed package."""
+    installed = {}
     for paragraph in status.split(b"\n\n"):
         name = version = state = b""
         for line in paragraph.split(b"\n"):
@@ -149,13 +150,13 @@ def dpkg_versions(status: bytes) -> dict[str, str]:
                 version = line[9:]
             elif line.startswith(b"Status: "):
                 state = line[8:]
-        # "half-configured" and the like are versions too: dpkg stopped in the middle.
+        # "half-configured" and similar states count as installed: dpkg was interrupted.
         if name and version and not state.endswith((b" config-files", b" not-installed")):
-            found[os.fsdecode(name)] = os.fsdecode(version)
-    return found
+            installed[os.fsdecode(name)] = os.fsdecode(version)
+    return installed
 
 
-def difference(ours: dict[str, str], theirs: dict[str, str]) -> list[str]:
-    """Return what differs, a line for each package: "postfix 3.7.6-1 and 3.7.11-1"."""
-    return [f"{name} {ours.get(name, 'missing')} and {theirs.get(name, 'missing')}"
-            for name in sorted({*ours, *theirs}) if ours.get(name) != theirs.get(name)]
+def difference(local: dict[str, str], remote: dict[str, str]) -> list[str]:
+    """Return a line for each package that differs: "postfix 3.7.6-1 and 3.7.11-1"."""
+    return [f"{name} {local.get(name, 'missing')} and {remote.get(name, 'missing')}"
+            for name in sorted({*local, *remote}) if local.get(name) != remote.get(name)]

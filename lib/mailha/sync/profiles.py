@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The profiles of config-sync by name: each package with a module `config_sync` has one.
+"""The profiles of config-sync by name. Each product with a module `config_sync` has one.
 
-The agent of config-sync loads them whenever it is called, so they stand apart from what the
-administrator's commands know of a product (mailha.products.catalog), which takes longer to load.
+The config-sync agent loads them at every call. They are therefore separate from
+mailha.products.catalog, which takes longer to load.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The answers of a receiver, and how nodes of different releases understand each other.
+"""The replies of a receiver, and the rules for nodes with different releases.
 
 During an update the nodes have different releases. So within one PROTOCOL:
 
-* No member of an answer is removed or changes its meaning. A new one is listed in ADDED.
-* Unknown members are ignored, in orders and in answers.
-* An order gets no new member, since release 0.2.0 refuses it. Its selection may get one.
+* No member of a reply is removed or changes its meaning. A new member is listed in ADDED.
+* Unknown members are ignored, in requests and in replies.
+* A request gets no new member, because release 0.2.0 refuses it. Its selection may get one.
 
 Any other change needs a new PROTOCOL.
 """
@@ -24,23 +24,23 @@ import mailha
 from mailha.common import errors
 
 PROTOCOL = 2
-"""A node with another one is sent nothing."""
+"""The protocol version. Nothing is sent to a node with another version."""
 
 CALL = ["mailha", "sync", str(PROTOCOL)]
 ANSWER = f"mailha-sync-{PROTOCOL} "
-"""How the line begins in which the peer answers."""
+"""The prefix of the line that contains the peer's reply."""
 
 OLD_REQUEST = "mailha sync receive"
 PREAMBLE = b"\0mailha-sync\0"
-"""The request of release 0.1.0, and how every release begins its reply to an unknown request."""
+"""The request of release 0.1.0, and the prefix of every release's reply to an unknown request."""
 
 UNNAMED_RELEASE = "0.2.0"
-"""The only release of this protocol that does not name itself in its answers."""
+"""The only release with this protocol whose replies do not contain the release number."""
 
-UPGRADE = "upgrade mailha on the node that is behind"
+UPGRADE = "upgrade mailha on the node with the older release"
 
 Members = Mapping[str, Any]
-"""The members of an answer, each with its type. [T] is a list of T."""
+"""The members of a reply, each with its type. [T] is a list of T."""
 
 COMPARED: Members = {"differing": [{"path": str, "why": str, "known": str}]}
 APPLIED: Members = {**COMPARED, "session": int, "wanted": [str], "due": [str], "skipped": [str],
@@ -58,10 +58,10 @@ ADDED = ("skipped", "waiting")
 
 
 class Refused(errors.Failed):
-    """The receiver takes nothing from this sender.
+    """The receiver refuses this sender.
 
-    code: "generation", "superseded", "active", "replaced" (active, and started later), "packages",
-    "busy" or "version".
+    code: "generation", "superseded", "active", "replaced" (the receiver is active and was started
+    later), "packages", "busy" or "version".
     """
 
     def __init__(self, reason: str, *, code: str, remedy: str = "") -> None:
@@ -70,17 +70,17 @@ class Refused(errors.Failed):
 
 
 class PeerFailed(errors.Failed):
-    """The peer answers, and cannot do what it was asked for."""
+    """The peer replied with an error."""
 
 
 def pack(answer: Mapping[str, Any]) -> str:
-    """Return the line that is an answer; compressed, as it may name thousands of paths."""
+    """Encode a reply as one line. It is compressed, because it may list thousands of paths."""
     document = json.dumps({**answer, "release": mailha.__version__})
     return ANSWER + base64.b64encode(zlib.compress(document.encode())).decode()
 
 
 def unpack(node: str, line: str, members: Members) -> dict[str, Any]:
-    """Return the answer in a line, which has all of the members. Raises Refused and PeerFailed."""
+    """Decode a reply and validate its members. Raises Refused and PeerFailed."""
     try:
         answer = dict(json.loads(zlib.decompress(base64.b64decode(line[len(ANSWER):]))))
     except (ValueError, TypeError, zlib.error):
@@ -106,24 +106,24 @@ def known_members(names: Iterable[str], message: Mapping[str, Any]) -> dict[str,
 
 
 def greeting() -> bytes:
-    """Return the reply to an unknown request, in the form that release 0.1.0 reads."""
+    """Return the banner: the reply to an unknown request, in the format of release 0.1.0."""
     body = json.dumps({"type": "hello", "oldest": PROTOCOL, "newest": PROTOCOL, "boot": "",
                        "release": mailha.__version__, "node": os.uname().nodename}).encode()
     return PREAMBLE + struct.pack(">BI", 1, len(body)) + body
 
 
 def unknown_request(node: str, output: bytes) -> Refused | None:
-    """Return the error for a node that has replied with its greeting, None for other output."""
+    """Return the error for a node that has replied with its banner, None for other output."""
     if PREAMBLE not in output:
         return None
-    named = re.search(rb'"release": ?"([\w.+~-]{1,40})"', output)
-    return Refused(f"{_releases(node, named[1].decode() if named else '')}, and {node} does not "
-                   "know the request", code="version", remedy=UPGRADE)
+    match = re.search(rb'"release": ?"([\w.+~-]{1,40})"', output)
+    return Refused(f"{_releases(node, match[1].decode() if match else '')}, and {node} does not "
+                   "support the request", code="version", remedy=UPGRADE)
 
 
-def _not_understood(node: str, release: str, flaw: str) -> Refused:
-    return Refused(f"{_releases(node, release)}, and the answer of {node} {flaw}", code="version",
-                   remedy=f"install mailha again on {node}" if release == mailha.__version__
+def _not_understood(node: str, release: str, problem: str) -> Refused:
+    return Refused(f"{_releases(node, release)}, and the reply of {node} {problem}", code="version",
+                   remedy=f"reinstall mailha on {node}" if release == mailha.__version__
                    else UPGRADE)
 
 

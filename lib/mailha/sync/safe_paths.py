@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Reaching, copying and writing out files as root without following anybody's symbolic link."""
+"""Open, copy and sync files as root without following symbolic links."""
 
 from __future__ import annotations
 
@@ -16,48 +16,48 @@ _READ = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
 _NEW = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
 
 LABEL = "security.selinux"
-"""The policy of each node decides on it: it is carried, and no difference."""
+"""The SELinux label. It is copied but never compared, because each node's policy may change it."""
 
 _LIBC = ctypes.CDLL(None, use_errno=True)
 
 
 @contextmanager
 def parent(root: str, path: str) -> Iterator[tuple[int, str]]:
-    """Open the directory that holds a path, and give it with the name in it.
+    """Open the parent directory of a path, and yield its descriptor and the file name.
 
-    No link is followed: its owner could choose what root overwrites, and where a directory was
-    replaced by a link, the files behind it would be deleted. Raises OSError.
+    Symbolic links are not followed. The owner of a link could choose what root overwrites. And if a
+    directory was replaced by a link, the files behind the link would be deleted. Raises OSError.
     """
-    *above, name = path.strip("/").split("/")
+    *parents, name = path.strip("/").split("/")
     descriptor = os.open(root or "/", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        for part in above:
-            below = os.open(part, OPEN_DIRECTORY, dir_fd=descriptor)
+        for part in parents:
+            child = os.open(part, OPEN_DIRECTORY, dir_fd=descriptor)
             os.close(descriptor)
-            descriptor = below
+            descriptor = child
         yield descriptor, name
     finally:
         os.close(descriptor)
 
 
 def temporary_name() -> str:
-    """Return the name of a file that is being made, which nobody else has."""
+    """Return a unique name for a temporary file."""
     return TEMPORARY.replace("*", os.urandom(8).hex())
 
 
 def clone(source: str, directory: int, name: str, *, labelled: bool = True) -> None:
-    """Make a copy of a file, link or directory (without its content) with all of its attributes.
+    """Copy a file, a link or a directory (without its content), with all attributes.
 
-    source: its path. directory, name: of the copy; a directory may be there already. labelled:
-    whether the label of SELinux goes along. A file is never readable by others for a moment, and
-    nothing is left of one that could not be made. Raises OSError.
+    source: the path of the original. directory, name: the destination; a directory may already
+    exist. labelled: True to copy the SELinux label. A new file has mode 0600 until it is complete,
+    and is removed after an error. Raises OSError.
     """
-    known = os.lstat(source)
-    if stat.S_ISLNK(known.st_mode):
+    status = os.lstat(source)
+    if stat.S_ISLNK(status.st_mode):
         os.symlink(os.readlink(source), name, dir_fd=directory)
-        os.chown(name, known.st_uid, known.st_gid, dir_fd=directory, follow_symlinks=False)
+        os.chown(name, status.st_uid, status.st_gid, dir_fd=directory, follow_symlinks=False)
         return
-    if stat.S_ISDIR(known.st_mode):
+    if stat.S_ISDIR(status.st_mode):
         try:
             os.mkdir(name, 0o700, dir_fd=directory)
         except FileExistsError:
@@ -68,18 +68,18 @@ def clone(source: str, directory: int, name: str, *, labelled: bool = True) -> N
     try:
         original = os.open(source, _READ)
         try:
-            if stat.S_ISREG(known.st_mode):
+            if stat.S_ISREG(status.st_mode):
                 while os.sendfile(copy, original, None, 1 << 30):
                     pass
-            os.fchown(copy, known.st_uid, known.st_gid)
-            # After the owner, because a change of owner takes set-user-ID and capabilities away.
-            os.fchmod(copy, stat.S_IMODE(known.st_mode))
-            _dress(original, copy, labelled)
+            os.fchown(copy, status.st_uid, status.st_gid)
+            # Set the mode after the owner, because chown clears set-user-ID and capabilities.
+            os.fchmod(copy, stat.S_IMODE(status.st_mode))
+            _copy_attributes(original, copy, labelled)
         finally:
             os.close(original)
-        os.utime(copy, ns=(known.st_atime_ns, known.st_mtime_ns))
+        os.utime(copy, ns=(status.st_atime_ns, status.st_mtime_ns))
     except OSError:
-        if not stat.S_ISDIR(known.st_mode):
+        if not stat.S_ISDIR(status.st_mode):
             os.unlink(name, dir_fd=directory)
         raise
     finally:
@@ -87,13 +87,13 @@ def clone(source: str, directory: int, name: str, *, labelled: bool = True) -> N
 
 
 def write_out(root: str, paths: Iterable[str]) -> None:
-    """Let what is at some paths survive a power cut from here on, and its names. Raises OSError.
+    """Sync the given files and their directory entries to disk. Raises OSError.
 
-    syncfs(2) waits once for the disk, however many they are.
+    syncfs(2) waits for the disk only once, for any number of files.
     """
     synced = set()
     for path in {os.path.dirname(path): path for path in paths}.values():
-        # A directory that has gone since is written out with the one above it.
+        # A deleted directory is synced with its parent.
         with suppress(FileNotFoundError, NotADirectoryError), parent(root, path) as (directory, _):
             device = os.fstat(directory).st_dev
             if device not in synced and _LIBC.syncfs(directory) != 0:
@@ -102,18 +102,21 @@ def write_out(root: str, paths: Iterable[str]) -> None:
 
 
 def is_carried(attribute: str) -> bool:
-    """Tell whether an extended attribute is carried; others are a file system's own, or sealed."""
+    """Return True if an extended attribute is replicated.
+
+    The other attributes belong to the file system, or are signatures.
+    """
     return attribute == LABEL or attribute == "security.capability" \
         or attribute.startswith(("user.", "system.posix_acl_"))
 
 
-def _dress(original: int, copy: int, labelled: bool) -> None:
-    """Give an open file the extended attributes and access control lists of another."""
-    wanted = set(filter(is_carried, os.listxattr(original)))
+def _copy_attributes(original: int, copy: int, labelled: bool) -> None:
+    """Copy the extended attributes and ACLs from one open file to another."""
+    names = set(filter(is_carried, os.listxattr(original)))
     for name in filter(is_carried, os.listxattr(copy)):
-        if name != LABEL and name not in wanted:
+        if name != LABEL and name not in names:
             os.removexattr(copy, name)
-    for name in wanted:
+    for name in names:
         try:
             if name != LABEL or labelled:
                 os.setxattr(copy, name, os.getxattr(original, name))

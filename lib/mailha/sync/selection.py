@@ -1,16 +1,20 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Which paths are replicated, and why another one is not.
+"""Decide which paths are replicated, and why the others are not.
 
-In this order: what belongs to mailha or to the running system never is; a file that the
-administrator or the profile names always is; then nothing that ``exclude`` or the built-in list
-holds; and of the rest, what lies in one of the directories. Both ends decide: the sender does not
-send, and the receiver does not take, so a sender that is broken or of another release cannot
-overwrite what makes the receiver itself.
+The first matching rule applies:
 
-A file in /etc that the configuration itself names (an included file, a certificate, a key, a map)
-goes along, as far as the rules allow it: without it the service does not start on the other node,
-and no profile can know it. Of what is named elsewhere it is only reported if the other node has
-none: it may be a program.
+1. Files of mailha and of the running system are never replicated.
+2. A file that the administrator or the profile lists is always replicated.
+3. A path that matches ``exclude`` or the built-in list is not replicated.
+4. A path in one of the selected directories is replicated.
+
+Both the sender and the receiver apply the rules. A faulty sender, or one with another release,
+therefore cannot overwrite the receiver's node-specific files.
+
+A file in /etc that the configuration refers to (an included file, a certificate, a key, a map) is
+also replicated, if the rules allow it. No profile can know these files, and without them the
+service does not start on the other node. A referenced file outside /etc may be a program, so it is
+only reported if the other node lacks it.
 """
 
 from __future__ import annotations
@@ -32,44 +36,47 @@ from mailha.sync.profile import ConfigurationProfile
 from mailha.sync.profiles import PROFILES, SITE
 from mailha.sync.settings import SyncSettings
 
-NOT_SELECTED = "it is in none of the directories that are replicated"
+NOT_SELECTED = "it is not in a replicated directory"
 _WILDCARD = re.compile(r"[*?\[]")
 
 TOO_WIDE = frozenset((
     "/bin /boot /dev /home /lib /lib32 /lib64 /libx32 /media /mnt /opt /proc /root /run /sbin /srv "
     "/sys /tmp /usr /usr/bin /usr/lib /usr/lib64 /usr/libexec /usr/local /usr/sbin /usr/share "
     "/usr/src /var /var/cache /var/lib /var/log /var/opt /var/spool /var/tmp").split())
-"""Directories that are a whole system, and not its configuration."""
+"""System directories, which cannot be replicated as a whole."""
 
 SITE_DIRECTORIES = ("/etc", "/usr/local", accounts.DIRECTORY)
-"""What profile=site always copies."""
+"""The directories that profile=site always copies."""
 
 CONFIGURATION = "/etc/"
 LARGEST = 1 << 20
 MOST = 1000
-"""Names that are followed; who includes more has a program for that."""
+"""The limit for followed references. A site with more included files generates them by a
+program."""
 
 _NAMED = re.compile(rb"(?<![A-Za-z0-9_./-])/[A-Za-z0-9_./+@-]*[A-Za-z0-9_]")
 _COMMENT = re.compile(rb"^\s*[#;].*$", re.MULTILINE)
 
-_MADE = ("/proc/", "/sys/", "/dev/", "/run/", "/tmp/", "/var/run/", "/var/log/", "/var/tmp/",
-         "/var/spool/", "/var/cache/")
-"""Where services make themselves what they need."""
+_RUNTIME_DIRECTORIES = ("/proc/", "/sys/", "/dev/", "/run/", "/tmp/", "/var/run/", "/var/log/",
+                        "/var/tmp/",
+                        "/var/spool/", "/var/cache/")
+"""Directories in which services create their own files."""
 
-_OWN_DISKS = ("/", "/usr", "/usr/local", "/opt", "/var")
-"""Where the disks of a node itself are mounted; what lies on others comes with the service."""
+_SYSTEM_MOUNTS = ("/", "/usr", "/usr/local", "/opt", "/var")
+"""The mount points of a node's system disks. Files on other disks move with the service."""
 
 
 class Selection:
-    """What is replicated.
+    """The set of replicated paths.
 
-    directories: with all below. files: named ones, which neither the built-in list nor the test
-    for the node's name holds back. exclude: patterns of paths. never: rules of the product.
-    references: what the configuration names, each with the file that names it. roots: the
-    directories and files where everything that is replicated begins.
+    directories: replicated recursively. files: listed files, which override the built-in list and
+    the test for the node's name. exclude: patterns of paths. never: the rules of the product.
+    references: the files that the configuration refers to, each with the referring file. roots: the
+    directories and files at which a scan begins.
 
-    site: True for profile=site. owned: there, the directories that only the site's packages own.
-    packages: patterns of the packages whose versions must be equal; only the sender has them.
+    site: True for profile=site. owned: for that profile, the directories that only the site's
+    packages own. packages: patterns of the packages whose versions must be equal; only the sender
+    has them.
     """
 
     def __init__(self, directories: Iterable[str], files: Iterable[str] = (),
@@ -89,21 +96,21 @@ class Selection:
         self._below = tuple(directory + "/" for directory in self.directories)
         self._ancestors = frozenset(ancestors(self.files + self.directories))
         rules = [*(NEVER_IN_SITE if site else NEVER), *self.never,
-                 *(NeverRule(pattern, f"'exclude' holds {pattern}") for pattern in self.exclude)]
+                 *(NeverRule(pattern, f"'exclude' contains {pattern}") for pattern in self.exclude)]
         self._absolute = _Rules(rule for rule in rules if rule.absolute)
-        self._usual = _Rules(rule for rule in rules if not rule.absolute)
+        self._overridable = _Rules(rule for rule in rules if not rule.absolute)
         self.roots = tuple(sorted(
             set(self.directories) | {path for path in self.files if self._outside(path)}))
 
     def why_not(self, path: str, *, link: bool = False) -> str:
-        """Return the reason why a path is not replicated, "" if it is.
+        """Return why a path is not replicated, or "" if it is.
 
-        link: whether it is a symbolic link.
+        link: True if the path is a symbolic link.
         """
         reason = self._absolute.reason(path)
         if reason or path in self._files:
             return reason
-        reason = self._usual.reason(path)
+        reason = self._overridable.reason(path)
         if reason:
             return reason
         if link and path.startswith(LINKS_OF_UNITS) and path.count("/") == 4:
@@ -111,7 +118,7 @@ class Selection:
         return NOT_SELECTED if self._outside(path) else ""
 
     def named(self, path: str) -> bool:
-        """Tell whether a path is replicated because it was named."""
+        """Return True if a file is listed explicitly."""
         return path in self._files
 
     def is_strict(self, path: str) -> bool:
@@ -119,29 +126,29 @@ class Selection:
         return not self.site or (path + "/").startswith(self._below_owned)
 
     def leads_on(self, directory: str) -> bool:
-        """Tell whether something may be replicated below a directory that itself is left out."""
+        """Return True if a directory is a parent of a selected path."""
         return directory in self._ancestors
 
     def to_message(self) -> dict[str, Any]:
-        """Return the selection as it goes to the other node."""
+        """Return the selection as a JSON object for the other node."""
         return {"directories": self.directories, "files": self.files, "exclude": self.exclude,
                 "never": [[rule.pattern, rule.reason] for rule in self.never],
                 **({"owned": self.owned} if self.site else {})}
 
     @classmethod
     def of(cls, message: Any) -> Selection:
-        """Return the selection that a message describes. Raises errors.Failed for a wrong one."""
+        """Parse a selection from a JSON object. Raises errors.Failed if it is invalid."""
         try:
             directories, files, exclude = ([str(text) for text in message[name]]
                                            for name in ("directories", "files", "exclude"))
             never = [NeverRule(str(pattern), str(reason)) for pattern, reason in message["never"]]
             site, owned = "owned" in message, [str(path) for path in message.get("owned", ())]
         except (KeyError, TypeError, ValueError):
-            raise errors.Failed("the other node does not say what it replicates") from None
+            raise errors.Failed("the other node sent an invalid list of replicated paths") from None
         for path in directories + files:
             if not check_path(path) or (path in TOO_WIDE
                                         and not (site and path in SITE_DIRECTORIES)):
-                raise errors.Failed(f"{path} as a whole is not configuration")
+                raise errors.Failed(f"{path} cannot be replicated as a whole")
         return cls(directories, files, exclude, never, site=site, owned=owned)
 
     def _outside(self, path: str) -> bool:
@@ -149,22 +156,22 @@ class Selection:
 
 
 def profile(settings: SyncSettings) -> ConfigurationProfile | None:
-    """Return the product's profile, if one is named. Raises errors.WrongParameter if unknown."""
+    """Return the product's profile, or None. Raises errors.WrongParameter if it is unknown."""
     if settings.profile in ("", SITE):
         return None
-    found = PROFILES.get(settings.profile)
-    if found is None:
-        raise errors.WrongParameter(f"there is no profile '{settings.profile}'",
-                                    remedy=f"name one of {', '.join(sorted([*PROFILES, SITE]))}")
-    return found
+    product = PROFILES.get(settings.profile)
+    if product is None:
+        raise errors.WrongParameter(f"unknown profile '{settings.profile}'",
+                                    remedy=f"use one of {', '.join(sorted([*PROFILES, SITE]))}")
+    return product
 
 
 def select(machine: Machine, settings: SyncSettings) -> Selection:
-    """Return what is replicated: what the profile and the administrator name, and what that names.
+    """Return the selection: the paths of the profile and of ``include``, and referenced files.
 
-    What ``include`` names is a directory if one is there or if it ends in "/", else a file. Raises
-    errors.WrongParameter for a path that can be right on no node, and for profile=site what
-    mailha.services.contents.read() and of_site() raise.
+    A path in ``include`` is a directory if it exists as one or ends in "/", otherwise a file.
+    Raises errors.WrongParameter for a path that is invalid on every node. For profile=site it also
+    raises the errors of mailha.services.contents.read() and select_site().
     """
     product = profile(settings)
     directories, files = (list(product.directories), list(product.files)) if product else ([], [])
@@ -172,10 +179,10 @@ def select(machine: Machine, settings: SyncSettings) -> Selection:
     for text in settings.include:
         path = text.rstrip("/")
         if not check_path(path):
-            raise errors.WrongParameter(f"include: {path!r} is no path of a file")
+            raise errors.WrongParameter(f"include: {path!r} is not a valid path")
         if path in TOO_WIDE:
-            raise errors.WrongParameter(f"include: {path} as a whole is not configuration",
-                                        remedy="name the directories below it that are")
+            raise errors.WrongParameter(f"include: {path} cannot be replicated as a whole",
+                                        remedy="list the configuration directories below it")
         reason = absolute.reason(path)
         if reason:
             raise errors.WrongParameter(f"include: {path} is never replicated: {reason}")
@@ -186,16 +193,16 @@ def select(machine: Machine, settings: SyncSettings) -> Selection:
                          site.never, site=True, owned=site.owned, packages=site.packages)
     never = [*(NeverRule(*pair) for pair in (product.never if product else ())),
              *_aliases(machine, NEVER)]
-    found = Selection(directories, files, settings.exclude, never)
-    named = named_in(machine, product.naming) if product else {}
-    # Like directories, and not like files: what makes a node itself stays even if it is named.
-    further = [path for path in named if goes_along(machine, path) and found.why_not(path)]
-    return Selection([*directories, *further], files, settings.exclude, never, named,
+    base = Selection(directories, files, settings.exclude, never)
+    references = named_in(machine, product.naming) if product else {}
+    # Referenced files are added as directories, so that the built-in list still applies to them.
+    referenced = [path for path in references if goes_along(machine, path) and base.why_not(path)]
+    return Selection([*directories, *referenced], files, settings.exclude, never, references,
                      packages=product.packages if product else ())
 
 
 def of_site(machine: Machine, contents: Contents) -> Selection:
-    """Return what profile=site copies. Raises errors.Failed for a path that cannot be copied."""
+    """Return the selection of profile=site. Raises errors.Failed for an invalid path."""
     never = _site_rules(machine, contents)
     # Unlike the parameter "include", the list does not override a rule.
     rules = _Rules([*NEVER_IN_SITE, *never])
@@ -227,8 +234,8 @@ def with_own_rules(machine: Machine, selection: Selection) -> Selection:
         own = _site_rules(machine, contents)
     else:
         own = list(_aliases(machine, NEVER))
-    known = {rule.pattern for rule in selection.never}
-    added = [rule for rule in own if rule.pattern not in known]
+    patterns = {rule.pattern for rule in selection.never}
+    added = [rule for rule in own if rule.pattern not in patterns]
     if not added:
         return selection
     return Selection(selection.directories, selection.files, selection.exclude,
@@ -236,7 +243,7 @@ def with_own_rules(machine: Machine, selection: Selection) -> Selection:
 
 
 def _site_rules(machine: Machine, contents: Contents) -> list[NeverRule]:
-    """Return what profile=site does not copy from this node, besides the built-in list."""
+    """Return this node's rules for profile=site, in addition to the built-in list."""
     product = PROFILES.get(contents.server)
     return [
         *(NeverRule(glob.escape(path), "it moves with the mail disk") for path in contents.mounts),
@@ -247,26 +254,27 @@ def _site_rules(machine: Machine, contents: Contents) -> list[NeverRule]:
 
 
 def check_path(path: Any) -> bool:
-    """Tell whether it is an absolute path that says what it means: without "//", "." and ".."."""
+    """Return True for a normalized absolute path, without "//", "." and ".."."""
     return isinstance(path, str) and path != "/" and path[:1] == "/" and path[1:2] != "/" \
         and "\0" not in path and os.path.normpath(path) == path
 
 
 def _aliases(machine: Machine, rules: Iterable[NeverRule]) -> Iterator[NeverRule]:
-    """Yield rules for where the paths of the built-in list lead to on this node.
+    """Yield rules for the targets of the built-in paths that are symbolic links on this node.
 
-    Where /etc/netplan is a link to /etc/site/netplan, the network of this node lies there.
+    If /etc/netplan is a link to /etc/site/netplan, the target holds this node's network
+    configuration.
     """
     for rule in rules:
         fixed = re.split(r"(?<=/)[^/]*[*?\[]", rule.pattern, maxsplit=1)[0].rstrip("/")
         real = os.path.realpath(machine.root + fixed)
         if fixed and real.startswith(machine.root + "/") and real != machine.root + fixed:
             yield NeverRule(real[len(machine.root):] + rule.pattern[len(fixed):],
-                            f"{rule.reason}; {fixed} leads there", rule.absolute)
+                            f"{rule.reason}; {fixed} links to it", rule.absolute)
 
 
 class _Rules:
-    """Rules by which paths are left out. What holds a directory holds all that is below it."""
+    """Rules that exclude paths. A rule that matches a directory also matches all paths below it."""
 
     def __init__(self, rules: Iterable[NeverRule]) -> None:
         self._paths: dict[str, str] = {}
@@ -276,11 +284,11 @@ class _Rules:
                 self._patterns.append((fnmatch.translate(pattern.rstrip("/")), reason))
             else:
                 self._paths.setdefault(pattern.rstrip("/"), reason)
-        # One expression, because most paths match none.
+        # One combined expression is faster, because most paths match no pattern.
         self._any = re.compile("|".join(text for text, _ in self._patterns) or r"(?!)")
 
     def reason(self, path: str) -> str:
-        """Return why a path is left out, "" if it is not."""
+        """Return why a path is excluded, or "" if it is not."""
         while path:
             if path in self._paths:
                 return self._paths[path]
@@ -291,7 +299,7 @@ class _Rules:
 
 
 def ancestors(paths: Iterable[str]) -> Iterator[str]:
-    """Yield the directories above some paths."""
+    """Yield the parent directories of some paths, at all levels."""
     for path in paths:
         while path:
             path = path.rpartition("/")[0]
@@ -306,52 +314,52 @@ def _is_directory(machine: Machine, path: str) -> bool:
 
 
 def named_in(machine: Machine, patterns: Iterable[str]) -> dict[str, str]:
-    """Return the files that are named, and directories in /etc, each with the file that names it.
+    """Return the referenced files, and directories in /etc, each with the file that refers to it.
 
-    patterns: of the configuration files to begin with, as glob(7) has them; they are returned with
-    "". Of a link also what it leads to is named, and of a map the table that Postfix makes of it.
-    Raises nothing.
+    patterns: glob(7) patterns of the configuration files to start with; these files are returned
+    with "". A reference to a link includes its target, and a reference to a map includes its .db
+    file. Raises nothing.
     """
     root = machine.root
-    begin = [path[len(root):] for pattern in patterns for path in glob.glob(root + pattern)]
-    waiting = sorted({each for path in begin for each in (path, _target(root, path))
-                      if os.path.exists(root + each)})
-    found = dict.fromkeys(waiting, "")
-    disks = {os.stat(root + each).st_dev for each in _OWN_DISKS if os.path.isdir(root + each)}
-    while waiting and len(found) < MOST:
-        file = waiting.pop()
+    initial = [path[len(root):] for pattern in patterns for path in glob.glob(root + pattern)]
+    queue = sorted({candidate for path in initial for candidate in (path, _target(root, path))
+                    if os.path.exists(root + candidate)})
+    references = dict.fromkeys(queue, "")
+    disks = {os.stat(root + disk).st_dev for disk in _SYSTEM_MOUNTS if os.path.isdir(root + disk)}
+    while queue and len(references) < MOST:
+        file = queue.pop()
         try:
             text = _COMMENT.sub(b"", machine.files.read(file, LARGEST))
         except (OSError, errors.MailhaError):
             continue
         for path in [os.path.normpath(os.fsdecode(name)) for name in _NAMED.findall(text)]:
             table = f"{path}.db" if path.startswith(CONFIGURATION) else path
-            for each in (path, _target(root, path), table):
-                if each not in found and _is_expected(root, each, disks):
-                    found[each] = file
-                    if goes_along(machine, each):
-                        waiting.append(each)
-    return found
+            for candidate in (path, _target(root, path), table):
+                if candidate not in references and _is_expected(root, candidate, disks):
+                    references[candidate] = file
+                    if goes_along(machine, candidate):
+                        queue.append(candidate)
+    return references
 
 
 def goes_along(machine: Machine, path: str) -> bool:
-    """Tell whether what is named may be replicated for that alone."""
+    """Return True if a reference is enough to replicate a path: it is a file in /etc."""
     return path.startswith(CONFIGURATION) and os.path.isfile(machine.root + path)
 
 
 def _target(root: str, path: str) -> str:
-    """Return where a link leads to, the path itself if it is none."""
+    """Return the target of a symbolic link, or the path itself if it is not a link."""
     target = os.path.realpath(root + path)
     return target[len(root):] if target.startswith(root + "/") else path
 
 
 def _is_expected(root: str, path: str, disks: set[int]) -> bool:
-    """Tell whether there is something at a path that every node has to have.
+    """Return True if a path exists and every node needs it.
 
-    disks: the device numbers of the node's own.
+    disks: the device numbers of this node's system disks.
     """
     if path.startswith(CONFIGURATION):
         return os.path.exists(root + path)
-    if path.startswith(_MADE) or not os.path.isfile(root + path):
+    if path.startswith(_RUNTIME_DIRECTORIES) or not os.path.isfile(root + path):
         return False
     return os.stat(root + path).st_dev in disks

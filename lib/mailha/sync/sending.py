@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The sender: keeps every peer up to date with what is selected here, as long as it lives.
+"""The sender: keeps every peer up to date with the selected files.
 
-It is a service of systemd (mailha-sync@.service), which the resource starts and stops. Nothing that
-a peer does, or is, ever ends it.
+It runs as the systemd service mailha-sync@.service, which the resource starts and stops. A failure
+of a peer never stops it.
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ from mailha.sync.settings import Places
 from mailha.sync.source import SyncSource
 
 FLUSH = 5.0
-"""Seconds that a stop waits for what has not been acknowledged. Mail waits for this."""
+"""Seconds that a stop waits for unacknowledged changes. A switchover is delayed by this time."""
 
 LOOK = 1.0
-"""Seconds between two looks whether this node was paired with another one."""
+"""Seconds between two checks for a changed pairing."""
 
 
 def main(machine: Machine, resource: str) -> None:
-    """Send until SIGTERM comes. Raises errors.MailhaError, whose text is left for the start."""
+    """Send until SIGTERM. An errors.MailhaError is also written to a file for the agent."""
     try:
         send(machine, resource, Stopping())
     except errors.MailhaError as error:
@@ -42,12 +42,12 @@ def main(machine: Machine, resource: str) -> None:
 
 
 class Stopping:
-    """Whether SIGTERM or SIGINT has come. Its descriptor becomes readable then."""
+    """True after SIGTERM or SIGINT. Its descriptor then becomes readable."""
 
     def __init__(self) -> None:
         self.reader, self._writer = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
         self._stopped = False
-        # It says that somebody opens the file that we just ask about; its usual effect is death.
+        # SIGIO arrives if a process opens a file while we hold its lease. By default it is fatal.
         signal.signal(signal.SIGIO, signal.SIG_IGN)
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, self.stop)
@@ -56,13 +56,13 @@ class Stopping:
         return self._stopped
 
     def stop(self, *_: object) -> None:
-        """Let it stop, as a signal does."""
+        """Request the stop, as a signal does."""
         self._stopped = True
         os.write(self._writer, b"!")
 
 
 def send(machine: Machine, resource: str, stopping: Stopping) -> None:
-    """Send until it has to stop. Raises errors.MailhaError where it cannot begin."""
+    """Send until the stop is requested. Raises errors.MailhaError if the sender cannot start."""
     lock = _lock(machine, Places(resource))
     try:
         source = SyncSource(machine, resource)
@@ -70,12 +70,12 @@ def send(machine: Machine, resource: str, stopping: Stopping) -> None:
         paired = _follow_pairing(source, report)
         server = Server(machine.root + source.places.control, report.handlers())
         notify("READY=1")
-        next_sign = 0.0
+        next_keepalive = 0.0
         while not stopping:
-            # Not at each change: it wakes systemd.
-            if time.monotonic() >= next_sign:
+            # Do not notify at each change, because that wakes systemd.
+            if time.monotonic() >= next_keepalive:
                 notify("WATCHDOG=1")
-                next_sign = time.monotonic() + (watchdog_interval() or 60.0) / 2
+                next_keepalive = time.monotonic() + (watchdog_interval() or 60.0) / 2
             if _pairing(source) != paired:
                 paired = _follow_pairing(source, report)
             select.select([source, stopping.reader], [], [], LOOK)
@@ -83,8 +83,9 @@ def send(machine: Machine, resource: str, stopping: Stopping) -> None:
             source.drain()
             for replica in report.replicas:
                 if replica.replaced:
-                    # A stop that was killed has left us behind, and each would refuse the other.
-                    print(f"WARNING: ends, since {replica.node} sends now", file=sys.stderr)
+                    # A killed stop action left this sender running. Both would refuse each other.
+                    print(f"WARNING: exiting, because {replica.node} is the sender now",
+                          file=sys.stderr)
                     stopping.stop()
         notify("STOPPING=1")
         source.export_accounts()
@@ -96,15 +97,15 @@ def send(machine: Machine, resource: str, stopping: Stopping) -> None:
 
 
 def _pairing(source: SyncSource) -> object:
-    """Return what changes whenever other nodes are to be sent to."""
+    """Return a value that changes whenever the set of peers changes."""
     return source.settings.peers, source.machine.files.modified(peers.PEERS)
 
 
 def _follow_pairing(source: SyncSource, report: SyncReport) -> object:
-    """Send to the nodes that are named, or to all that this one is paired with, and to no other.
+    """Start a thread for each configured peer, or for each paired node, and stop the old threads.
 
-    All of them are compared: one that is paired again may be a new machine. Returns the pairing
-    that it has followed.
+    All peers are compared again, because a node that was paired again may be a new machine. Returns
+    the value of _pairing() that was applied.
     """
     paired, machine = _pairing(source), source.machine
     replicas, unpaired = [], {}
@@ -121,25 +122,25 @@ def _follow_pairing(source: SyncSource, report: SyncReport) -> object:
         replica.stop()
     for replica in replicas:
         replica.start()
-    notify(f"STATUS=sends to {', '.join(replica.node for replica in replicas) or 'nobody'}")
+    notify(f"STATUS=sending to {', '.join(replica.node for replica in replicas) or 'no peer'}")
     return paired
 
 
 def _flush(source: SyncSource, report: SyncReport) -> None:
-    """Wait until every peer that can be reached has everything, but not for long; then end."""
-    end = time.monotonic() + FLUSH
+    """Wait up to FLUSH seconds until the reachable peers have all changes; stop the threads."""
+    deadline = time.monotonic() + FLUSH
     for replica in report.replicas:
         if replica.connected and not source.pause.reason():
-            replica.wait_done(max(0.0, end - time.monotonic()), reachable=True)
+            replica.wait_done(max(0.0, deadline - time.monotonic()), reachable=True)
         paths = replica.unsent()
         if paths:
-            print(f"WARNING: {replica.node} has not been sent {len(paths)} changes, such as "
+            print(f"WARNING: {len(paths)} changes were not sent to {replica.node}, such as "
                   f"{', '.join(paths[:5])}", file=sys.stderr)
         replica.stop()
 
 
 def _lock(machine: Machine, places: Places) -> FileLock:
-    """Return the lock by which receivers on this node know that it sends."""
+    """Take the lock that shows a receiver on this node that a sender runs."""
     machine.files.make_directory(places.run_directory, 0o700)
     lock = machine.files.lock(places.sender_lock)
     if lock is None:

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Where a resource of config-sync keeps what it knows, and what its start hands over to its sender.
+"""The paths of a config-sync resource, and the settings that the agent passes to its sender.
 
-The sender is a unit of systemd, which starts it again if it dies. So what the cluster's
-configuration says is handed over in a file of this boot. Without the file the unit does not start:
-only a start of the resource makes a node send.
+The sender is a systemd unit, which systemd restarts after a crash. The agent therefore passes the
+settings in a file in /run. The unit does not start without that file, so only a start of the
+resource makes a node send.
 """
 
 from __future__ import annotations
@@ -18,23 +18,23 @@ from mailha.node.machine import Machine
 
 STATE_DIRECTORY = "/var/lib/mailha/sync"
 RUN_DIRECTORY = "/run/mailha/sync"
-"""What has to outlive a boot, and what must not. Root's alone: kept copies hold secrets."""
+"""Persistent and volatile state. Only root can read it, because kept copies contain secrets."""
 
 FORMAT = 1
 LARGEST = 1 << 20
 
 _IN_UNITS = frozenset("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789:_.-")
-"""What may stand in the name of a unit, systemd.unit(5); but for the backslash, which escapes."""
+"""The characters that systemd.unit(5) allows in a unit name, except the escape character."""
 _LONGEST_UNIT = 255
 
 
 class Places:
-    """The paths of one resource. Raises errors.Failed for what is no resource's name.
+    """The paths of one resource. Raises errors.Failed for an invalid resource name.
 
-    state: which generation was seen last. manifest: what both nodes have agreed on. kept: previous
-    copies. lock: held to change one of them. addresses: this node's own when it last sent.
-    settings: see SyncSettings. sender_lock: held by a sender as long as it lives. ended: why the
-    last one could not begin. unit: the sender's.
+    state: the newest generation seen. manifest: the files that both nodes have agreed on. kept: the
+    kept copies. lock: held to change any of these three. addresses: this node's fixed addresses
+    when it last sent. settings: see SyncSettings. sender_lock: held while a sender runs. ended: why
+    the last sender could not start. unit: the name of the sender's unit.
     """
 
     def __init__(self, resource: str) -> None:
@@ -53,25 +53,25 @@ class Places:
         self.unit = f"mailha-sync@{resource}.service"
 
     def has_unit(self) -> bool:
-        """Tell whether a unit of systemd can have the name of this resource in its own."""
+        """Return True if the resource name is valid as a part of a systemd unit name."""
         return _IN_UNITS.issuperset(self.resource) and len(self.unit) <= _LONGEST_UNIT
 
     def make(self, machine: Machine) -> None:
-        """Make the directories that outlive a boot, for root alone. Raises errors.Failed."""
+        """Create the persistent directories with mode 0700. Raises errors.Failed."""
         for directory in (STATE_DIRECTORY, self.state_directory, self.kept):
             machine.files.make_directory(directory, 0o700)
 
 
 @dataclass
 class SyncSettings:
-    """What one sender does.
+    """The settings of one sender.
 
-    resource: OCF_RESOURCE_INSTANCE. node: this node's name in the cluster. generation: of this
-    start; a receiver that has seen a newer one takes nothing. profile: a key of
-    mailha.sync.profiles.PROFILES, or "". include, exclude: what the administrator adds and
-    takes away. floating: addresses that move with the service. peers: names of the nodes that get
-    it; none means every node that this one is paired with. apply_sysctl: whether the peers load
-    changed settings of the kernel. in_cluster: whether there is a Pacemaker that shows attributes.
+    resource: OCF_RESOURCE_INSTANCE. node: this node's name in the cluster. generation: the number
+    of this start; a receiver that has seen a newer one refuses the sender. profile: a key of
+    mailha.sync.profiles.PROFILES, or "". include, exclude: the parameters of the resource.
+    floating: the floating addresses. peers: the nodes to send to; empty means all paired nodes.
+    apply_sysctl: True if the peers load changed kernel settings. in_cluster: True if Pacemaker runs
+    and can show node attributes.
     """
 
     resource: str
@@ -86,7 +86,7 @@ class SyncSettings:
     in_cluster: bool = False
 
     def write(self, machine: Machine) -> None:
-        """Hand them over. Raises errors.Failed."""
+        """Write the settings file for the sender. Raises errors.Failed."""
         places = Places(self.resource)
         machine.files.make_directory(RUN_DIRECTORY, 0o755)
         machine.files.make_directory(places.run_directory, 0o700)
@@ -95,17 +95,17 @@ class SyncSettings:
 
 
 def read(machine: Machine, resource: str) -> SyncSettings:
-    """Return what was handed over. Raises errors.Failed if it is not there or is damaged."""
+    """Read the settings file. Raises errors.Failed if it is missing or damaged."""
     path = Places(resource).settings
     try:
-        found = json.loads(machine.files.read(path, LARGEST))
-        if found.pop("format") != FORMAT:
-            raise errors.Failed(f"{path} has another format than {FORMAT}, the one that this "
-                                "release of mailha knows", remedy=f"restart {resource}")
+        record = json.loads(machine.files.read(path, LARGEST))
+        if record.pop("format") != FORMAT:
+            raise errors.Failed(f"{path} has an unknown format; this release of mailha reads "
+                                f"format {FORMAT}", remedy=f"restart {resource}")
         return SyncSettings(**{name: tuple(value) if isinstance(value, list) else value
-                               for name, value in found.items()})
+                               for name, value in record.items()})
     except FileNotFoundError:
-        raise errors.Failed(f"{resource} is not started on this node: there is no {path}",
+        raise errors.Failed(f"{resource} is not started on this node: {path} does not exist",
                             remedy="start the resource in the cluster") from None
     except OSError as error:
         raise errors.Failed(f"cannot read {path}: {error.strerror}",

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What this node has to send: it is watched, read, and remembered once all peers have it."""
+"""The sender's local files: watch them, scan them, and record which ones all peers have."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ Listener = Callable[[Collection[str]], None]
 
 
 class SyncSource:
-    """What one sender has to send. Raises errors.MailhaError where it cannot be watched.
+    """The files of one sender. Raises errors.MailhaError if they cannot be watched.
 
-    settings: from the start of the resource, or from its last reload. listeners: by the name of
-    each peer, called with the paths that have changed. selection: what is replicated. withheld:
-    what is not sent, with the reason, by path; not_sent: the same of what the configuration names,
-    be it for another reason. files: how many paths are replicated. due: what is not in force of
-    that which this node was sent before it became active.
+    settings: from the start of the resource, or from its last reload. listeners: a function for
+    each peer, called with the changed paths. selection: the replicated paths. withheld: the paths
+    that identify this node, each with the reason. not_sent: the referenced files that are not sent,
+    each with the reason. files: the number of replicated paths. due: the hooks that are still
+    pending for changes that this node received as the standby.
     """
 
     def __init__(self, machine: Machine, resource: str) -> None:
@@ -42,24 +42,24 @@ class SyncSource:
         self.withheld: dict[str, str] = {}
         self.not_sent: dict[str, str] = {}
         self.files = 0
-        self._unrecorded = ""
+        self._record_error = ""
         with locked(machine, self.places):
             SyncState(machine, self.places).become_sender(self.settings.generation,
                                                           self.settings.node)
         self.due = sorted(Manifest(machine, self.places).hooks)
-        self._watching = Watching(machine.root)
+        self._watcher = Watching(machine.root)
         self._changing = threading.Lock()
         self._recording = threading.Lock()
         self._agreed: dict[str, dict[str, str | None]] = {}
         self._complete: set[str] = set()
         self._exporter = AccountExporter(machine)
-        self._look(self.settings)
+        self._select(self.settings)
         self.export_accounts()
 
     @property
     def trouble(self) -> str:
-        """What is wrong on this side, "" if nothing is."""
-        return self._watching.trouble or self._unrecorded or (
+        """The current problem on this node, or ""."""
+        return self._watcher.trouble or self._record_error or (
             self._exporter.trouble if self.selection.site else "")
 
     def export_accounts(self) -> None:
@@ -69,101 +69,106 @@ class SyncSource:
 
     def fileno(self) -> int:
         """Return the descriptor that becomes readable when something has changed."""
-        return self._watching.fileno()
+        return self._watcher.fileno()
 
     def reload(self) -> None:
-        """Take over changed settings. Raises errors.MailhaError, and goes on with the old ones."""
-        self._look(settings.read(self.machine, self.places.resource))
-        self._tell({EVERYTHING})
+        """Load changed settings. After an errors.MailhaError the old settings stay in effect."""
+        self._select(settings.read(self.machine, self.places.resource))
+        self._notify({EVERYTHING})
 
-    def _look(self, wanted: SyncSettings) -> None:
-        """Find out what is to be sent. The configuration may name other files than before."""
-        chosen = selection.select(self.machine, wanted)
-        identity = None if chosen.site else node_identity.gather(self.machine, wanted.floating)
-        scanner = Scanner(self.machine, chosen, identity, sending=True)
+    def _select(self, current: SyncSettings) -> None:
+        """Compute the selection again, because the configuration may refer to other files now."""
+        selected = selection.select(self.machine, current)
+        identity = None if selected.site else node_identity.gather(self.machine, current.floating)
+        scanner = Scanner(self.machine, selected, identity, sending=True)
         with self._changing:
             if identity is not None:
                 withheld.remember(self.machine, self.places, identity)
-            self.settings, self.selection, self._scanner = wanted, chosen, scanner
-            self._watching.watch(chosen.roots, self._enters)
+            self.settings, self.selection, self._scanner = current, selected, scanner
+            self._watcher.watch(selected.roots, self._is_selected)
 
-    def _enters(self, path: str) -> bool:
+    def _is_selected(self, path: str) -> bool:
         return not self.selection.why_not(path) or self.selection.leads_on(path)
 
     def drain(self) -> None:
-        """Let the listeners know what the kernel has reported."""
+        """Pass the pending inotify events to the listeners."""
         with self._changing:
-            changes = self._watching.read()
+            changes = self._watcher.read()
             if not self.selection.references.keys().isdisjoint(changes):
-                changes.add(EVERYTHING)         # it may name other files now
+                changes.add(EVERYTHING)         # the file may refer to other files now
         if changes:
-            self._tell(changes)
+            self._notify(changes)
 
-    def _tell(self, changes: set[str]) -> None:
+    def _notify(self, changes: set[str]) -> None:
         for listener in list(self.listeners.values()):
             listener(changes)
 
     def order(self, paths: Iterable[str], session: int) -> Order:
-        """Return what there has to be at some paths on each peer. Raises errors.Failed."""
+        """Scan some paths and return the request for a peer. Raises errors.Failed."""
         whole = frozenset(paths)
         if EVERYTHING in whole:
             whole = frozenset([EVERYTHING])
-            self._look(self.settings)
+            self._select(self.settings)
             if self.selection.site:
                 self._exporter.refresh()
         with self._changing:
-            wanted, chosen, scanner = self.settings, self.selection, self._scanner
-        profile = selection.profile(wanted)
-        patterns = list(chosen.packages)
-        order = Order(wanted.resource, wanted.node, chosen, wanted.generation, session, patterns,
-                      pause.versions(self.machine, patterns),
-                      list(profile.services) if profile else [], wanted.apply_sysctl, whole=whole)
+            current, selected, scanner = self.settings, self.selection, self._scanner
+        profile = selection.profile(current)
+        patterns = list(selected.packages)
+        request = Order(current.resource, current.node, selected, current.generation, session,
+                        patterns,
+                        pause.versions(self.machine, patterns),
+                        list(profile.services) if profile else [], current.apply_sysctl,
+                        whole=whole)
         scan = scanner.scan(whole)
-        order.take(scan)
+        request.take(scan)
         if EVERYTHING in whole:
             self.withheld, self.files = scan.withheld, len(scan.entries)
-            reasons = ((path, self.withheld.get(path) or chosen.why_not(path))
-                       for path in chosen.references)
+            reasons = ((path, self.withheld.get(path) or selected.why_not(path))
+                       for path in selected.references)
             self.not_sent = {path: reason for path, reason in reasons if reason}
-            order.needed = sorted(self.not_sent)
-        return order
+            request.needed = sorted(self.not_sent)
+        return request
 
-    def agree(self, node: str, order: Order, left: set[str], skipped: Collection[str] = ()
+    def agree(self, node: str, request: Order, failed: set[str], skipped: Collection[str] = ()
               ) -> None:
-        """Record what every peer has now, so that it is known later what was never sent.
+        """Record the files that all peers have, so that unsent changes can be found later.
 
-        left: paths of the order that the peer has not as they should be. skipped: those of them
-        that the peer does not need. What cannot be recorded is no reason not to send.
+        failed: the paths of the request that are not in sync on the peer. skipped: those failed
+        paths that the peer does not need. A failure to write the manifest does not stop the sender.
 
-        A withheld file is no longer agreed on: the peer may be a new machine that never had it.
+        A withheld file is removed from the manifest, because the peer may be a new machine that
+        never had it.
         """
         with self._recording:
             try:
                 with locked(self.machine, self.places):
                     manifest = Manifest(self.machine, self.places)
-                    done: dict[str, str | None] = {
+                    synced: dict[str, str | None] = {
                         path: None for path in manifest.paths()
-                        if order.covers(path) or path in self.withheld}
-                    done.update((path, entry.fingerprint) for path, entry in order.entries.items())
-                    manifest.agree(self._everywhere(node, {
-                        path: each for path, each in done.items() if path not in left}))
-                    if EVERYTHING in order.whole and left.issubset(skipped):
+                        if request.covers(path) or path in self.withheld}
+                    synced.update((path, entry.fingerprint)
+                                  for path, entry in request.entries.items())
+                    manifest.agree(self._agreed_by_all(node, {
+                        path: fingerprint
+                        for path, fingerprint in synced.items() if path not in failed}))
+                    if EVERYTHING in request.whole and failed.issubset(skipped):
                         self._complete.add(node)
                         if self._complete >= self.listeners.keys():
                             SyncState(self.machine, self.places).sent_everything()
-                self._unrecorded = ""
+                self._record_error = ""
             except errors.MailhaError as error:
-                self._unrecorded = str(error)
+                self._record_error = str(error)
 
-    def _everywhere(self, node: str, done: dict[str, str | None]) -> dict[str, str | None]:
-        """Return what, with this, all peers have alike."""
+    def _agreed_by_all(self, node: str, synced: dict[str, str | None]) -> dict[str, str | None]:
+        """Record the fingerprints of one peer, and return those that all peers now have."""
         if len(self.listeners) == 1:
-            return done
+            return synced
         everywhere = {}
-        for path, fingerprint in done.items():
-            has = self._agreed.setdefault(path, {})
-            has[node] = fingerprint
-            if len(has) == len(self.listeners) and len(set(has.values())) == 1:
+        for path, fingerprint in synced.items():
+            by_node = self._agreed.setdefault(path, {})
+            by_node[node] = fingerprint
+            if len(by_node) == len(self.listeners) and len(set(by_node.values())) == 1:
                 everywhere[path] = fingerprint
                 del self._agreed[path]
         return everywhere

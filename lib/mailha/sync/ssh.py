@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The ways to another node by SSH: the key of config-sync, and a key of root's.
+"""Run commands on another node by SSH, with the key of config-sync or with a key of root.
 
-With the first one ssh gets no configuration file and no agent: what root once put into
-~/.ssh/config for another purpose must not decide where configuration goes. It knows a peer by its
-name in the cluster, so that a new address is no new host, and a replaced node is one until somebody
-pairs it again.
+With the key of config-sync, ssh uses no configuration file and no agent, so that an unrelated entry
+in ~/.ssh/config cannot redirect the configuration. The host key is stored under the peer's name in
+the cluster. A peer therefore stays known after a change of address, and a replaced node is unknown
+until it is paired again.
 """
 
 from __future__ import annotations
@@ -19,49 +19,49 @@ from mailha.sync import peers, protocol
 from mailha.sync.peers import KEY, KNOWN_HOSTS, Peer
 
 FACTS = "mailha check --facts"
-"""What a peer may ask besides replication: what this node has, for `mailha check` there."""
+"""Reports the facts of this node to `mailha check` on a peer."""
 
 VISIT = "mailha drill --visit"
-"""And to log in and send a letter, for `mailha drill` there."""
+"""Logs in and sends a message, for `mailha drill` on a peer."""
 
 RECORD = "mailha why --record"
-"""And for what Pacemaker has kept of the past, for `mailha why` there."""
+"""Reports Pacemaker's history to `mailha why` on a peer."""
 
 STATUS, PROBE = "mailha status --json --here", "mailha status --json --here --probe"
-"""And for the state of the mail, with the last probe or a new one, for `mailha status` there."""
+"""Report the state of the mail to `mailha status` on a peer, with the last probe or a new one."""
 
 ALERT = "mailha alert test --for-peer"
-"""And to send a test alert, for `mailha alert test` there."""
+"""Sends a test alert, for `mailha alert test` on a peer."""
 
 PUSH = "mailha sync push"
-"""And to send its configuration now, before a switchover that is called on the standby."""
+"""Sends the configuration now, before a switchover that is started on the standby."""
 
 JOIN = "mailha setup --join-task"
-"""And to accept the key of a task, if the cluster has its hash: see mailha.site.access."""
+"""Accepts the key of a task if the cluster has its hash; see mailha.site.access."""
 
 QUESTIONS = (PUSH, FACTS, VISIT, RECORD, STATUS, PROBE, ALERT, JOIN)
-"""All commands that the key of config-sync may run."""
+"""The commands that the key of config-sync may run, in addition to replication."""
 
 PROGRAM = "/usr/bin/ssh"
 USER = "root"
 
 CONNECT_TIMEOUT = 10
 ALIVE_INTERVAL, ALIVE_COUNT = 5, 3
-"""Seconds until a connection that does not come about is given up; and of silence, together 15,
-after which one that was there is."""
+"""ssh closes a connection after 3 unanswered keepalives, 5 seconds apart."""
 
 KEPT_OPEN = 90
-"""Seconds for which the shared connection outlives the last call."""
+"""Seconds for which the shared connection stays open after the last call."""
 
 ASK = ("ssh", "-T", "-o", "BatchMode=yes", "-o", "ConnectTimeout=2", "-l", "root")
-"""For nodes that are not paired for config-sync. With a key or not at all: nobody is asked for a
-password, and no unknown host is trusted."""
+"""The login with root's key, for nodes that are not paired. It never prompts for a password, and
+never trusts an unknown host.
+"""
 
 
 def command(peer: Peer, shared: str = "") -> list[str]:
-    """Return the command line of ssh to a peer, up to its name, which has to follow.
+    """Return the ssh command line for a peer. The caller appends the node name and the command.
 
-    shared: the socket of a connection that is shared, "" for one of its own.
+    shared: the socket of a shared connection, "" for a separate connection.
     """
     options = (
         f"HostName={peer.address}",
@@ -87,36 +87,36 @@ def command(peer: Peer, shared: str = "") -> list[str]:
             "-p", str(peer.port), "-l", USER]
 
 
-def ask(machine: Machine, node: str, question: str, timeout: float, stdin: bytes = b"", *,
+def ask(machine: Machine, node: str, remote_command: str, timeout: float, stdin: bytes = b"", *,
         accept: Sequence[int] = (0,)) -> Iterator[bytes]:
-    """Yield what a command of mailha prints on another node, for each way in by SSH.
+    """Run a mailha command on another node, and yield its output for each login that works.
 
-    That is the key of config-sync, and a key of root's. After the last one it raises
-    ChildTimedOut if that node was too slow, and ChildFailed if the key of config-sync did not lead
-    to an answer, as with a release that does not know the question. Root need not have a key, so
-    the failure of that way is no error. accept: the exit codes that come with an answer.
+    The key of config-sync is tried first, then a key of root. After both it raises ChildTimedOut if
+    the node was too slow, or ChildFailed if the key of config-sync got no reply, for example from a
+    release without that command. A failed login with root's key is not an error, because root need
+    not have a key. accept: the exit codes that count as a reply.
     """
     failure = None
     environment = {**ENVIRONMENT, **{name: os.environ[name] for name in ("HOME", "SSH_AUTH_SOCK")
                                      if name in os.environ}}
-    ways = [[*ASK, "--", node, question]]
+    logins = [[*ASK, "--", node, remote_command]]
     try:
-        ways.insert(0, [*command(peers.find(machine, node)), node, question])
+        logins.insert(0, [*command(peers.find(machine, node)), node, remote_command])
     except errors.MailhaError:
-        pass                # not paired, or not to be read by who is not root
-    for way in ways:
+        pass                # not paired, or the caller is not root and cannot read the peer's file
+    for argv in logins:
         problem = None
         try:
-            output = machine.children.run(way, timeout=timeout, stdin=stdin, accept=accept,
+            output = machine.children.run(argv, timeout=timeout, stdin=stdin, accept=accept,
                                           environment=environment).stdout
         except ChildFailed as error:
             output, problem = error.stdout, error
         unknown = protocol.unknown_request(node, output)
         if unknown:
-            problem = ChildFailed(unknown.reason, command=way, remedy=unknown.remedy)
+            problem = ChildFailed(unknown.reason, command=argv, remedy=unknown.remedy)
         if problem is None:
             yield output
-        elif way[0] == PROGRAM or isinstance(problem, ChildTimedOut):
+        elif argv[0] == PROGRAM or isinstance(problem, ChildTimedOut):
             failure = failure or problem
     if failure:
         raise failure

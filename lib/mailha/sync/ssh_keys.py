@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The authorized_keys of users whose homes move with the mail.
+"""Replicate the authorized_keys of users whose homes are on the mail disk.
 
-The standby does not see these homes. It gets a copy of the keys in its own directory below the
-mount point, so that administrators can log in there. No symbolic link in or to a home is followed:
-its owner could choose what root reads or overwrites.
+The standby does not see these homes. It gets a copy of the keys in its local directory below the
+mount point, so that administrators can log in to the standby. Symbolic links in or to a home are
+not followed, because their owner could choose what root reads or overwrites.
 """
 
 from __future__ import annotations
@@ -71,30 +71,30 @@ def install(machine: Machine, contents: Contents, homes: Mapping[str, Home],
     known: the keys that came from an active node before; only those are ever removed. Returns the
     new value of `known`, and for each user why the keys could not be written.
     """
-    now_known, failures = dict(known), {}
+    new_known, failures = dict(known), {}
     if not keys and not known:
         return {}, {}
     table = mounts.mounts(machine)
     local = set(contents.mounts) - set(mounted(machine, contents))
     for user, home, directory in _below(homes, local):
-        wanted = keys.get(user, "").splitlines()
-        if not (wanted or user in known) or any(
+        incoming = keys.get(user, "").splitlines()
+        if not (incoming or user in known) or any(
                 mounts.overlap(mount.mount_point, home.path) for mount in table.below(directory)
                 if mount.mount_point != directory):
             continue
         try:
-            with _ssh_directory(machine, home, directory, create=bool(wanted)) as descriptor:
+            with _ssh_directory(machine, home, directory, create=bool(incoming)) as descriptor:
                 old = _read_keys(descriptor, home).splitlines()
-                new = [line for line in old if line in wanted or line not in known.get(user, ())]
-                new += [line for line in wanted if line not in old]
+                new = [line for line in old if line in incoming or line not in known.get(user, ())]
+                new += [line for line in incoming if line not in old]
                 if new != old:
                     _write_keys(descriptor, home, "".join(f"{line}\n" for line in new))
-            now_known[user] = wanted
+            new_known[user] = incoming
         except OSError as error:
-            if wanted:
+            if incoming:
                 failures[user] = (f"cannot write {home.path}/.ssh/{NAME}: {error.strerror}; "
                                   "make sure that the path has no symbolic link")
-    return {user: lines for user, lines in now_known.items() if lines}, failures
+    return {user: lines for user, lines in new_known.items() if lines}, failures
 
 
 def _below(homes: Mapping[str, Home], directories: Iterable[str]

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Find the files that the receiver would withhold if it were the sender.
 
-The other node never got such a file. That it lacks the file, or has another version, is therefore
-no change to follow. The receiver decides this alone, so it holds for a sender of any release.
+The sender never received such a file. If it lacks the file or has another version, that is not a
+change to replicate. The receiver decides this alone, so it works with a sender of any release.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from mailha.sync.selection import Selection
 from mailha.sync.settings import Places
 
 CIB_TIMEOUT = 2.0
-"""Seconds. Without an answer from Pacemaker, every address of this node counts as its own."""
+"""Seconds for the query of the CIB. After a timeout, every local address counts as fixed."""
 
 
 def remember(machine: Machine, places: Places, identity: node_identity.Identity) -> None:
-    """Record the sender's fixed addresses: as the standby it may lack some, as after a boot."""
+    """Record the sender's fixed addresses. As the standby it may lack some, e.g. after a boot."""
     if identity.addresses != _remembered(machine, places):
-        with suppress(errors.Failed):       # a full disk is no reason not to send
+        with suppress(errors.Failed):       # a full disk must not stop the sender
             machine.files.write_atomic(places.addresses, "".join(
                 f"{address}\n" for address in sorted(identity.addresses)).encode(), 0o600)
 
@@ -41,14 +41,14 @@ def _remembered(machine: Machine, places: Places) -> set[str]:
 
 def identifying_files(machine: Machine, places: Places, selection: Selection,
                       paths: Collection[str]) -> dict[str, str]:
-    """Return those of the paths that have this node's name or fixed address, each with that word.
+    """Return the paths that contain this node's name or a fixed address, each with the match.
 
     Raises errors.Failed.
     """
     def search(floating: Collection[str]) -> dict[str, str]:
-        now = node_identity.gather(machine, floating)
+        current = node_identity.gather(machine, floating)
         earlier = _remembered(machine, places).difference(map(canonical, floating))
-        identity = node_identity.Identity(now.name, now.addresses | earlier)
+        identity = node_identity.Identity(current.name, current.addresses | earlier)
         return Scanner(machine, selection, identity).scan(paths, deep=False).identifying
 
     if selection.site or not paths:

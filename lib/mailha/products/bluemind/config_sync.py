@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What config-sync carries for BlueMind.
+"""The config-sync profile for BlueMind.
 
-BlueMind's pages on high availability ask for /etc "in real time" and six files; four of those are
-in /etc. The sixth is called ca-cert.pem there and cacert.pem in the code (NodeHook.java), so its
-directory is taken.
+BlueMind's high availability guide asks to replicate /etc "in real time", and six files, four of
+them in /etc. The guide calls the sixth file ca-cert.pem and the code (NodeHook.java) cacert.pem, so
+the profile includes its whole directory.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from mailha.sync.profile import POSTFIX, ConfigurationProfile
 _STATE = "BlueMind keeps the state of this node in it"
 
 PROFILE = ConfigurationProfile(
-    summary="/etc, the files outside of it that BlueMind's documents name, and /var/lib/bm-ca",
+    summary="/etc, /var/lib/bm-ca, and the other files that BlueMind's documentation lists",
     directories=("/etc", "/var/lib/bm-ca"),
     files=("/usr/share/bm-elasticsearch/config/elasticsearch.yml",),
     never=(
@@ -22,10 +22,10 @@ PROFILE = ConfigurationProfile(
         ("/etc/bm/continuous.fork", _STATE),
         ("/etc/bm/clone.state.json", _STATE),
         ("/etc/bm/mcast.id.clone", _STATE),
-        ("/etc/bm/pg.need.postupgrade", "an upgrade of PostgreSQL is under way on this node"),
-        ("/etc/bm/skip.restart", "an upgrade is under way on this node"),
+        ("/etc/bm/pg.need.postupgrade", "it marks an upgrade of PostgreSQL on this node"),
+        ("/etc/bm/skip.restart", "it marks an upgrade on this node"),
         ("/etc/bm/usage-*.json", _STATE),
-        ("/etc/bm/bm.ini.*", "it belongs to one address"),
+        ("/etc/bm/bm.ini.*", "it is specific to one IP address"),
         ("/etc/init.d/bm-iptables", "BlueMind generates it with the addresses of this node"),
     ),
     packages=("bm-*", "postfix*", "postgresql-[0-9]*", "nginx*", "cyrus-*"),

@@ -1,12 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What config-sync carries for Cyrus."""
+"""The config-sync profile for Cyrus."""
 
 from __future__ import annotations
 
 from mailha.sync.profile import CERTBOT, POSTFIX, ConfigurationProfile
 
 PROFILE = ConfigurationProfile(
-    summary="imapd.conf, cyrus.conf, Postfix, saslauthd, certbot and what goes with them",
+    summary="imapd.conf, cyrus.conf, the configuration of Postfix, saslauthd and certbot, and\n"
+            "related files",
     directories=("/etc/postfix", "/etc/sasl2", CERTBOT),
     files=("/etc/imapd.conf", "/etc/cyrus.conf", "/etc/cyrus-partitions",
            "/etc/cyrus-admins", "/etc/cyrus-annotations", "/etc/cyrus-hsm",

@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What config-sync carries for Dovecot, with the filters that stand beside it on most sites."""
+"""The config-sync profile for Dovecot and the mail filters that most of its sites run."""
 
 from __future__ import annotations
 
 from mailha.sync.profile import CERTBOT, POSTFIX, ConfigurationProfile
 
 PROFILE = ConfigurationProfile(
-    summary="/etc/dovecot, Postfix's, Rspamd's, OpenDKIM's and certbot's configuration, and\n"
-            "certificates, keys and users' passwords that Dovecot's names in /etc",
+    summary="/etc/dovecot, the configuration of Postfix, Rspamd, OpenDKIM and certbot, and the\n"
+            "certificates, keys and password files in /etc that Dovecot's configuration refers to",
     directories=("/etc/dovecot", "/etc/postfix", "/etc/rspamd", "/etc/opendkim", "/etc/dkimkeys",
                  CERTBOT),
     files=("/etc/opendkim.conf", "/etc/aliases", "/etc/aliases.db", "/etc/default/dovecot"),

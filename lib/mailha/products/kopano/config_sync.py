@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What config-sync carries for Kopano: /etc/kopano, as its documents ask, and what is around it."""
+"""The config-sync profile for Kopano: /etc/kopano, as its manual asks, and related services."""
 
 from __future__ import annotations
 
 from mailha.sync.profile import CERTBOT, POSTFIX, ConfigurationProfile
 
 PROFILE = ConfigurationProfile(
-    summary="/etc/kopano, MariaDB's, Postfix's, certbot's and the web server's configuration, and\n"
-            "/etc/default and /etc/sysconfig of Kopano",
+    summary="/etc/kopano, the configuration of MariaDB, Postfix, certbot and the web server, and\n"
+            "Kopano's files in /etc/default and /etc/sysconfig",
     directories=("/etc/kopano", "/etc/mysql", "/etc/my.cnf.d", "/etc/postfix", "/etc/apache2",
                  "/etc/httpd", "/etc/z-push", CERTBOT),
     files=("/etc/my.cnf", "/etc/aliases", "/etc/aliases.db", "/etc/default/kopano",
