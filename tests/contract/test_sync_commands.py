@@ -20,7 +20,7 @@ pytestmark = pytest.mark.anywhere
 @pytest.fixture
 def nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Nodes]:
     monkeypatch.setattr("os.geteuid", lambda: 0)
-    monkeypatch.setattr("mailha.cli.sync_diff.QUESTION", 0.0)      # there is no cluster
+    monkeypatch.setattr("mailha.sync.diff.CIB_TIMEOUT", 0.0)      # there is no cluster
     made = Nodes(tmp_path, monkeypatch)
     # Both nodes are this one process, which fcntl(2) does not show its own lock.
     monkeypatch.setattr(control, "holder", lambda machine, resource: os.getpid()

@@ -15,7 +15,7 @@ from mailha.sync.settings import SyncSettings
 @pytest.fixture
 def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> SyncNode:
     monkeypatch.setattr("os.geteuid", lambda: 0)
-    monkeypatch.setattr("mailha.cli.sync_diff.QUESTION", 0.0)      # there is no cluster
+    monkeypatch.setattr("mailha.sync.diff.CIB_TIMEOUT", 0.0)      # there is no cluster
     return SyncNode(tmp_path)
 
 

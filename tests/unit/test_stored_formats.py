@@ -150,7 +150,7 @@ def test_cyrus_storage_runs_on_and_knows_its_paths(tmp_path, monkeypatch, capfd)
 def pair(tmp_path, monkeypatch):
     """Return alice, who was sending, and bob."""
     monkeypatch.setattr("os.geteuid", lambda: 0)
-    monkeypatch.setattr("mailha.cli.sync_diff.QUESTION", 0.0)
+    monkeypatch.setattr("mailha.sync.diff.CIB_TIMEOUT", 0.0)
     made = []
     for name in ("alice", "bob"):
         node = SyncNode(tmp_path / name)

@@ -13,7 +13,7 @@ from fake_machine import FakeMachine
 
 from mailha.cli import sync_pair
 from mailha.common import errors
-from mailha.sync import link, peers, protocol, ssh
+from mailha.sync import link, pairing, peers, protocol, ssh
 from mailha.sync.peers import AUTHORIZED_KEYS, KEY, KNOWN_HOSTS, Offer, Peer
 
 pytestmark = pytest.mark.usefixtures("as_root")
@@ -150,8 +150,8 @@ class Login:
         self.there = there
         self.printed = "Welcome to bob!\n"
         self.came_from = came_from
-        monkeypatch.setattr(sync_pair, "_there", self.run)
-        monkeypatch.setattr(sync_pair, "_program", lambda: PROGRAM)
+        monkeypatch.setattr(pairing, "_run_remote", self.run)
+        monkeypatch.setattr(pairing, "_program", lambda: PROGRAM)
         self._patch = monkeypatch
 
     def run(self, login: List[str], script: str, text: str = "") -> str:

@@ -10,14 +10,12 @@ lists, such as those of `mailha check` and `mailha drill`.
 from __future__ import annotations
 
 import argparse
-import os
-import sys
 from typing import Dict, Iterator
 
 from mailha.cli import sync_control, sync_diff, sync_kept, sync_pair, sync_status
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.sync import receiving, sending, ssh
+from mailha.sync import receiving, sending
 
 DESCRIPTION = """\
 The configuration of the mail servers follows the active node: while the resource of
@@ -44,11 +42,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
 
 def _receive(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Serve the request in the SSH command of another node."""
-    command = os.environ.get("SSH_ORIGINAL_COMMAND", "")
-    if command in ssh.QUESTIONS:
-        program = sys.argv[0]
-        os.execv(program, [program, *command.split()[1:]])
-    receiving.serve(machine, command)
+    receiving.main(machine)
 
 
 class _Choices(Dict[str, argparse.ArgumentParser]):

@@ -1,46 +1,32 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha sync diff``: show which files differ on a peer, and why a file is not sent.
-
-The first start of a resource sends all differences at once. `--profile` previews that start: it
-compares the nodes with the settings that the resource would have.
-"""
+"""``mailha sync diff``: show which files differ on a peer, and why a file is not sent."""
 
 from __future__ import annotations
 
 import argparse
-import difflib
 import os
 from argparse import _SubParsersAction
 from collections import Counter
-from typing import Any, Iterator, Mapping
+from typing import Mapping
 
-from mailha.agent.values import Paths, Words
-from mailha.cli import sync_kept, sync_resource
+from mailha.cli import sync_resource
 from mailha.cli.sync_status import WITHHELD_HEADING, describe
-from mailha.cluster import cib
 from mailha.common import errors
 from mailha.common.errors import printable
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.sync import cluster, node_identity, peers, settings
+from mailha.sync import diff, settings
 from mailha.sync.cluster import NONE
-from mailha.sync.comparing import FOREIGN, ONLY_HERE, ONLY_THERE, WITHHELD
-from mailha.sync.link import Order, PeerLink
+from mailha.sync.diff import SyncDiff
 from mailha.sync.profiles import PROFILES, SITE
-from mailha.sync.scanning import DIRECTORY, EVERYTHING, FILE, Scan, Scanner, SyncEntry
-from mailha.sync.selection import NOT_SELECTED, select
-from mailha.sync.settings import Places, SyncSettings
-
-LARGEST_TEXT = 1 << 20
-"""The largest file, in bytes, that is compared line by line."""
+from mailha.sync.scanning import EVERYTHING, Scan
+from mailha.sync.selection import NOT_SELECTED
+from mailha.sync.settings import SyncSettings
 
 DESCRIPTION = """\
 On the active node: compare the content of all replicated files with every peer, and show the
 differences. With PATH, show how that path differs line by line, or why it is not replicated. With
 --profile, preview what the first start of a resource would send."""
-
-QUESTION = 2.0
-"""Seconds for the query of the cluster's floating addresses."""
 
 WOULD = {"created": "would be created", "replaced": "would be replaced; a copy is kept",
          "deleted": "would be deleted; a copy is kept",
@@ -77,26 +63,20 @@ def _act(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> N
                             "no product")
     sync_settings = _preview_settings(machine, terminal, options) if preview else settings.read(
         machine, sync_resource.chosen(machine, options).resource)
-    selection = select(machine, sync_settings)
     path = os.path.abspath(options.path) if options.path else EVERYTHING
-    identity = None if selection.site else node_identity.gather(machine, sync_settings.floating)
-    scan = Scanner(machine, selection, identity).scan([path])
-    nodes = [name for name in sync_settings.peers or [peer.node for peer in peers.peers(machine)]
-             if name != sync_settings.node and options.peer in (None, name)]
+    comparison = SyncDiff(machine, sync_settings, path)
+    nodes = [name for name in comparison.peer_names() if options.peer in (None, name)]
     if not nodes and (options.peer or not preview):
         raise errors.Failed(f"{sync_settings.resource} is not sent to {options.peer or 'any node'}",
                             remedy="'mailha sync pair NODE' pairs this node with another")
     if not nodes:
         terminal.warn("this node is not paired with any node, so nothing is compared; run "
                       "'mailha sync pair NODE'")
-    request = Order(sync_settings.resource, sync_settings.node, selection, whole=frozenset([path]))
-    request.take(scan)
-    by_node = {name: PeerLink(machine, peers.find(machine, name)).compare(
-        request, sync_kept.ANSWER)["differing"] for name in nodes}
+    by_node = {node: comparison.differences(node) for node in nodes}
     if options.path:
-        _show_path(machine, terminal, path, request, scan, by_node)
+        _show_path(terminal, comparison, by_node)
     else:
-        _show_all(terminal, scan, by_node, preview=preview)
+        _show_all(terminal, comparison.scan, by_node, preview=preview)
     differing = [node for node, differences in by_node.items() if differences]
     if differing:
         raise errors.Failed(f"the configuration differs on {', '.join(differing)}", remedy=(
@@ -107,20 +87,15 @@ def _act(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> N
 
 def _preview_settings(machine: Machine, terminal: Terminal,
                       options: argparse.Namespace) -> SyncSettings:
-    """Return the settings that a resource would have. Raises Invalid for an invalid list."""
+    """Return the settings for --profile, and warn if the cluster cannot be queried."""
     floating: tuple[str, ...] = ()
     try:
-        floating = cluster.addresses(cib.read(machine, QUESTION))
+        floating = diff.floating_addresses(machine)
     except errors.MailhaError as error:
         terminal.warn(f"{error.reason}; floating addresses are treated as fixed addresses of this "
                       "node, so the preview may withhold too many files")
-    # A comparison stores nothing on the peer, so any resource name will do.
-    return SyncSettings(
-        options.resource or "preview", peers.node_name(machine), 0,
-        profile="" if options.profile == NONE else options.profile,
-        include=Paths(slash=True).parse(options.include) if options.include else (),
-        exclude=Words(unique=False).parse(options.exclude) if options.exclude else (),
-        floating=floating)
+    return diff.preview_settings(machine, options.resource, options.profile, options.include,
+                                 options.exclude, floating)
 
 
 def _show_all(terminal: Terminal, scan: Scan, by_node: Mapping[str, list[dict[str, str]]], *,
@@ -132,12 +107,12 @@ def _show_all(terminal: Terminal, scan: Scan, by_node: Mapping[str, list[dict[st
         if not differences:
             terminal.say(f"{node}: {len(scan.entries)} paths are the same.")
             continue
-        counts = Counter(map(_planned_action, differences))
+        counts = Counter(map(diff.planned_action, differences))
         summary = ", ".join(f"{counts[action]} {action}" for action in WOULD if counts[action])
         terminal.say(f"{node}: a start on this node would make these changes: {summary}."
                      if preview else f"{node}: {len(differences)} paths differ:")
         for difference in differences:
-            why = WOULD[_planned_action(difference)] if preview else describe(difference)
+            why = WOULD[diff.planned_action(difference)] if preview else describe(difference)
             terminal.say(f"{printable(difference['path'])}: {why}", indent=4)
     for heading, paths in ((WITHHELD_HEADING, scan.withheld),
                            ("not sent", scan.left_out), ("could not be read", scan.unstable)):
@@ -147,20 +122,10 @@ def _show_all(terminal: Terminal, scan: Scan, by_node: Mapping[str, list[dict[st
                 terminal.say(f"{printable(path)}: {reason}", indent=4)
 
 
-def _planned_action(difference: Mapping[str, str]) -> str:
-    """Return what a start would do with a path on a peer, as a key of WOULD."""
-    if difference["known"] == WITHHELD:
-        return "withheld"
-    if difference["why"] != ONLY_THERE:
-        return "created" if difference["why"] == ONLY_HERE else "replaced"
-    return "left alone" if difference["known"] == FOREIGN else "deleted"
-
-
-def _show_path(machine: Machine, terminal: Terminal, path: str, request: Order, scan: Scan,
+def _show_path(terminal: Terminal, comparison: SyncDiff,
                by_node: Mapping[str, list[dict[str, str]]]) -> None:
     """Print how one path differs, or why it is not sent."""
-    reason = request.selection.why_not(path, link=os.path.islink(machine.root + path)) \
-        or {**scan.withheld, **scan.left_out, **scan.unstable}.get(path, "")
+    path, scan, reason = comparison.path, comparison.scan, comparison.why_not_sent()
     if reason:
         terminal.say(f"{printable(path)} is not sent: {reason}.")
         if reason != NOT_SELECTED:
@@ -172,42 +137,8 @@ def _show_path(machine: Machine, terminal: Terminal, path: str, request: Order, 
             terminal.say(f"{node}: {printable(path)} is the same." if path in scan.entries else
                          f"{node}: the path exists on neither node.")
         for difference in differences:
-            local = scan.entries.get(difference["path"])
-            if difference["path"] != path or local is None or local.kind == DIRECTORY \
-                    or difference["why"] != "differs":
-                terminal.say(f"{node}: {printable(difference['path'])}: {describe(difference)}")
-                continue
-            with sync_kept.fetched(machine, Places(request.resource), path, node) as top:
-                remote = Scanner(machine, request.selection, below=top).scan([path]).entries[path]
-                for line in _diff_lines(local, machine.root + path, remote, top + path,
-                                        request.node, node):
+            if comparison.has_details(difference):
+                for line in comparison.details(node):
                     terminal.line(line)
-
-
-def _diff_lines(local: SyncEntry, local_file: str, remote: SyncEntry, remote_file: str,
-                local_node: str, node: str) -> Iterator[str]:
-    """Yield how a path differs: first its metadata, then its text.
-
-    local_file, remote_file: where the two versions can be read on this node.
-    """
-    formats: Any = {"attributes": lambda value: ", ".join(sorted(value)), "mode": "{:04o}".format}
-    for name in ("kind", "mode", "owner", "group", "target", "attributes"):
-        local_value, remote_value = (formats.get(name, str)(getattr(entry, name))
-                                     for entry in (local, remote))
-        if local_value != remote_value:
-            yield (f"{remote.path}: {name} {printable(remote_value)!r} on {node}, "
-                   f"{printable(local_value)!r} here")
-    if local.digest == remote.digest or not local.kind == remote.kind == FILE:
-        return
-    texts = []
-    for path in (remote_file, local_file):
-        with open(path, "rb") as file:
-            texts.append(file.read(LARGEST_TEXT + 1))
-    if max(map(len, texts)) > LARGEST_TEXT or b"\0" in b"".join(texts):
-        yield (f"{remote.path}: {remote.size} bytes on {node}, {local.size} bytes here; "
-               "binary, or too large for a diff")
-        return
-    old_lines, new_lines = (text.decode("utf-8", "surrogateescape").splitlines() for text in texts)
-    yield from (printable(line) for line in difflib.unified_diff(
-        old_lines, new_lines, f"{remote.path} on {node}", f"{remote.path} on {local_node}",
-        lineterm=""))
+            else:
+                terminal.say(f"{node}: {printable(difference['path'])}: {describe(difference)}")

@@ -7,7 +7,8 @@ import argparse
 
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.sync.settings import RUN_DIRECTORY, STATE_DIRECTORY, Places
+from mailha.sync.settings import Places
+from mailha.sync.status import resource_names
 
 HELP = "name of the resource; needed only if this node has several"
 
@@ -22,15 +23,9 @@ def option(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("-r", "--resource", metavar="RESOURCE", default="", help=HELP)
 
 
-def known(machine: Machine) -> list[str]:
-    """Return the names of all resources that have sent from this node or to it."""
-    names = {*machine.files.names(RUN_DIRECTORY), *machine.files.names(STATE_DIRECTORY)}
-    return sorted(name for name in names if not name.startswith("."))
-
-
 def chosen(machine: Machine, options: argparse.Namespace) -> Places:
     """Return the paths of the selected resource. Raises errors.Failed."""
-    names = known(machine)
+    names = resource_names(machine)
     if options.resource:
         places = Places(options.resource)
         if options.resource not in names:

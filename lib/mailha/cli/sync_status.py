@@ -4,9 +4,7 @@
 from __future__ import annotations
 
 import argparse
-import glob
 import json
-import re
 import time
 from argparse import _SubParsersAction
 from typing import Any, Mapping
@@ -16,20 +14,15 @@ from mailha.cli import sync_resource
 from mailha.common import errors
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.node.mounts import overlap
-from mailha.sync import control, peers, settings
+from mailha.sync import peers
 from mailha.sync.comparing import FOREIGN, WITHHELD
-from mailha.sync.control import NoSender
-from mailha.sync.generation import SyncState
-from mailha.sync.kept import CONFLICT, OPEN, WORDS, Kept
-from mailha.sync.pause import Pause
-from mailha.sync.selection import select
+from mailha.sync.kept import CONFLICT, OPEN, WORDS, format_time
 from mailha.sync.settings import Places
+from mailha.sync.status import resource_names, resource_status
 
 FORMAT = 1
 """The version of the JSON document."""
 
-ANSWER_TIMEOUT = 10.0
 SHOWN = 10
 """The number of paths in each list, unless --all is given."""
 
@@ -38,18 +31,7 @@ Show every config-sync resource on this node. The active node shows the state of
 standby the generation that it receives. The command also lists the files that are not replicated or
 that differ, the kept copies that need review, and other tools that copy the same files."""
 
-
-RIVALS = (
-    (r"[^-]*source", ("/etc/lsyncd*", "/etc/lsyncd*/*")),
-    (r"\s*/", ("/etc/incron.d/*", "/var/spool/incron/*")),
-    (r"\s*include", ("/etc/csync2*",)),
-    (r"[^#]*\b(rsync|csync2|unison)\b", ("/etc/crontab", "/etc/cron.*/*", "/var/spool/cron/*",
-                                         "/var/spool/cron/crontabs/*")))
-"""For each other replication tool: the lines that name its paths, and its configuration files."""
-
 WITHHELD_HEADING = "withheld, because it identifies this node; maintain it by hand on each node"
-
-_PATH = re.compile(r"(?<![\w:.*/-])/[\w.+-][\w./+-]*")
 
 
 def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
@@ -64,8 +46,8 @@ def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
 
 def _act(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     names = [sync_resource.chosen(machine, options).resource] if options.resource \
-        else sync_resource.known(machine)
-    resources = [_resource_status(machine, Places(name)) for name in names]
+        else resource_names(machine)
+    resources = [resource_status(machine, Places(name)) for name in names]
     paired = [peer.node for peer in peers.peers(machine)]
     if options.json:
         terminal.line(json.dumps({"format": FORMAT, "paired": paired, "resources": resources},
@@ -78,52 +60,6 @@ def _act(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> N
     for status in resources:
         terminal.say()
         _show(terminal, status, None if options.all else SHOWN)
-
-
-def _resource_status(machine: Machine, places: Places) -> dict[str, Any]:
-    """Return the status of a resource on this node, as a JSON object."""
-    status: dict[str, Any] = {"resource": places.resource, "sender": None}
-    try:
-        status["sender"] = control.ask(machine, places.resource, {"do": "status"}, ANSWER_TIMEOUT)
-    except NoSender:
-        pass
-    except errors.MailhaError as error:
-        status["trouble"] = str(error)
-    try:
-        state = SyncState(machine, places)
-        status["received"] = {"generation": state.generation, "node": state.node}
-    except errors.MailhaError as error:
-        status["received"] = {"error": str(error)}
-    # The pause is stored in a file, so it is known even if the sender does not respond.
-    status["paused"] = (status["sender"] or {}).get("paused") or Pause(machine, places).reason()
-    copies = Kept(machine, places).listing()
-    status["kept"] = len(copies)
-    status["open"] = [{"path": copy.path, "when": copy.when, "why": copy.why, "place": copy.place}
-                      for copy in copies if copy.why in OPEN]
-    status["rivals"] = _other_tools(machine, places)
-    return status
-
-
-def _other_tools(machine: Machine, places: Places) -> list[str]:
-    """Describe the other tools that replicate the same paths. Only the sender knows its paths."""
-    try:
-        roots = select(machine, settings.read(machine, places.resource)).roots
-    except errors.MailhaError:
-        return []
-    duplicates = []
-    for expression, patterns in RIVALS:
-        for file in [match for pattern in patterns for match in glob.glob(machine.root + pattern)]:
-            file = file[len(machine.root):]
-            try:
-                text = machine.files.read(file).decode("utf-8", "replace")
-            except (OSError, errors.MailhaError):
-                continue        # a directory, or not a configuration file
-            paths = {path for line in text.splitlines() if re.match(expression, line)
-                     for path in _PATH.findall(line)
-                     if any(overlap(path.rstrip("/"), root) for root in roots)}
-            if paths:
-                duplicates.append(f"{file} also replicates {', '.join(sorted(paths))}")
-    return duplicates
 
 
 def _show(terminal: Terminal, status: dict[str, Any], limit: int | None) -> None:
@@ -139,7 +75,7 @@ def _show(terminal: Terminal, status: dict[str, Any], limit: int | None) -> None
     else:
         _show_sender(terminal, name, sender, limit)
     _list(terminal, "kept copies on this node that need review",
-          [(copy["path"], f"{WORDS[copy['why']]}, {moment(copy['when'])}")
+          [(copy["path"], f"{WORDS[copy['why']]}, {format_time(copy['when'])}")
            for copy in status["open"]], limit)
     if status["open"]:
         terminal.say("'mailha sync kept' shows them; 'mailha sync kept --seen PATH' marks one as "
@@ -228,8 +164,3 @@ def _list(terminal: Terminal, heading: str, items: list[tuple[str, str]],
 def _ago(timestamp: float) -> str:
     """Format how long ago the nodes were last found equal."""
     return "never" if not timestamp else f"{max(0.0, time.time() - timestamp):.0f} s ago"
-
-
-def moment(when: str) -> str:
-    """Format the UTC timestamp in the name of a kept copy."""
-    return f"{when[:4]}-{when[4:6]}-{when[6:8]} {when[9:11]}:{when[11:13]}:{when[13:15]} UTC"

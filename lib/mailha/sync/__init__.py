@@ -1,22 +1,26 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Configuration that follows the active node: rsync over SSH carries, mailha decides.
+"""config-sync: replicates the configuration from the active node, by rsync over SSH.
 
-Only the active node sends. Its SSH connection starts a process on the other node, which ends with
-it. Every file arrives whole or not at all, and nothing is overwritten or deleted without a copy
-being kept. What makes a node itself (its name, its disks, its place in the cluster) is never
-carried. Where is it decided...
+Only the active node sends. Its SSH connection starts the receiver on the other node, and the
+receiver exits when the connection ends. Every file is installed atomically, and a copy of each
+overwritten or deleted file is kept. Node-specific files (host name, disks, cluster) are never
+copied.
 
-what is replicated                      selection, with the products' profiles; never: what is not
-what has changed                        watching reports it, scanning reads it; source has both
-what a peer still needs, and when       replica, one for each peer; link is the way there
-what releases understand of each other  protocol
-who may send                            generation; peers lets a node in
-how the two nodes differ                comparing, by what they had agreed on (manifest)
-what a receiver never gives up          withheld
-how a file gets to its place            receiving, installing; kept has what was there before
-what is run after a change              hooks
-profile=site                            exporting sends the accounts; ownership protects OS files
-how users and passwords follow          accounts, hosts, ssh_keys
-what holds everything up                pause
-what a monitor and crm_mon show         reporting; control is the way to the sender
+agent, settings, cluster      the resource agent, and the settings that it passes to the sender
+selection, profile, profiles  which paths are replicated
+node_identity, withheld       which files are node-specific
+inotify, scanning, digests    find and read the changed files
+sending, source, replica      the sender, its files, and its thread for each peer
+link, ssh, protocol           the connection to a peer, also between different releases
+pairing, peers                the exchange of keys, and the list of peers
+generation                    which node may send
+receiving, installing         the receiver; safe_paths has its file operations
+comparing, manifest           how the nodes differ, and what they had agreed on
+kept, restoring               the copies of overwritten and deleted files
+hooks                         the commands that run after a change
+accounts, hosts, ssh_keys     profile=site: users, passwords, /etc/hosts and SSH keys
+exporting, ownership          profile=site: the export of accounts; the files of the system
+pause                         pauses by the administrator and during package updates
+control, reporting            the sender's control socket, and its replies
+status, diff                  the data for `mailha sync status` and `mailha sync diff`
 """

@@ -94,9 +94,9 @@ class Kept:
         latest = self._latest_in(folder)
         last = latest.get(short, "")
         timestamp = self._machine.clock.wall()
-        while _format_time(timestamp) <= last:
-            timestamp = max(timestamp, _parse_time(last)) + 2e-6
-        latest[short] = _format_time(timestamp)
+        while _timestamp(timestamp) <= last:
+            timestamp = max(timestamp, _parse_timestamp(last)) + 2e-6
+        latest[short] = _timestamp(timestamp)
         place = f"{self._directory}{folder}/{short}~{latest[short]}~{why}"
         try:
             # The directory of the copies may be a link to a larger disk. Only root writes in it.
@@ -165,7 +165,7 @@ class Kept:
             (expired if too_many else remaining).append(copy)
         number, size = len(remaining), sum(copy.size for copy in remaining)
         now = self._machine.clock.wall()
-        oldest, safe = _format_time(now - LONGEST_DAYS * 86400), _format_time(
+        oldest, safe = _timestamp(now - LONGEST_DAYS * 86400), _timestamp(
             now - SAFE_DAYS * 86400)
         old = [copy for copy in reversed(remaining) if copy.when < safe and copy.why not in OPEN]
         for copy in old:
@@ -204,13 +204,18 @@ class Kept:
                 yield Copy(f"{folder}/{match['name']}", match["when"], match["why"], place, size)
 
 
-def _format_time(timestamp: float) -> str:
+def format_time(when: str) -> str:
+    """Format the UTC timestamp in the name of a kept copy."""
+    return f"{when[:4]}-{when[4:6]}-{when[6:8]} {when[9:11]}:{when[11:13]}:{when[13:15]} UTC"
+
+
+def _timestamp(timestamp: float) -> str:
     """Format a Unix time for the name of a copy."""
     second, fraction = divmod(round(timestamp * 1e6), 10 ** 6)
     return f"{time.strftime('%Y%m%dT%H%M%S', time.gmtime(second))}.{fraction:06d}Z"
 
 
-def _parse_time(when: str) -> float:
+def _parse_timestamp(when: str) -> float:
     return calendar.timegm(time.strptime(when[:15], "%Y%m%dT%H%M%S")) + float(when[15:-1])
 
 

@@ -27,7 +27,7 @@ from mailha.common import errors
 from mailha.node import files
 from mailha.node.files import failure
 from mailha.node.machine import Machine
-from mailha.sync import pause, protocol
+from mailha.sync import pause, protocol, ssh
 from mailha.sync.comparing import Comparison
 from mailha.sync.generation import SyncState, locked
 from mailha.sync.hooks import Hooks, run_due
@@ -53,6 +53,15 @@ OPTIONS = re.compile(r"-[ldWogtpAXR]+(e[0-9]*\.[0-9]*[a-zA-Z]*)?|--timeout=\d+|-
 """The options that any rsync client passes to its server for mailha.sync.link.OPTIONS. Other
 options could make the server read its arguments from stdin (-s) or follow links (-L, -k, -K).
 """
+
+
+def main(machine: Machine) -> None:
+    """Serve the SSH command of a peer: a replication request, or another allowed command."""
+    command = os.environ.get("SSH_ORIGINAL_COMMAND", "")
+    if command in ssh.QUESTIONS:
+        program = sys.argv[0]
+        os.execv(program, [program, *command.split()[1:]])
+    serve(machine, command)
 
 
 def serve(machine: Machine, command: str) -> None:

@@ -1,0 +1,157 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Pair two nodes, so that each can send to the other.
+
+One call can exchange both offers over the administrator's SSH login. Without a login, the
+administrator copies each node's offer to the other node, and must make sure that it is not altered
+on the way. mailha.sync.peers stores the result.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+import subprocess
+import sys
+from typing import Iterable, NamedTuple, Sequence
+
+import mailha
+from mailha.common import errors
+from mailha.node.machine import Machine
+from mailha.sync import link, peers
+from mailha.sync.peers import Offer
+from mailha.sync.settings import RUN_DIRECTORY
+
+INSTALLED = "/usr/sbin/mailha"
+"""The path of the tool, unless it was started from another path."""
+
+NO_COMMAND, NO_LOGIN = 127, 255
+"""The exit codes of a shell that cannot find a program, and of ssh when the login fails."""
+
+FROM = "mailha-from"
+"""The prefix of the line that contains the client address of the login."""
+
+
+class PairingResult(NamedTuple):
+    """The result of pair_by_login().
+
+    offer: the other node's offer. was_paired: True if the nodes were paired before. failures: the
+    errors of the connection test, by direction ("alice to bob").
+    """
+
+    offer: Offer
+    was_paired: bool
+    failures: dict[str, errors.Failed]
+
+
+def pair_by_login(machine: Machine, own: Offer, node: str, address: str, port: int, *,
+                  own_address: str = "", ssh_options: Sequence[str] = ()) -> PairingResult:
+    """Exchange the offers over an SSH login, and test both directions. Raises errors.Failed.
+
+    own: this node's offer. own_address: where the other node reaches this node, "" to detect it.
+    """
+    program = _program()
+    machine.files.make_directory(RUN_DIRECTORY)
+    control_path = f"{machine.root}{RUN_DIRECTORY}/.login-{os.getpid()}"
+    login = ["ssh", "-T", "-l", "root", "-p", str(port), "-oControlMaster=auto",
+             f"-oControlPath={control_path}", "-oControlPersist=60",
+             *(f"-o{option}" for option in ssh_options), "--", address]
+    try:
+        output = _run_remote(login, f"echo {FROM} $SSH_CONNECTION; timeout 5 getent ahosts "
+                             f"{own.node}; {program} sync pair --offer").splitlines()
+        # The shell's startup files on the other node may print other lines.
+        offer = Offer.of("".join(line for line in output if line.startswith('{"mailha-pair"')))
+        if offer.node != own.node:      # accept() has a better message for this node itself
+            _require_same_node(node, offer.node)
+        was_paired = peers.accept(machine, own.node, offer, address, port, program)
+        own_address = own_address or _return_address(own.node, output)
+        _run_remote(login, f"{program} sync pair {own.node} --accept - --port {port} "
+                    f"--address {shlex.quote(own_address)}", own.to_line())
+        failures = {}
+        if (failure := probe(machine, offer.node)) is not None:
+            failures[f"{own.node} to {offer.node}"] = failure
+        try:
+            _run_remote(login, f"{program} sync pair {own.node} --list")
+        except errors.Failed as error:
+            failures[f"{offer.node} to {own.node}"] = error
+    finally:
+        if os.path.lexists(control_path):
+            subprocess.run([*login[:-2], "-Oexit", "--", address], stderr=subprocess.DEVNULL,
+                           check=False)
+    return PairingResult(offer, was_paired, failures)
+
+
+def accept_offer(machine: Machine, line: str, node: str, address: str, port: int) -> Offer:
+    """Accept the offer of `node` that the administrator has copied. Raises errors.Failed."""
+    offer = Offer.of(line)
+    if offer.node != node:
+        raise errors.Failed(f"the offer is from {offer.node}, not from {node}",
+                            remedy="if that is the correct node, run 'mailha sync pair "
+                                   f"{shlex.quote(offer.node)} --accept …'")
+    peers.accept(machine, peers.node_name(machine), offer, address, port, _program())
+    return offer
+
+
+def probe(machine: Machine, node: str) -> errors.Failed | None:
+    """Connect to a peer as the sender does. Return the error, or None on success."""
+    try:
+        return link.PeerLink(machine, peers.find(machine, node)).greets()
+    except errors.MailhaError as error:
+        return errors.Failed(f"{node}: {error.reason}", remedy=error.remedy)
+
+
+def own_offer(machine: Machine) -> Offer:
+    """Return this node's offer. Raises errors.Failed."""
+    return peers.offer(machine, peers.node_name(machine), mailha.__version__)
+
+
+def _program() -> str:
+    """Return the path of this tool. The other node must have it at the same path."""
+    path = os.path.realpath(sys.argv[0])
+    return path if os.path.basename(path) == "mailha" and os.access(path, os.X_OK) else INSTALLED
+
+
+def _run_remote(login: Sequence[str], script: str, text: str = "") -> str:
+    """Run a script on the other node and return its output. Raises errors.Failed.
+
+    This bypasses mailha.node and has no timeout, because ssh uses the administrator's terminal to
+    ask for a password and to confirm the host key.
+    """
+    try:
+        result = subprocess.run([*login, script], input=text, stdout=subprocess.PIPE,
+                                encoding="utf-8", errors="replace", check=False)
+    except OSError as error:
+        raise errors.Failed(f"cannot run ssh: {error.strerror}",
+                            remedy="install the OpenSSH client") from None
+    address = login[-1]
+    if result.returncode == NO_COMMAND:
+        raise errors.Failed(f"{_program()} does not exist on {address}",
+                            remedy=f"install the same release of mailha on {address}")
+    if result.returncode == NO_LOGIN:
+        raise errors.Failed(f"cannot log in to {address} as root (see the error of ssh above)",
+                            remedy=f"make 'ssh root@{address}' work, or copy the offers by hand: "
+                                   "'mailha sync pair --offer' on each node and 'mailha sync pair "
+                                   "NODE --accept FILE' on the other")
+    if result.returncode != 0:
+        raise errors.Failed(f"the command failed on {address} (see its error above)")
+    return result.stdout
+
+
+def _return_address(node: str, output: Iterable[str]) -> str:
+    """Return the address at which the other node reaches this node.
+
+    The node name is preferred because it survives a change of address. It is used only if the other
+    node resolves it to the client address of the login. output: the lines that the login printed.
+    """
+    words = [line.split() for line in output]
+    client_address = next((line[1].partition("%")[0] for line in words if line[:1] == [FROM]
+                           and len(line) > 1), node)
+    return node if [client_address] in [line[:1] for line in words] else client_address
+
+
+def _require_same_node(expected: str, name: str) -> None:
+    """Raise errors.Failed if the host has another name than expected, as with a wrong DNS entry."""
+    if expected.partition(".")[0] != name.partition(".")[0] \
+            and not expected.replace(".", "").isdigit():
+        raise errors.Failed(f"the host {expected} has the node name {name}",
+                            remedy="if it is the correct host, run 'mailha sync pair "
+                                   f"{shlex.join([name, '--address', expected])}'")

@@ -1,0 +1,135 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""List, fetch and restore the kept copies of this node or of a peer."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from contextlib import contextmanager
+from typing import Iterator
+
+from mailha.common import errors
+from mailha.node.files import failure
+from mailha.node.machine import Machine
+from mailha.sync import control, peers, protocol
+from mailha.sync.generation import SyncState, locked
+from mailha.sync.kept import OPEN, REPLACED, UNDELETED, Copy, Kept, format_time
+from mailha.sync.link import PeerLink
+from mailha.sync.safe_paths import clone, parent, temporary_name, write_out
+from mailha.sync.settings import Places
+
+REPLY_TIMEOUT = 180.0
+"""Seconds to wait for the reply of a peer."""
+
+
+def list_copies(machine: Machine, places: Places, path: str, node: str | None) -> list[Copy]:
+    """Return the copies of a path, or all copies for "", newest first.
+
+    node: the peer that keeps them, None for this node. Raises errors.Failed.
+    """
+    if node is None:
+        return Kept(machine, places).listing(path)
+    answer = PeerLink(machine, peers.find(machine, node)).ask(
+        "kept", places.resource, {"path": path}, protocol.COPIES, REPLY_TIMEOUT)
+    return [Copy(**protocol.known_members(Copy._fields, copy)) for copy in answer["copies"]]
+
+
+def choose_copy(copies: list[Copy], selector: str | None, path: str, node: str | None) -> Copy:
+    """Return the copy with a given time or location, or the newest. Raises errors.Failed."""
+    where = f"on {node}" if node else "on this node"
+    deletions = [copy for copy in copies if copy.why == UNDELETED]
+    copies = [copy for copy in copies if copy.why != UNDELETED]
+    if not copies and deletions:
+        raise errors.Failed(f"{path} was deleted {where}, so there is no copy to restore",
+                            remedy=f"to repeat the deletion, run rm '{path}' on the active node")
+    if not copies:
+        raise errors.Failed(f"no copy of {path} is kept {where}",
+                            remedy="the other node may have one: use '--on NODE'")
+    if selector is None:
+        return copies[0]
+    matches = [copy for copy in copies if selector in (
+        copy.place, copy.when, format_time(copy.when), format_time(copy.when)[:-4])]
+    if len(matches) != 1:
+        raise errors.Failed(f"{len(matches)} copies of {path} {where} match '{selector}'",
+                            remedy="give the location that 'mailha sync kept PATH' shows")
+    return matches[0]
+
+
+def mark_seen(machine: Machine, places: Places, path: str) -> int:
+    """Mark the copies of a path, or all copies for "", as reviewed, and return their number.
+
+    Raises errors.Failed if no copy needs review.
+    """
+    copies = Kept(machine, places)
+    waiting = [copy for copy in copies.listing(path) if copy.why in OPEN]
+    if not waiting:
+        raise errors.Failed(f"no copy{' of ' + path if path else ''} needs review on this node",
+                            remedy="'mailha sync kept --open' lists the copies that do")
+    with locked(machine, places):
+        copies.seen(waiting)
+    return len(waiting)
+
+
+def refuse_on_standby(machine: Machine, places: Places) -> None:
+    """Raise errors.Failed on the standby, where the sender would overwrite a restored file."""
+    if control.holder(machine, places.resource):
+        return
+    state = SyncState(machine, places)
+    if state.node and not state.was_sender:
+        raise errors.Failed(
+            f"this node receives from {state.node}, which would overwrite the restored file",
+            remedy=f"run 'mailha sync restore PATH --on {peers.node_name(machine)}' on "
+                   f"{state.node}; or use '--to FILE' to only read the copy")
+
+
+@contextmanager
+def fetched(machine: Machine, places: Places, path: str, node: str | None) -> Iterator[str]:
+    """Fetch a peer's file with its attributes, and yield the directory that has it as DIR/path.
+
+    node: None for a local file, which is not copied; the machine's root is yielded. Raises
+    errors.Failed.
+    """
+    if node is None:
+        yield machine.root
+        return
+    places.make(machine)
+    # The receiver uses the same name, and removes the directories that killed processes leave.
+    top = f"{machine.root}{places.state_directory}/incoming-{os.getpid()}"
+    try:
+        os.makedirs(top + os.path.dirname(path), 0o700)
+        PeerLink(machine, peers.find(machine, node)).fetch(places, path, top + path, REPLY_TIMEOUT)
+        yield top
+    finally:
+        shutil.rmtree(top, ignore_errors=True)
+
+
+def restore(machine: Machine, places: Places, source: str, path: str) -> str:
+    """Restore a file or link from a copy, sync it to disk, and keep the current file.
+
+    source: the path of the copy on this machine. Returns the location where the current file is
+    kept, "" if there was none. Raises errors.Failed.
+    """
+    previous = ""
+    with locked(machine, places):
+        try:
+            with parent(machine.root, path) as (directory, name):
+                if os.path.lexists(machine.root + path):
+                    previous = Kept(machine, places).keep(path, REPLACED)
+                temporary = temporary_name()
+                clone(source, directory, temporary)
+                write_out(machine.root, [f"{os.path.dirname(path)}/{temporary}"])
+                os.rename(temporary, name, src_dir_fd=directory, dst_dir_fd=directory)
+            write_out(machine.root, [path])
+        except OSError as error:
+            raise failure("restore", path, error) from None
+    return previous
+
+
+def write_copy(path: str, source: str) -> None:
+    """Write the content of a copy to a new file with mode 0600. Raises errors.Failed."""
+    try:
+        with open(source, "rb") as copy, open(os.open(
+                path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600), "wb") as file:
+            shutil.copyfileobj(copy, file)
+    except OSError as error:
+        raise failure("write", path, error) from None
