@@ -1,25 +1,54 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What of a product is configuration and has to be equal on all nodes."""
+"""The types with which a product describes its configuration to config-sync."""
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import Callable, Container, Mapping, NamedTuple
 
-POSTFIX = ("/etc/postfix/main.cf", "/etc/postfix/master.cf")
-"""Files of Postfix that name others."""
+from mailha.node.machine import Machine
 
 CERTBOT = "/etc/letsencrypt"
-"""Certificates, and the accounts and settings without which certbot renews none of them."""
+"""Certificates, and the accounts and settings that certbot needs to renew them."""
+
+
+class ReloadedService(NamedTuple):
+    """A service that runs on both nodes. units: its unit names. paths: its configuration."""
+
+    units: tuple[str, ...]
+    paths: tuple[str, ...]
+
+
+class TableBuilder:
+    """A program that builds lookup tables from text files. suffixes: those of the table files."""
+
+    suffixes: tuple[str, ...] = ()
+
+    def hook_for(self, path: str) -> str:
+        """Return the name of the hook for a changed file, or "".
+
+        The manifest stores the name, so it must be the same in all releases.
+        """
+        raise NotImplementedError
+
+    def command(self, machine: Machine, hook: str, why_not: Callable[[str], str],
+                replicated: Container[str]) -> tuple[str, ...]:
+        """Return the command line for a hook; () for an unknown hook, or if nothing is to do.
+
+        why_not: returns why a path is not selected. replicated: the paths in the manifest. A
+        replicated table must not be built again, or the nodes would differ.
+        """
+        raise NotImplementedError
 
 
 class ConfigurationProfile(NamedTuple):
-    """What a product's configuration consists of.
+    """The configuration of a product, which must be equal on all nodes.
 
-    summary: what that is, for the manual. directories: with all below. files: single ones; one that
-    is not there does no harm. never: pairs of a pattern, and the reason why it makes the node
-    itself. packages: whose versions have to be equal, patterns of fnmatch(3). services: of
-    mailha.sync.hooks.SERVICES, those that run on both nodes. naming: patterns of glob(7) of files
-    that name others, see mailha.sync.selection.
+    summary: a description for the manual. directories: replicated recursively. files: single files,
+    which need not exist. never: patterns of node-specific files, each with the reason. packages:
+    fnmatch(3) patterns of the packages whose versions must be equal. services: the services to
+    reload on the standby, by the name that the sender passes to the receiver. tables: the builders
+    of lookup tables. referrers: glob(7) patterns of the files that refer to other files, see
+    mailha.sync.selection.
     """
 
     summary: str
@@ -27,5 +56,6 @@ class ConfigurationProfile(NamedTuple):
     files: tuple[str, ...] = ()
     never: tuple[tuple[str, str], ...] = ()
     packages: tuple[str, ...] = ()
-    services: tuple[str, ...] = ()
-    naming: tuple[str, ...] = ()
+    services: Mapping[str, ReloadedService] = {}
+    tables: tuple[TableBuilder, ...] = ()
+    referrers: tuple[str, ...] = ()

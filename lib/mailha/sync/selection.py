@@ -194,7 +194,7 @@ def select(machine: Machine, settings: SyncSettings) -> Selection:
     never = [*(NeverRule(*pair) for pair in (product.never if product else ())),
              *_aliases(machine, NEVER)]
     base = Selection(directories, files, settings.exclude, never)
-    references = named_in(machine, product.naming) if product else {}
+    references = named_in(machine, product.referrers) if product else {}
     # Referenced files are added as directories, so that the built-in list still applies to them.
     referenced = [path for path in references if goes_along(machine, path) and base.why_not(path)]
     return Selection([*directories, *referenced], files, settings.exclude, never, references,

@@ -8,7 +8,8 @@ the profile includes its whole directory.
 
 from __future__ import annotations
 
-from mailha.sync.profile import POSTFIX, ConfigurationProfile
+from mailha.products.postfix import sync_hooks as postfix
+from mailha.sync.profile import ConfigurationProfile
 
 _STATE = "BlueMind keeps the state of this node in it"
 
@@ -29,6 +30,7 @@ PROFILE = ConfigurationProfile(
         ("/etc/init.d/bm-iptables", "BlueMind generates it with the addresses of this node"),
     ),
     packages=("bm-*", "postfix*", "postgresql-[0-9]*", "nginx*", "cyrus-*"),
-    naming=("/etc/imapd.conf", "/etc/cyrus.conf", "/etc/nginx/*.conf",
-            "/etc/nginx/sites-enabled/*", *POSTFIX),
+    tables=(postfix.TABLES,),
+    referrers=("/etc/imapd.conf", "/etc/cyrus.conf", "/etc/nginx/*.conf",
+               "/etc/nginx/sites-enabled/*", *postfix.MAIN_FILES),
 )

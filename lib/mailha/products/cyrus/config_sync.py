@@ -3,7 +3,8 @@
 
 from __future__ import annotations
 
-from mailha.sync.profile import CERTBOT, POSTFIX, ConfigurationProfile
+from mailha.products.postfix import sync_hooks as postfix
+from mailha.sync.profile import CERTBOT, ConfigurationProfile
 
 PROFILE = ConfigurationProfile(
     summary="imapd.conf, cyrus.conf, the configuration of Postfix, saslauthd and certbot, and\n"
@@ -15,6 +16,7 @@ PROFILE = ConfigurationProfile(
            "/etc/default/cyrus-imapd", "/etc/sysconfig/cyrus-imapd", "/etc/aliases",
            "/etc/aliases.db", "/etc/sasldb2"),
     packages=("cyrus-*", "postfix*", "sasl2-bin"),
-    naming=("/etc/imapd.conf", "/etc/cyrus.conf", "/etc/saslauthd.conf", "/etc/sasl2/*.conf",
-            *POSTFIX),
+    tables=(postfix.TABLES,),
+    referrers=("/etc/imapd.conf", "/etc/cyrus.conf", "/etc/saslauthd.conf", "/etc/sasl2/*.conf",
+               *postfix.MAIN_FILES),
 )

@@ -3,7 +3,8 @@
 
 from __future__ import annotations
 
-from mailha.sync.profile import CERTBOT, POSTFIX, ConfigurationProfile
+from mailha.products.postfix import sync_hooks as postfix
+from mailha.sync.profile import CERTBOT, ConfigurationProfile
 
 PROFILE = ConfigurationProfile(
     summary="/etc/dovecot, the configuration of Postfix, Rspamd, OpenDKIM and certbot, and the\n"
@@ -12,5 +13,7 @@ PROFILE = ConfigurationProfile(
                  CERTBOT),
     files=("/etc/opendkim.conf", "/etc/aliases", "/etc/aliases.db", "/etc/default/dovecot"),
     packages=("dovecot-*", "postfix*", "rspamd", "opendkim"),
-    naming=("/etc/dovecot/*.conf", "/etc/dovecot/*.ext", "/etc/dovecot/conf.d/*", *POSTFIX),
+    tables=(postfix.TABLES,),
+    referrers=("/etc/dovecot/*.conf", "/etc/dovecot/*.ext", "/etc/dovecot/conf.d/*",
+               *postfix.MAIN_FILES),
 )

@@ -3,7 +3,11 @@
 
 from __future__ import annotations
 
-from mailha.sync.profile import CERTBOT, POSTFIX, ConfigurationProfile
+from mailha.products.postfix import sync_hooks as postfix
+from mailha.sync.profile import CERTBOT, ConfigurationProfile, ReloadedService
+
+_APACHE = ReloadedService(("apache2.service", "httpd.service"), (
+    "/etc/apache2/", "/etc/httpd/", "/etc/kopano/webapp/", "/etc/kopano/web/"))
 
 PROFILE = ConfigurationProfile(
     summary="/etc/kopano, the configuration of MariaDB, Postfix, certbot and the web server, and\n"
@@ -14,8 +18,9 @@ PROFILE = ConfigurationProfile(
            "/etc/sysconfig/kopano"),
     packages=("kopano-*", "postfix*", "mariadb-server*", "mysql-server*", "apache2*",
               "httpd*", "z-push*"),
-    services=("postfix", "apache"),
-    naming=("/etc/kopano/*.cfg", "/etc/kopano/*/*.cfg", "/etc/mysql/*.cnf",
-            "/etc/mysql/*/*.cnf", "/etc/my.cnf", "/etc/my.cnf.d/*",
-            "/etc/apache2/sites-enabled/*", "/etc/httpd/conf.d/*", *POSTFIX),
+    services={"postfix": postfix.SERVICE, "apache": _APACHE},
+    tables=(postfix.TABLES,),
+    referrers=("/etc/kopano/*.cfg", "/etc/kopano/*/*.cfg", "/etc/mysql/*.cnf",
+               "/etc/mysql/*/*.cnf", "/etc/my.cnf", "/etc/my.cnf.d/*",
+               "/etc/apache2/sites-enabled/*", "/etc/httpd/conf.d/*", *postfix.MAIN_FILES),
 )

@@ -1,0 +1,92 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Postfix in the config-sync profiles of the mail servers: its files, its reload, its tables.
+
+The config-sync agent loads this module at every call, so it must stay quick to import.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from typing import Callable, Container
+
+from mailha.common import errors
+from mailha.node.machine import Machine
+from mailha.sync.profile import ReloadedService, TableBuilder
+
+DIRECTORY = "/etc/postfix/"
+
+MAIN_FILES = (DIRECTORY + "main.cf", DIRECTORY + "master.cf")
+"""The files that refer to maps, certificates and other files."""
+
+SERVICE = ReloadedService(("postfix.service",), (DIRECTORY,))
+
+NEWALIASES, POSTMAP = "newaliases", "postmap "
+"""The names of the hooks. The path of the map follows POSTMAP."""
+
+_ALIASES = ("/etc/aliases", "/etc/mail/aliases", "/etc/postfix/aliases")
+_NOT_MAPS = ("main.cf", "master.cf", "dynamicmaps.cf", "makedefs.out", "postfix-files")
+
+
+class PostfixTables(TableBuilder):
+    """Runs postmap or newaliases for a changed file whose table is not replicated."""
+
+    suffixes = (".db", ".lmdb", ".cdb", ".dbm")
+
+    def hook_for(self, path: str) -> str:
+        """Return the name of the hook for a changed file, or ""."""
+        if path in _ALIASES:
+            return NEWALIASES
+        if path.startswith(DIRECTORY) and not path.endswith(self.suffixes) \
+                and os.path.basename(path) not in _NOT_MAPS:
+            return POSTMAP + path
+        return ""
+
+    def command(self, machine: Machine, hook: str, why_not: Callable[[str], str],
+                replicated: Container[str]) -> tuple[str, ...]:
+        """Return the command line for a hook, or () if no table must be built."""
+        if hook == NEWALIASES:
+            if any(self._is_local(machine, path, why_not, replicated) for path in _ALIASES):
+                return ("newaliases",)
+        elif hook.startswith(POSTMAP):
+            path = hook[len(POSTMAP):]
+            if self._is_local(machine, path, why_not, replicated) \
+                    and os.path.isfile(machine.root + path):
+                table_type = _table_type(machine, path)
+                return "postmap", f"{table_type}:{path}" if table_type else path
+        return ()
+
+    def _is_local(self, machine: Machine, path: str, why_not: Callable[[str], str],
+                  replicated: Container[str]) -> bool:
+        """Return True if this node must build the table of a map, because it is not replicated."""
+        tables = [path + suffix for suffix in self.suffixes]
+        local = [table for table in tables if why_not(table)]
+        if any(table in replicated for table in tables):
+            return False
+        return any(os.path.exists(machine.root + table) for table in local) or (
+            local == tables and os.path.exists(machine.root + path)
+            # A README or a key needs no table.
+            and (path in _ALIASES or _table_type(machine, path) is not None))
+
+
+TABLES = PostfixTables()
+
+
+def _table_type(machine: Machine, path: str) -> str | None:
+    """Return the type of a map, such as "hash"; "" for the default type.
+
+    Returns None if Postfix's configuration does not use the path as a map.
+    """
+    expression = re.compile(r"(?:\b(hash|btree|lmdb|cdb|dbm|sdbm)|default_database_type\}?):"
+                            + re.escape(path) + r"(?=[\s,}]|$)")
+    for file in MAIN_FILES:
+        try:
+            text = os.fsdecode(machine.files.read(file))
+        except (OSError, errors.Failed):
+            continue
+        for line in text.splitlines():
+            if not line.lstrip().startswith("#"):
+                match = expression.search(line)
+                if match:
+                    return match.group(1) or ""
+    return None
