@@ -10,7 +10,6 @@ from __future__ import annotations
 import base64
 import contextlib
 import json
-import re
 from dataclasses import asdict, dataclass, field
 
 from mailha.alerts.delivery import Alert
@@ -25,7 +24,8 @@ FILE = f"{RUN_DIRECTORY}/alerts.json"
 LEDGER = f"{STATE_DIRECTORY}/ledger.json"
 """A copy of the ledger for the next boot. On a full disk the copy is only out of date."""
 
-ATTRIBUTE = ("/usr/sbin/attrd_updater", "--name", "mailha-alerts")
+ATTRIBUTE_NAME = "mailha-alerts"
+ATTRIBUTE = (pacemaker.ATTRIBUTES, "--name", ATTRIBUTE_NAME)
 TIMEOUT = 5.0
 
 
@@ -68,14 +68,13 @@ def save(machine: Machine, record: AlertRecord) -> None:
     with contextlib.suppress(errors.Failed):
         if record.ledger not in _shared(machine):
             value = base64.b64encode(json.dumps(asdict(record.ledger)).encode()).decode()
-            pacemaker.ask(machine, [*ATTRIBUTE, "--private", "--update", value], TIMEOUT)
+            pacemaker.set_attribute(machine, ATTRIBUTE_NAME, value, TIMEOUT)
 
 
 def _shared(machine: Machine) -> list[Ledger]:
-    """Return the ledgers in the attributes; none while Pacemaker does not answer."""
+    """Return the ledgers in the attributes; none while Pacemaker does not respond."""
     try:
-        said = pacemaker.ask(machine, [*ATTRIBUTE, "--query", "--all"], TIMEOUT)
         return [documents.load(Ledger, json.loads(base64.b64decode(value)))
-                for value in re.findall(rb'value="([\w+/=]+)"', said)]
-    except (errors.Failed, ValueError, TypeError):
+                for value in pacemaker.attributes(machine, ATTRIBUTE_NAME, TIMEOUT).values()]
+    except (ValueError, TypeError):
         return []
