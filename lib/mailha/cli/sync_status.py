@@ -89,7 +89,7 @@ def _show_receiver(terminal: Terminal, name: str, received: dict[str, Any]) -> N
     if "error" in received:
         terminal.warn(received["error"])
     elif received["node"]:
-        terminal.say(f"{name}: this node receives; the newest generation it has seen is "
+        terminal.say(f"{name}: this node receives; last seen: generation "
                      f"{received['generation']} of {received['node']}.")
     else:
         terminal.say(f"{name}: no node has sent to this node yet.")
@@ -139,14 +139,14 @@ def _show_sender(terminal: Terminal, name: str, sender: dict[str, Any], limit: i
 
 def describe(difference: Mapping[str, str]) -> str:
     """Describe how a path differs on a peer; see mailha.sync.comparing."""
-    standing = difference.get("known", "")
-    if standing == "changed":          # the value in earlier releases
-        standing = CONFLICT
-    if standing == WITHHELD:
+    state = difference.get("known", "")
+    if state == "changed":          # the value in earlier releases
+        state = CONFLICT
+    if state == WITHHELD:
         return difference.get("reason", difference["why"])
-    if standing == FOREIGN:
+    if state == FOREIGN:
         return f"{difference['why']}, and never replicated: remove it on the peer, or 'exclude' it"
-    return difference["why"] + (f", {WORDS[standing]}" if standing in OPEN else "")
+    return difference["why"] + (f", {WORDS[state]}" if state in OPEN else "")
 
 
 def _list(terminal: Terminal, heading: str, items: list[tuple[str, str]],

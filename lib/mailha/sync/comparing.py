@@ -39,7 +39,7 @@ DIFFERS, ONLY_HERE, ONLY_THERE = "differs", "only here", "only there"
 """How a path differs, from the sender's point of view. These values are part of the protocol."""
 
 AGREED, FOREIGN = "agreed", "foreign"
-"""The standing of a local file: it is the agreed version, or it was never replicated. The other
+"""The state of a local file: it is the agreed version, or it was never replicated. The other
 possible values are those of mailha.sync.kept.OPEN.
 """
 
@@ -61,8 +61,8 @@ class Comparison:
     """The differences between this node and a request.
 
     present: the local entries, by path. changed: the entries to install. gone: the paths to delete,
-    deepest first. lost: the deleted paths that were not just renamed. standing: for each changed or
-    deleted path, see AGREED. foreign: paths that exist only on this node and stay. equal: the
+    deepest first. lost: the deleted paths that were not just renamed. local_state: for each changed
+    or deleted path, see AGREED. foreign: paths that exist only on this node and stay. equal: the
     fingerprints of the paths that are in sync, None if a path exists on neither node. leftovers:
     temporary files of a killed receiver. problems: (code, reason) by path. skipped: paths of the
     sender's operating system that this node ignores. withheld: how each path with the problem code
@@ -79,7 +79,7 @@ class Comparison:
         self.gone: list[str] = []
         self.lost: list[str] = []
         self.foreign: list[str] = []
-        self.standing: dict[str, str] = {}
+        self.local_state: dict[str, str] = {}
         self.equal: dict[str, str | None] = {}
         self.problems: dict[str, tuple[str, str]] = {}
         self.withheld: dict[str, str] = {}
@@ -121,12 +121,12 @@ class Comparison:
         """Return how each path differs, for the sender. Only paths that stay are "foreign"."""
         differences = []
         for path in self.changed:
-            why, standing = DIFFERS if path in self.present else ONLY_HERE, self.standing[path]
-            differences.append({"path": path, "why": why, "known": "" if standing == FOREIGN
-                                else standing})
+            why, state = DIFFERS if path in self.present else ONLY_HERE, self.local_state[path]
+            differences.append({"path": path, "why": why,
+                                "known": "" if state == FOREIGN else state})
         for path in (*self.gone, *self.foreign):
             differences.append({"path": path, "why": ONLY_THERE,
-                                "known": self.standing.get(path, FOREIGN)})
+                                "known": self.local_state.get(path, FOREIGN)})
         if not self._request.generation:      # a sender gets these among the problems
             differences += [{"path": path, "why": why, "known": WITHHELD,
                              "reason": self.problems[path][1]}
@@ -162,26 +162,26 @@ class Comparison:
             return
         self.changed[path] = entry
         if present is not None:
-            self.standing[path] = self._standing(path, present)
+            self.local_state[path] = self._local_state(path, present)
         else:
-            self.standing[path] = UNDELETED if self._state.was_sender and path in self._manifest \
-                else AGREED
+            self.local_state[path] = \
+                UNDELETED if self._state.was_sender and path in self._manifest else AGREED
 
     def _compare_absent(self, path: str) -> None:
         present = self.present.get(path)
         if present is None:
             self.equal[path] = None
             return
-        standing = self._standing(path, present)
+        state = self._local_state(path, present)
         if not self._request.selection.is_strict(path) and (
                 path not in self._manifest or path in self._occupied
                 or path in self._system_paths):
             self.equal[path] = None             # from now on the path belongs to this node
             self._keep_directories_of([path])
-        elif standing == FOREIGN:
+        elif state == FOREIGN:
             self.foreign.append(path)
         else:
-            self.standing[path] = standing
+            self.local_state[path] = state
             self.gone.append(path)
 
     def _protect_withheld(self, selection: Selection) -> None:
@@ -205,7 +205,7 @@ class Comparison:
         self.gone = [path for path in self.gone if path not in spared]
         self.foreign = [path for path in self.foreign if path not in spared]
 
-    def _standing(self, path: str, present: SyncEntry) -> str:
+    def _local_state(self, path: str, present: SyncEntry) -> str:
         fingerprints = self._manifest.fingerprints(path)
         if present.fingerprint in fingerprints:
             return AGREED

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Run the commands that the standby needs after a change: reloads, and builds of lookup tables.
+"""Run the hooks on the standby after a change: reload services, and build lookup tables.
 
 A hook has a short name, such as "daemon-reload" or "reload apache", so that the manifest can store
 the pending hooks. The receiver, not the sender, decides which program a name stands for. A hook
@@ -48,7 +48,7 @@ class Hooks:
     """Decides which hooks a change needs, and runs them.
 
     services: the names of the SERVICES that run on both nodes. sysctl: True to load changed kernel
-    settings. selection, manifest: they show which tables are replicated.
+    settings. selection, manifest: used to decide which tables are replicated.
     """
 
     def __init__(self, machine: Machine, selection: Selection, manifest: Manifest,

@@ -136,7 +136,7 @@ class Installation:
         present = self._comparison.present.get(path)
         if present is not None and present.kind != DIRECTORY:
             self._remove(path, REPLACED)
-        elif self._comparison.standing[path] == UNDELETED:
+        elif self._comparison.local_state[path] == UNDELETED:
             self._kept.keep(path, UNDELETED)
         self._make_parents(os.path.dirname(path))
         with parent(self._root, path) as (directory, name):
@@ -151,7 +151,7 @@ class Installation:
                 present = self._comparison.present.get(path)
                 if present is not None and present.kind == DIRECTORY:
                     os.rmdir(final, dir_fd=directory)
-                elif present is not None or self._comparison.standing[path] == UNDELETED:
+                elif present is not None or self._comparison.local_state[path] == UNDELETED:
                     copy = self._keep(path, REPLACED)
                 os.rename(name, final, src_dir_fd=directory, dst_dir_fd=directory)
             except BaseException:
@@ -177,8 +177,8 @@ class Installation:
 
     def _keep(self, path: str, why: str) -> str:
         """Keep a copy of a file. A local change is marked for the administrator's review."""
-        standing = self._comparison.standing[path]
-        return self._kept.keep(path, standing if standing in OPEN else why)
+        state = self._comparison.local_state[path]
+        return self._kept.keep(path, state if state in OPEN else why)
 
     @contextmanager
     def _catch_errors(self, path: str) -> Iterator[None]:

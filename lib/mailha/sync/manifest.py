@@ -57,7 +57,7 @@ class Manifest:
     def __len__(self) -> int:
         return len(self._fingerprints)
 
-    def __contains__(self, path: str) -> bool:
+    def __contains__(self, path: object) -> bool:
         """Return True if the path was replicated and is not known to be deleted."""
         return path in self._fingerprints
 

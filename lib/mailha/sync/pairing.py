@@ -149,7 +149,7 @@ def _return_address(node: str, output: Iterable[str]) -> str:
 
 
 def _require_same_node(expected: str, name: str) -> None:
-    """Raise errors.Failed if the host has another name than expected, as with a wrong DNS entry."""
+    """Raise errors.Failed if the host is not the expected node; DNS may be wrong."""
     if expected.partition(".")[0] != name.partition(".")[0] \
             and not expected.replace(".", "").isdigit():
         raise errors.Failed(f"the host {expected} has the node name {name}",

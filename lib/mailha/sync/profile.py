@@ -19,7 +19,7 @@ class ReloadedService(NamedTuple):
 
 
 class TableBuilder:
-    """A program that builds lookup tables from text files. suffixes: those of the table files."""
+    """A program that builds lookup tables from text files. suffixes: of the table files."""
 
     suffixes: tuple[str, ...] = ()
 
@@ -32,7 +32,7 @@ class TableBuilder:
 
     def command(self, machine: Machine, hook: str, why_not: Callable[[str], str],
                 replicated: Container[str]) -> tuple[str, ...]:
-        """Return the command line for a hook; () for an unknown hook, or if nothing is to do.
+        """Return the command line for a hook; () for an unknown hook, or if it needs no command.
 
         why_not: returns why a path is not selected. replicated: the paths in the manifest. A
         replicated table must not be built again, or the nodes would differ.

@@ -116,8 +116,7 @@ class SyncSource:
         profile = selection.profile(current)
         patterns = list(selected.packages)
         request = Order(current.resource, current.node, selected, current.generation, session,
-                        patterns,
-                        pause.versions(self.machine, patterns),
+                        patterns, pause.versions(self.machine, patterns),
                         list(profile.services) if profile else [], current.apply_sysctl,
                         whole=whole)
         scan = scanner.scan(whole)

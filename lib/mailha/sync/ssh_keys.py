@@ -64,37 +64,38 @@ def read(machine: Machine, homes: Mapping[str, Home], directories: Iterable[str]
 
 
 def install(machine: Machine, contents: Contents, homes: Mapping[str, Home],
-            keys: Mapping[str, str], known: Mapping[str, list[str]]
+            keys: Mapping[str, str], known_keys: Mapping[str, list[str]]
             ) -> tuple[dict[str, list[str]], dict[str, str]]:
     """Write the active node's keys into the local homes that the mail disk does not cover.
 
-    known: the keys that came from an active node before; only those are ever removed. Returns the
-    new value of `known`, and for each user why the keys could not be written.
+    known_keys: the keys that came from an active node before; only those are ever removed. Returns
+    the new value of `known_keys`, and for each user why the keys could not be written.
     """
-    new_known, failures = dict(known), {}
-    if not keys and not known:
+    new_keys, failures = dict(known_keys), {}
+    if not keys and not known_keys:
         return {}, {}
     table = mounts.mounts(machine)
     local = set(contents.mounts) - set(mounted(machine, contents))
     for user, home, directory in _below(homes, local):
         incoming = keys.get(user, "").splitlines()
-        if not (incoming or user in known) or any(
+        if not (incoming or user in known_keys) or any(
                 mounts.overlap(mount.mount_point, home.path) for mount in table.below(directory)
                 if mount.mount_point != directory):
             continue
         try:
             with _ssh_directory(machine, home, directory, create=bool(incoming)) as descriptor:
                 old = _read_keys(descriptor, home).splitlines()
-                new = [line for line in old if line in incoming or line not in known.get(user, ())]
+                new = [line for line in old
+                       if line in incoming or line not in known_keys.get(user, ())]
                 new += [line for line in incoming if line not in old]
                 if new != old:
                     _write_keys(descriptor, home, "".join(f"{line}\n" for line in new))
-            new_known[user] = incoming
+            new_keys[user] = incoming
         except OSError as error:
             if incoming:
                 failures[user] = (f"cannot write {home.path}/.ssh/{NAME}: {error.strerror}; "
                                   "make sure that the path has no symbolic link")
-    return {user: lines for user, lines in new_known.items() if lines}, failures
+    return {user: lines for user, lines in new_keys.items() if lines}, failures
 
 
 def _below(homes: Mapping[str, Home], directories: Iterable[str]
