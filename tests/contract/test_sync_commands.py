@@ -38,7 +38,7 @@ def test_status_shows_the_sender_its_peers_and_what_is_withheld(nodes: Nodes) ->
     assert said.code == 0 and "alice sends" in said.out and "generation 7" in said.out
     assert "bob in step" in said.out
     there = call(nodes.bob, "status", RESOURCE)
-    assert "this node receives; generation 7 of alice" in there.out
+    assert "this node receives; last seen: generation 7 of alice" in there.out
     # The document of the other command line is the same with every path.
     document = json.loads(call(nodes.alice, "status", "--json").out)
     assert document["resources"][0]["sender"]["peers"][0]["node"] == "bob"
@@ -52,7 +52,7 @@ def test_a_resource_that_nobody_knows_is_told_with_those_that_are_known(nodes: N
                  ["diff", "-r", "typo"], ["kept", "-r", "typo"], ["restore", "-r", "typo", "/x"],
                  ["accept-generation", "-r", "typo"]):
         said = call(nodes.alice, *argv)
-        assert said.code == 1 and f"name {RESOURCE}" in said.err, argv
+        assert said.code == 1 and f"specify {RESOURCE}" in said.err, argv
     assert not nodes.alice.path("/var/lib/mailha/sync/typo").exists()
 
 
@@ -65,9 +65,9 @@ def test_push_tells_what_could_not_be_brought_over(nodes: Nodes) -> None:
     nodes.alice.write("/etc/app.conf", "2")
     nodes.until(lambda: nodes.ask("status")["peers"][0]["state"] == "unreachable")
     said = call(nodes.alice, "push", "--timeout", "1")
-    assert said.code == 1 and "cannot be reached" in said.err
+    assert said.code == 1 and "cannot connect to" in said.err
     assert call(nodes.alice, "push", "--timeout", "0").code == 1
-    assert "ask on the node where" in call(nodes.bob, "push").err
+    assert "run the command on the node where" in call(nodes.bob, "push").err
 
 
 def test_a_pause_is_shown_and_ended(nodes: Nodes) -> None:
@@ -100,13 +100,13 @@ def test_diff_shows_what_differs_and_why_something_is_not_sent(nodes: Nodes) -> 
     nodes.flush()
     same = call(nodes.alice, "diff")
     assert same.code == 0 and "are the same" in same.out
-    assert "/etc/only-here: 'exclude' holds" in same.out
+    assert "/etc/only-here: 'exclude' contains" in same.out
     nodes.ask("pause")
     nodes.alice.write("/etc/app.conf", "one\nthree\n")
     os.chmod(nodes.alice.path("/etc/app.conf"), 0o600)
     differs = call(nodes.alice, "diff")
     assert differs.code == 1 and "/etc/app.conf: differs" in differs.out
-    assert "bob is not as this node" in differs.err
+    assert "the configuration differs on bob" in differs.err
     one = call(nodes.alice, "diff", "/etc/app.conf")
     assert one.code == 1 and "-two +three" in one.out and "mode '0644' on bob" in one.out
     left_out = call(nodes.alice, "diff", "/etc/only-here")
@@ -128,17 +128,18 @@ def test_before_the_first_start_it_is_shown_what_it_would_send(nodes: Nodes) -> 
     before = sorted(nodes.bob.root.rglob("*"))
     said = call(nodes.alice, "diff", "--profile", "none", "--include", "/etc/app/ /etc/fstab",
                 "--exclude", "*/local.d")
-    assert said.code == 1 and "bob is not as this node" in said.err and "first start" in said.err
-    assert "1 made, 1 replaced, 1 left alone" in said.out
-    assert "/etc/app/new: would be made" in said.out and "/etc/aliases" not in said.out
-    assert "/etc/app/differs: would be replaced; what is there is kept" in said.out
-    assert "/etc/app/theirs: is only there" in said.out and "/etc/app/same" not in said.out
-    assert "/etc/app/own: it holds 'alice.example.com'" in said.out
-    assert "/etc/app/local.d: 'exclude' holds" in said.out
-    assert "the addresses that the cluster moves" in said.err
+    assert said.code == 1 and "differs on bob" in said.err and "first start" in said.err
+    assert "1 created, 1 replaced, 1 left alone" in said.out
+    assert "/etc/app/new: would be created" in said.out and "/etc/aliases" not in said.out
+    assert "/etc/app/differs: would be replaced; a copy is kept" in said.out
+    assert "/etc/app/theirs: exists only on the peer" in said.out
+    assert "/etc/app/same" not in said.out
+    assert "/etc/app/own: it contains 'alice.example.com'" in said.out
+    assert "/etc/app/local.d: 'exclude' contains" in said.out
+    assert "floating addresses are treated as fixed" in said.err
     # Nothing has been changed, and nobody knows of a resource that does not exist.
     assert sorted(nodes.bob.root.rglob("*")) == before and nodes.bob.read("/etc/app/differs") == "2"
-    assert "No resource" in call(nodes.bob, "status").out
+    assert "No config-sync resource" in call(nodes.bob, "status").out
     one = call(nodes.alice, "diff", "--profile", "cyrus", "/etc/aliases")
     assert one.code == 1 and "-2 +1" in one.out
 
@@ -152,9 +153,9 @@ def test_a_kept_copy_is_listed_seen_and_brought_back(nodes: Nodes) -> None:
     nodes.flush()
     assert nodes.bob.read("/etc/app.conf") == "good"
     listed = call(nodes.bob, "kept", "--open")
-    assert "changed on the standby node" in listed.out and "/etc/app.conf" in listed.out
+    assert "changed on the standby" in listed.out and "/etc/app.conf" in listed.out
     assert "/etc/app.conf" in call(nodes.bob, "status").out
-    assert "follows alice" in call(nodes.bob, "restore", "/etc/app.conf").err
+    assert "receives from alice" in call(nodes.bob, "restore", "/etc/app.conf").err
     target = nodes.bob.path("/etc/looked-at")
     shown = call(nodes.bob, "restore", "/etc/app.conf", "--to", str(target))
     assert shown.code == 0 and target.read_text() == "by hand"
@@ -181,11 +182,11 @@ def test_what_cannot_be_restored_is_told(nodes: Nodes) -> None:
     nodes.flush()
     for argv, reason in (
             (["restore", "/etc/none"], "no copy of /etc/none"),
-            (["restore", "etc/x"], "no absolute path"),
+            (["restore", "etc/x"], "not an absolute path"),
             (["restore", "/etc/app.conf", "--on", "bob", "--copy", "yesterday"],
-             "are of 'yesterday'"),
+             "match 'yesterday'"),
             (["restore", "/etc/app.conf", "--on", "carol"], "not paired with carol"),
-            (["kept", "--resource", "other"], "knows no resource 'other'")):
+            (["kept", "--resource", "other"], "unknown config-sync resource 'other'")):
         said = call(nodes.alice, *argv)
         assert said.code == 1 and reason in said.err, said
 
@@ -194,8 +195,8 @@ def test_an_older_generation_is_accepted_on_the_node_that_refuses(nodes: Nodes) 
     nodes.start(9)
     nodes.flush()
     assert "generation 9 of alice" in call(nodes.bob, "accept-generation").out
-    assert "nothing holds it up" in call(nodes.bob, "accept-generation", "10").err
-    assert "is the one that sends" in call(nodes.alice, "accept-generation", "3").err
+    assert "is accepted already" in call(nodes.bob, "accept-generation", "10").err
+    assert "is the sender of" in call(nodes.alice, "accept-generation", "3").err
     assert call(nodes.bob, "accept-generation", "4").code == 0
     assert SyncState(nodes.bob.machine, nodes.bob.places).generation == 4
 
@@ -207,7 +208,7 @@ def test_file_that_the_standby_withholds_is_reported_without_a_promise(nodes: No
     nodes.start()
     nodes.flush()
     assert nodes.verdict() == (190, (
-        "bob keeps /etc/main.cf: the file there has that node's own 'bob.example.com' and is not "
+        "bob keeps /etc/main.cf: the peer's file contains its own 'bob.example.com' and is not "
         "replaced; copy the correct version by hand, or 'exclude' it"))
     for verb, code in (("status", 0), ("diff", 1), ("push", 1)):
         said = call(nodes.alice, verb)

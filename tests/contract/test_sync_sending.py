@@ -52,7 +52,7 @@ def test_every_change_arrives_and_a_monitor_finds_both_sides_equal(nodes: Nodes)
     assert not nodes.ask("push", timeout=60)["equal"]
     assert nodes.bob.read("/etc/app/changed") == "2"
     code, reason = nodes.verdict()
-    assert code == errors.DEGRADED and "were changed there: /etc/app/changed;" in reason
+    assert code == errors.DEGRADED and "locally changed files: /etc/app/changed;" in reason
 
 
 def test_a_file_that_somebody_is_writing_waits_for_its_end(nodes: Nodes) -> None:
@@ -149,7 +149,7 @@ def test_a_node_that_is_paired_later_is_sent_to_at_once(
     monkeypatch.setattr(replica, "EVERY", 1000.0)
     peers.forget(nodes.alice.machine, "bob")
     nodes.start()
-    assert "paired with no other" in nodes.verdict()[1]
+    assert "not paired with any node" in nodes.verdict()[1]
     peers.write(nodes.alice.machine, Peer("bob", "192.0.2.2"))
     nodes.alice.write("/etc/a", "1")
     nodes.until(lambda: nodes.bob.path("/etc/a").exists())
@@ -191,7 +191,7 @@ def test_a_node_of_release_0_1_0_is_sent_nothing(nodes: Nodes, monkeypatch: pyte
     nodes.start()
     nodes.until(lambda: nodes.peer()["state"] == "refused")
     code, reason = nodes.verdict()
-    assert code == errors.DEGRADED and "upgrade mailha on the node that is behind" in reason
+    assert code == errors.DEGRADED and "upgrade mailha on the node with the older release" in reason
     assert reason.startswith(f"bob has mailha 0.1.0 and {os.uname().nodename} has {__version__}")
 
 
@@ -210,8 +210,8 @@ FIRST_ANSWER = {"session": 1, "differing": [], "wanted": [], "due": [], "problem
 @pytest.mark.parametrize("changes, verdict", [
     ({}, (0, "")),
     ({"release": "9.0.0", "new": {"member": 1}}, (0, "")),
-    ({"conflicts": 1}, (190, "bob keeps copies of files that were changed there; see 'mailha sync "
-                             "kept' there"))])
+    ({"conflicts": 1}, (190, "bob keeps copies of locally changed files; run 'mailha sync "
+                             "kept' on bob"))])
 def test_sender_does_not_crash_on_the_answer_of_another_release(
         nodes: Nodes, monkeypatch: pytest.MonkeyPatch, changes: dict, verdict: tuple) -> None:
     answer_always(monkeypatch, {**FIRST_ANSWER, **changes})
@@ -224,8 +224,8 @@ def test_incomplete_answer_is_no_defect_and_names_both_releases(
     answer_always(monkeypatch, {**FIRST_ANSWER, "release": "9.0.0", "due": None})
     nodes.start()
     assert nodes.verdict() == (190, (
-        f"bob has mailha 9.0.0 and {os.uname().nodename} has {__version__}, and the answer of bob "
-        "has no valid 'due'; upgrade mailha on the node that is behind"))
+        f"bob has mailha 9.0.0 and {os.uname().nodename} has {__version__}, and the reply of bob "
+        "has no valid 'due'; upgrade mailha on the node with the older release"))
 
 
 def test_a_sender_that_a_killed_stop_has_left_behind_ends_when_the_other_node_sends(
@@ -264,7 +264,7 @@ def test_without_rsync_the_monitor_names_it(nodes: Nodes, monkeypatch: pytest.Mo
     # Although there is nothing to carry: the day on which there is may be the last.
     monkeypatch.setattr(link, "ENVIRONMENT", {"PATH": "/none"})
     nodes.start()
-    nodes.until(lambda: "there is no rsync on" in nodes.verdict()[1])
+    nodes.until(lambda: "rsync is not installed on" in nodes.verdict()[1])
     assert nodes.verdict()[0] == errors.DEGRADED
 
 
@@ -286,7 +286,7 @@ def test_what_the_configuration_names_goes_along_or_is_told(nodes: Nodes) -> Non
     assert not nodes.bob.path("/etc/ssl/unused.pem").exists()
     code, reason = nodes.verdict()
     assert code == errors.DEGRADED and reason.startswith(
-        "bob has no /etc/ssl/private/ssl-cert-snakeoil.key, which /etc/imapd.conf names")
+        "bob lacks /etc/ssl/private/ssl-cert-snakeoil.key (used by /etc/imapd.conf)")
     nodes.bob.write("/etc/ssl/private/ssl-cert-snakeoil.key", "its own")
     nodes.ask("push", timeout=60)
     assert nodes.verdict() == (0, "")
@@ -298,8 +298,8 @@ def test_what_the_configuration_names_goes_along_or_is_told(nodes: Nodes) -> Non
                       "tls_server_cert: /etc/new.pem\nidlesocket: /run/made.pid\n")
     nodes.until(lambda: nodes.bob.path("/etc/new.pem").exists())
     nodes.until(lambda: nodes.verdict()[1].startswith(
-        "bob has no /usr/local/ssl/ca.pem, which /etc/imapd.conf names, and it is not sent: "
-        "it is in none of the directories"))
+        "bob lacks /usr/local/ssl/ca.pem (used by /etc/imapd.conf), which is not sent: "
+        "it is not in a replicated directory"))
     assert "made.pid" not in nodes.verdict()[1] and "more" not in nodes.verdict()[1]
 
 
@@ -311,7 +311,7 @@ def test_a_file_of_the_product_that_is_withheld_and_missing_there_is_told(nodes:
     nodes.start()
     nodes.flush()
     assert nodes.verdict()[1].startswith(
-        "bob has no /etc/kopano/server.cfg, and it is not sent: it holds 'alice.example.com'")
+        "bob lacks /etc/kopano/server.cfg, which is not sent: it contains 'alice.example.com'")
     nodes.bob.write("/etc/kopano/server.cfg", "server_hostname = bob.example.com\n")
     nodes.ask("push", timeout=60)
     assert nodes.verdict() == (0, "")

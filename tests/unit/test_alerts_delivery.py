@@ -155,7 +155,7 @@ def test_tls_is_opportunistic_without_a_login(machine, serve, distrust, tls, enc
 
 @pytest.mark.parametrize("command, reply, words", [
     ("banner", "554 5.7.1 blocked", "refused the alert: '554 5.7.1 blocked'"),
-    ("banner", "* OK IMAP ready", "does not answer in SMTP"),
+    ("banner", "* OK IMAP ready", "does not speak SMTP"),
     ("AUTH", "535 5.7.8 s3cret-pässwörd is wrong", "'535 5.7.8 *** is wrong'; check alert-user"),
     ("MAIL", "553 5.7.1 not yours", "'553 5.7.1 not yours'; set alert-from"),
     ("RCPT", "450-4.2.0 greylisted\r\n450 later", "'450 4.2.0 greylisted later'; the error is"),
@@ -196,7 +196,7 @@ def test_silent_relay_is_reported(machine, monkeypatch):
     monkeypatch.setattr(delivery, "SILENCE", 0.05)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         relay = SimpleNamespace(address=f"127.0.0.1:{silent.getsockname()[1]}")
-        assert "did not answer within 0.05 s" in failure(machine, by_email(relay))
+        assert "did not respond within 0.05 s" in failure(machine, by_email(relay))
 
 
 def test_webhook_gets_text_for_a_chat_and_stable_keys(machine, serve):

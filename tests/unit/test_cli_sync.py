@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`mailha sync` on a node that is paired with no other; tests/contract has it beside a sender."""
+"""`mailha sync` on a node that is not paired; tests/contract has it beside a sender."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> SyncNode:
 
 def test_a_node_that_knows_nothing_says_so(node: SyncNode) -> None:
     said = call(node, "status")
-    assert said.code == 0 and "paired with no other" in said.out
+    assert said.code == 0 and "not paired with any node" in said.out
     for verb in (["push"], ["pause"], ["kept"], ["diff"], ["accept-generation"],
                  ["restore", "/etc/x"]):
         failed = call(node, *verb)
-        assert failed.code == 1 and "knows no resource" in failed.err, verb
+        assert failed.code == 1 and "has no config-sync resource" in failed.err, verb
     assert call(node, "push", "../x").code == 1
 
 
@@ -39,13 +39,13 @@ def test_a_look_before_the_first_start_needs_no_peer(node: SyncNode) -> None:
     node.write("/etc/app/x", "1")
     said = call(node, "diff", "--profile", "none", "--include", "/etc/app/")
     assert said.code == 0 and "2 paths would be replicated" in said.out
-    assert "paired with no other" in said.err
+    assert "not paired with any node" in said.err
 
 
 @pytest.mark.parametrize("argv, said", [
-    (["--include", "/etc/x"], "go with --profile"), (["--profile", "typo"], "bluemind"),
+    (["--include", "/etc/x"], "need --profile"), (["--profile", "typo"], "bluemind"),
     (["--profile", "none", "--include", "etc"], "does not begin with a slash"),
-    (["--profile", "none", "--include", "/usr/"], "is not configuration")])
+    (["--profile", "none", "--include", "/usr/"], "cannot be replicated as a whole")])
 def test_a_wrong_look_ahead_is_refused_in_one_line(
         node: SyncNode, argv: List[str], said: str) -> None:
     answer = call(node, "diff", *argv)
@@ -70,4 +70,4 @@ def test_another_tool_that_replicates_the_same_is_named(
         node: SyncNode, path: str, text: str, told: bool) -> None:
     SyncSettings(RESOURCE, "alice", 1, include=("/etc/",)).write(node.machine)
     node.write(path, text)
-    assert (f"{path} replicates /etc" in call(node, "status").err.replace("\n", " ")) == told
+    assert (f"{path} also replicates /etc" in call(node, "status").err.replace("\n", " ")) == told

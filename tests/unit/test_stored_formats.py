@@ -184,12 +184,12 @@ def test_kept_copies_are_listed(pair):
     assert bob.kept() == ["/etc/app.conf conflict", "/etc/app.conf replaced",
                           "/etc/gone.conf deleted"]
     listed = sync(bob, "kept").out
-    assert "changed on the standby node" in listed and "3 copies of 33 bytes" in listed
+    assert "changed on the standby" in listed and "3 copies, 33 bytes" in listed
 
 
 def test_a_receiver_knows_the_newest_generation_and_what_was_agreed_on(pair):
     alice, bob = pair
-    with pytest.raises(Refused, match="generation 6 of alice is older than 7 of alice"):
+    with pytest.raises(Refused, match="generation 6 of alice is older than generation 7 of alice"):
         bring(alice, bob, generation=6)
     # What was never replicated is not deleted, and what was agreed on is no conflict.
     alice.path("/etc/same.conf").unlink()

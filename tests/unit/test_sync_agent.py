@@ -159,7 +159,7 @@ def test_a_start_is_over_when_the_sender_answers(node: Node) -> None:
 @pytest.mark.parametrize("name", ["caf\u00e9", "mail sync", "mail%i", "m" * 250])
 def test_a_name_that_no_unit_can_have_is_reported_and_nothing_runs(node: Node, name: str) -> None:
     failure = node.do("start", resource=name)
-    assert code(failure) == errors.ERR_CONFIGURED and "give the resource another name" \
+    assert code(failure) == errors.ERR_CONFIGURED and "rename the resource" \
         in str(failure)
     assert code(node.do("monitor", resource=name)) == errors.NOT_RUNNING
     assert node.do("stop", resource=name) is None
@@ -205,7 +205,7 @@ def test_a_sender_that_systemd_brings_back_is_degraded(node: Node) -> None:
     node.unit.crash_loop = True
     node.machine.processes.table[node.pid()].signal(9)
     failure = node.monitor()
-    assert code(failure) == errors.DEGRADED and "was gone" in str(failure)
+    assert code(failure) == errors.DEGRADED and "has exited" in str(failure)
 
 
 def test_a_monitor_of_what_was_stopped_says_so(node: Node) -> None:
@@ -328,7 +328,7 @@ def test_the_number_is_kept_on_a_disk_of_its_own(tmp_path: Path, mounted: str, f
     if found:
         agent._require_mount(Machine(str(tmp_path)), "/var/spool/cyrus")
         return
-    with pytest.raises(errors.Failed, match="on no disk of its own"):
+    with pytest.raises(errors.Failed, match="is on the system disk"):
         agent._require_mount(Machine(str(tmp_path)), "/var/spool/cyrus")
 
 

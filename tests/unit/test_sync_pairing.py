@@ -125,9 +125,9 @@ def test_an_offer_that_would_do_more_than_pair_is_refused(change: Dict[str, Any]
 def test_a_node_is_never_its_own_peer() -> None:
     # A floating address that is on this node leads back here.
     alice = node("alice")
-    with pytest.raises(errors.Failed, match="leads to this node itself"):
+    with pytest.raises(errors.Failed, match="is this node itself"):
         accept(alice, offer_of("alice"))
-    with pytest.raises(errors.Failed, match="leads to this node itself"):
+    with pytest.raises(errors.Failed, match="is this node itself"):
         accept(alice, Offer("mail", public_key("key of alice"), [public_key("h")]))
     assert authorized(alice) == []
 
@@ -136,7 +136,7 @@ def test_ed25519_is_not_to_be_had_in_fips_mode() -> None:
     alice = node("alice")
     del alice.files.content[KEY]
     alice.children.answer(["ssh-keygen"], code=1, stderr=b"ED25519 keys are not allowed in FIPS")
-    with pytest.raises(errors.Failed, match="no key can be made: .*FIPS"):
+    with pytest.raises(errors.Failed, match="cannot create a key: .*FIPS"):
         peers.offer(alice, "alice", "1.0")  # type: ignore[arg-type]
     kinds = [ran.argv[ran.argv.index("-t") + 1] for ran in alice.children.ran
              if ran.argv[0] == "ssh-keygen"]
@@ -190,7 +190,8 @@ def test_a_name_that_leads_to_another_node_is_reported(monkeypatch: pytest.Monke
     alice = node("alice")
     Login(monkeypatch, node("carol"), "192.0.2.1")
     said = call(alice, "sync", "pair", "bob")
-    assert said.code == 1 and "bob calls itself carol" in said.err and "--address bob" in said.err
+    assert said.code == 1 and "bob has the node name carol" in said.err
+    assert "--address bob" in said.err
     assert peers.peers(alice) == []  # type: ignore[arg-type]
     for wanted in ("carol.example.com", "192.0.2.9"):
         assert call(alice, "sync", "pair", wanted).code == 0
@@ -201,25 +202,25 @@ def test_a_trial_that_fails_there_is_told_here(monkeypatch: pytest.MonkeyPatch) 
     bob.children.answer([ssh.PROGRAM], code=255, stderr=b"Permission denied (publickey).")
     Login(monkeypatch, bob, "192.0.2.1")
     said = call(alice, "sync", "pair", "bob")
-    assert said.code == 1 and "failed, from bob to alice" in said.err
-    assert "does not let root in" in said.err
+    assert said.code == 1 and "failed from bob to alice" in said.err
+    assert "refuses the login of root" in said.err
 
 
 @pytest.mark.parametrize("said,reason", [
     ("@@@ WARNING: REMOTE HOST IDENTIFICATION HAS CHANGED! @@@\nHost key verification failed.",
-     "another host key"),
+     "host key of bob has changed"),
     ("No ED25519 host key is known for bob and you have requested strict checking.\n"
      "Host key verification failed.", "host key of bob is not in"),
-    ("root@bob: Permission denied (publickey).", "does not let root in"),
-    ("ssh: connect to host bob port 22: Connection refused", "cannot be reached: Connection ref"),
-    ("ssh: connect to host bob port 22: No route to host", "cannot be reached: No route"),
-    ("ssh: Could not resolve hostname bob: Name or service not known", "cannot be resolved"),
-    ("sh: 1: /usr/sbin/mailha: not found", "mailha cannot be started"),
-    ("", "without a word"), ("kex_exchange_identification: read: reset", "kex_exchange")])
+    ("root@bob: Permission denied (publickey).", "refuses the login of root"),
+    ("ssh: connect to host bob port 22: Connection refused", "cannot connect to bob: Connection"),
+    ("ssh: connect to host bob port 22: No route to host", "cannot connect to bob: No route"),
+    ("ssh: Could not resolve hostname bob: Name or service not known", "cannot resolve"),
+    ("sh: 1: /usr/sbin/mailha: not found", "cannot run mailha"),
+    ("", "without an error message"), ("kex_exchange_identification: read: reset", "kex_exchange")])
 def test_what_ssh_says_is_told_in_our_words(said: str, reason: str) -> None:
     failure = link.explain(Peer("bob", "bob"), said)
     assert reason in failure.reason and failure.remedy and "\n" not in str(failure)
-    assert ("'mailha replace bob'" in failure.remedy) == (reason == "another host key")
+    assert ("'mailha replace bob'" in failure.remedy) == (reason == "host key of bob has changed")
 
 
 def test_ssh_never_asks_and_trusts_nobody_else() -> None:
@@ -244,7 +245,7 @@ def test_offers_can_be_carried_by_hand(tmp_path: Any) -> None:
     assert said.code == 0
     (tmp_path / "bob").write_text(said.out)
     taken = call(alice, "sync", "pair", "bob", "--accept", str(tmp_path / "bob"))
-    assert taken.code == 0 and "alice takes bob" in " ".join(taken.out.split())
+    assert taken.code == 0 and "alice has accepted bob" in " ".join(taken.out.split())
     assert call(alice, "sync", "pair", "carol", "--accept", str(tmp_path / "bob")).code == 1
     (tmp_path / "half").write_text(said.out[:40])
     assert call(alice, "sync", "pair", "bob", "--accept", str(tmp_path / "half")).code == 1

@@ -59,12 +59,12 @@ def test_incomplete_answer_names_both_releases(monkeypatch, answer, members, fla
         line = protocol.pack(answer)
     with pytest.raises(Refused) as raised:
         protocol.unpack("bob", line, members)
-    assert raised.value.reason == (f"bob has mailha 9.0.0 and {HERE}, and the answer of bob has no "
+    assert raised.value.reason == (f"bob has mailha 9.0.0 and {HERE}, and the reply of bob has no "
                                    f"valid '{flawed}'")
 
 
 def test_truncated_answer_is_a_clear_error():
-    with pytest.raises(Refused, match="the answer of bob cannot be read"):
+    with pytest.raises(Refused, match="the reply of bob cannot be read"):
         protocol.unpack("bob", protocol.pack({"code": 0})[:-9], protocol.FETCHED)
 
 
@@ -81,7 +81,7 @@ def test_unknown_request_is_no_defect_and_names_both_releases(tmp_path, monkeypa
     with pytest.raises(errors.Failed) as raised:
         protocol.unpack("bob", output.getvalue().strip(), protocol.COMPARED)
     assert raised.value.reason.endswith(f"(bob has mailha 9.0.0 and {HERE})")
-    assert "defect" not in str(raised.value)
+    assert "internal error" not in str(raised.value)
 
 
 @pytest.mark.parametrize("code", [0, 1])

@@ -100,7 +100,7 @@ def test_what_only_the_receiver_has_stays_and_is_reported(pair: Pair) -> None:
     pair.bob.write("/etc/d/own", "of bob")
     pair.alice.path("/etc/d/common").unlink()
     pair.alice.path("/etc/d").rmdir()
-    assert "never replicated: own; remove it there" in pair.send("/etc/d", force=True)["/etc/d"]
+    assert "never replicated: own; remove them" in pair.send("/etc/d", force=True)["/etc/d"]
 
 
 def test_what_was_there_before_is_replaced_and_kept(pair: Pair) -> None:
@@ -162,7 +162,7 @@ def test_deletions_that_look_like_a_mistake_wait_for_approval(pair: Pair) -> Non
     pair.alice.path("/etc/small/one").unlink()
     selection = Selection(["/etc/app", "/etc/small"])
     found = pair.send(selection=selection)
-    assert found["/etc/small/one"].startswith("emptied: /etc/small was emptied on alice")
+    assert found["/etc/small/one"].startswith("emptied: /etc/small is empty on alice")
     for number in range(30):
         pair.alice.path(f"/etc/app/{number}").unlink()
     found = pair.send("/etc/app")
@@ -242,7 +242,7 @@ def test_rsync_is_only_let_do_what_a_sender_of_ours_asks_for(
                         subprocess.CompletedProcess(argv, 0))
     words = ["--server", *options, ".", "/etc"]
     if code is None:
-        with pytest.raises(errors.Failed, match="may not have"):
+        with pytest.raises(errors.Failed, match="not allowed"):
             receiving._rsync(words, "/staging/", sender=False)
     else:
         assert receiving._rsync(words, "/staging/", sender=False) == code
@@ -252,7 +252,7 @@ def test_rsync_is_only_let_do_what_a_sender_of_ours_asks_for(
 def test_only_the_newest_sender_is_let_in(pair: Pair) -> None:
     pair.alice.write("/etc/a", "1")
     first = bring(pair.alice, pair.bob, generation=5)["session"]
-    with pytest.raises(Refused, match="generation 4 of alice is older than 5 of alice") as caught:
+    with pytest.raises(Refused, match="generation 4 of alice is older than generation 5") as caught:
         pair.send(generation=4)
     assert "accept-generation" in caught.value.remedy
     second = bring(pair.alice, pair.bob, generation=5)["session"]
@@ -319,8 +319,8 @@ def test_the_oldest_copies_go_when_there_are_too_many(
     assert copies.thin_out(many(kept.MOST_COPIES + 5, "20200101T000000.000000Z")) == ""
     assert "all are younger" in copies.thin_out(many(kept.MOST_COPIES + 5,
                                                      "29990101T000000.000000Z"))
-    assert "not seen yet" in copies.thin_out(many(kept.MOST_COPIES + 5, "20200101T000000.000000Z",
-                                                  "conflict"))
+    assert "need review" in copies.thin_out(many(kept.MOST_COPIES + 5, "20200101T000000.000000Z",
+                                                 "conflict"))
 
 
 def test_what_is_torn_in_the_manifest_is_left_out(pair: Pair) -> None:
@@ -375,3 +375,16 @@ def test_what_its_own_commands_have_built_is_no_change_of_somebodys(
     assert ran == ["newaliases"] and pair.bob.read("/etc/aliases.db") == "built here"
     assert bring(pair.alice, pair.bob, selection=ours)["conflicts"] == 0
     assert pair.bob.read("/etc/aliases.db") == "built on alice"
+
+
+def test_postmap_builds_only_the_maps_whose_table_is_not_replicated(
+        pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+    commands: list[str] = []
+    monkeypatch.setattr(Hooks, "_command", lambda _, *argv: commands.append(" ".join(argv)))
+    selection = Selection(["/etc/postfix"], exclude=["*.db", "*.lmdb", "*.cdb", "*.dbm"])
+    pair.alice.write("/etc/postfix/main.cf", "virtual_alias_maps = lmdb:/etc/postfix/virtual\n")
+    pair.alice.write("/etc/postfix/virtual", "info@example.com anna\n")
+    pair.alice.write("/etc/postfix/README", "not a map\n")
+    assert pair.send(selection=selection) == {}
+    assert run_due(pair.bob.machine, RESOURCE, selection, [], sysctl=False) == {}
+    assert commands == ["postmap lmdb:/etc/postfix/virtual"]

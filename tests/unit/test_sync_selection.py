@@ -94,8 +94,8 @@ def test_where_a_path_of_the_list_leads_to_is_on_the_list(tmp_path: Path) -> Non
     (tmp_path / "etc/fstab").symlink_to("real/fstab")
     chosen = chosen_by(os.path.realpath(tmp_path), "/etc/")
     for path in ("/etc/site/netplan/a.yaml", "/etc/site/ssh/ssh_host_rsa_key", "/etc/real/fstab"):
-        assert "leads there" in chosen.why_not(path)
-        assert "leads there" in Selection.of(chosen.to_message()).why_not(path)
+        assert "links to it" in chosen.why_not(path)
+        assert "links to it" in Selection.of(chosen.to_message()).why_not(path)
     assert not chosen.why_not("/etc/site/ssh/ssh_config") and not chosen.why_not("/etc/real/x")
 
 
@@ -105,7 +105,7 @@ def test_the_keys_of_root_are_never_carried_though_a_link_leads_to_them_and_they
     (tmp_path / "root").mkdir()
     (tmp_path / "root/.ssh").symlink_to("../etc/keys")
     chosen = chosen_by(os.path.realpath(tmp_path), "/etc/keys/authorized_keys")
-    assert "leads there" in chosen.why_not("/etc/keys/authorized_keys")
+    assert "links to it" in chosen.why_not("/etc/keys/authorized_keys")
 
 
 def test_only_naming_the_file_overrides_the_list() -> None:
@@ -125,7 +125,7 @@ def test_our_own_keys_and_guards_are_not_even_copied_when_named(path: str) -> No
 
 def test_exclude_holds_a_directory_with_all_below_and_patterns() -> None:
     chosen = Selection(["/etc"], exclude=["/etc/apache2", "*.pem"])
-    assert "'exclude' holds /etc/apache2" in chosen.why_not("/etc/apache2/sites/a.conf")
+    assert "'exclude' contains /etc/apache2" in chosen.why_not("/etc/apache2/sites/a.conf")
     assert chosen.why_not("/etc/ssl/a.pem")
     assert not chosen.why_not("/etc/apache2.conf")
 
@@ -136,7 +136,7 @@ def test_a_named_file_beats_exclude() -> None:
 
 def test_outside_is_outside() -> None:
     for path in ("/etcetera", "/var/lib/x", "/usr/bin/passwd"):
-        assert ETC.why_not(path) == "it is in none of the directories that are replicated"
+        assert ETC.why_not(path) == "it is not in a replicated directory"
 
 
 def test_include_tells_directories_from_files(tmp_path: Path) -> None:
