@@ -13,10 +13,10 @@ from kopano_machine import NAMES, RESOURCE, Log, group, machine, program, unit
 from mailha.common import errors
 from mailha.node.sockets import TcpListener
 from mailha.services import evidence, monitor, records
+from mailha.services.launch import Start
 from mailha.services.mailserver import MailServer
 from mailha.services.managers import manager_of
 from mailha.services.service import DIRECT, Group, Listening, Service
-from mailha.services.start import Start
 
 
 def running(manager: str = "systemd", names: Any = NAMES) -> FakeMachine:

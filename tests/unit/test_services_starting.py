@@ -11,9 +11,9 @@ from kopano_machine import NAMES, Log, group, machine, program, unit
 
 from mailha.common import errors
 from mailha.services import evidence
+from mailha.services.launch import Start
 from mailha.services.managers import manager_of
 from mailha.services.service import Group
-from mailha.services.start import Start
 
 
 def start(where: FakeMachine, what: Group, *, budget: float = 540.0, last_words: str = "",

@@ -8,9 +8,9 @@ from typing import Any, Dict, List, Optional
 from fake_machine import FakeMachine, Program
 from kopano_machine import NAMES, Log, group, machine, unit
 
+from mailha.services.launch import Start
 from mailha.services.managers import manager_of
 from mailha.services.service import DIRECT, Group
-from mailha.services.start import Start
 from mailha.services.stop import Stop
 
 TERM, KILL = 15, 9

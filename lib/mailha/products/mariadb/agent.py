@@ -23,10 +23,10 @@ from mailha.products.mariadb.durability import Danger
 from mailha.services import data, disk_hang, evidence, managers, records, updating
 from mailha.services.evidence import STARTING, STOPPING
 from mailha.services.grace_period import Lasting
+from mailha.services.launch import Start
 from mailha.services.mailserver import MailServer
 from mailha.services.managers import SystemdManager
 from mailha.services.service import SYSTEMD, Group, Service
-from mailha.services.start import Start
 from mailha.services.stop import stop
 
 USER = b"root"
