@@ -177,13 +177,15 @@ def test_an_answer_without_length_ends_with_the_connection() -> None:
 
 @pytest.mark.parametrize("data, part", [
     (b"220 mail ESMTP\r\n", "is not kopano-server"),
-    (b"HTTP/1.1 200 OK\r\nContent-Length: 99999999999\r\n\r\n", "too long or damaged"),
-    (b"HTTP/1.1 200 OK\r\nContent-Length: 300000\r\n\r\n", "too long or damaged"),
-    (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n", "too long or damaged"),
-    (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n-5\r\n", "too long or damaged"),
-    (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nfffffff\r\n", "too long or damaged"),
-    (b"HTTP/1.1 200 OK\r\n" + b"A: b\r\n" * 200, "too long or damaged"),
-    (b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", "not understood")])
+    (b"HTTP/1.1 200 OK\r\nContent-Length: 99999999999\r\n\r\n", "too long or malformed"),
+    (b"HTTP/1.1 200 OK\r\nContent-Length: 300000\r\n\r\n", "too long or malformed"),
+    (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n", "too long or malformed"),
+    (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n-5\r\n", "too long or malformed"),
+    (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nfffffff\r\n" + b"x" * 300000,
+     "too long or malformed"),
+    (b"HTTP/1.1 200 OK\r\n" + b"A: b\r\n" * 200, "too long or malformed"),
+    (b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", "not understood")],
+    ids=lambda value: repr(value[-30:]))
 def test_whoever_answers_otherwise_is_not_kopano(data: bytes, part: str) -> None:
     with pytest.raises(errors.Failed, match=part):
         log_on(machine_that_answers({"logon": data}))

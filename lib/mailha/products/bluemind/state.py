@@ -8,12 +8,12 @@ from __future__ import annotations
 import re
 
 from mailha.common import errors
-from mailha.node import http
 from mailha.node.commands import ChildFailed
 from mailha.node.files import of_resource
 from mailha.node.machine import Machine
 from mailha.node.sockets import ANYWHERE, ConnectionFailed
 from mailha.products.bluemind.profile import STATE_PORT
+from mailha.services import http_request
 from mailha.services.banners import reachable
 from mailha.services.evidence import Health
 from mailha.services.service import Service
@@ -57,13 +57,14 @@ def ask(machine: Machine, timeout: float) -> str:
     host = reachable(machine, ANYWHERE, STATE_PORT)
     name = f"bm-core at {host}:{STATE_PORT}"
     try:
-        answer = http.ask(machine, (host, STATE_PORT), "GET /api/system/installation/state",
-                          timeout, headers=_ACCEPT)
-    except (ConnectionFailed, http.NotUnderstood) as error:
+        status, body = http_request.send(
+            machine, (host, STATE_PORT), "GET /api/system/installation/state", timeout,
+            headers=_ACCEPT)
+    except (ConnectionFailed, http_request.InvalidHttpResponse) as error:
         raise Mute(f"{name} does not answer as it should: {error.reason}") from None
-    state = parse(answer.body)
-    if not state and answer.status >= 500:
-        raise Mute(f"{name} answers with status {answer.status} when asked for its state")
+    state = parse(body)
+    if not state and status >= 500:
+        raise Mute(f"{name} answers with status {status} when asked for its state")
     return state
 
 
@@ -103,11 +104,11 @@ def health(machine: Machine, services: list[Service], timeout: float) -> str:
         return ""
     try:
         host = reachable(machine, listening.host, listening.port)
-        answer = http.ask(machine, (host, listening.port), "GET /_cluster/health", timeout,
-                          headers=_ACCEPT)
-    except (ConnectionFailed, http.NotUnderstood) as error:
+        _, body = http_request.send(machine, (host, listening.port), "GET /_cluster/health",
+                                    timeout, headers=_ACCEPT)
+    except (ConnectionFailed, http_request.InvalidHttpResponse) as error:
         return f"Elasticsearch does not tell its health: {error.reason}"
-    status = parse_health(answer.body)
+    status = parse_health(body)
     if status == "red":
         return ("the health of Elasticsearch is red: parts of the index are missing, searches are "
                 "incomplete")

@@ -16,9 +16,9 @@ from contextlib import contextmanager
 from typing import Iterator, Sequence
 
 from mailha.common import errors
-from mailha.node import http
 from mailha.node.machine import Machine
 from mailha.node.sockets import ConnectionFailed
+from mailha.services import http_request
 
 # Kopano's error numbers (kcodes.h).
 NO_ERROR = 0
@@ -185,11 +185,12 @@ class _Server:
             call=name, elements="".join(f"<{tag}>{text}</{tag}>" for tag, text in elements))
         try:
             left = self.deadline - self._machine.clock.monotonic()
-            return http.ask(
+            _, body = http_request.send(
                 self._machine, self._path, "POST /", left,
                 headers='Content-Type: text/xml; charset=utf-8\r\nSOAPAction: ""\r\n',
-                content=content.encode("ascii")).body
-        except http.NotUnderstood as error:
+                content=content.encode("ascii"))
+            return body
+        except http_request.InvalidHttpResponse as error:
             raise errors.Failed(f"what listens at {self._path} is not kopano-server: "
                                 f"{error.reason}") from None
         except ConnectionFailed as error:
