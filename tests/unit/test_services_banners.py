@@ -47,7 +47,7 @@ def test_a_working_service_is_recognised(protocol: str, script: Script) -> None:
 def test_what_another_greeting_says_is_in_the_reason(protocol: str, greeting: bytes) -> None:
     with pytest.raises(banners.BadGreeting) as caught:
         check(machine(Script(greeting=greeting)), protocol)
-    assert f"it at 127.0.0.1:24 says '{greeting.decode().strip()}'" in caught.value.reason
+    assert f"it at 127.0.0.1:24 replies '{greeting.decode().strip()}'" in caught.value.reason
     assert caught.value.cause == "answer"
 
 
@@ -102,7 +102,7 @@ def test_what_a_broken_service_sends_is_made_fit_for_one_line() -> None:
 
 
 def test_a_web_server_is_no_mail_filter() -> None:
-    with pytest.raises(banners.BadGreeting, match="not the milter protocol"):
+    with pytest.raises(banners.BadGreeting, match="not reply in the milter protocol"):
         check(machine(Script(answers={b"O": b"HTTP/1.1 400 Bad Request\r\n"})), "milter")
 
 

@@ -56,7 +56,7 @@ def test_a_dead_service_beside_a_dead_optional_one_is_still_a_failure() -> None:
 def test_systemd_says_inactive_and_a_process_lives_on() -> None:
     where = running()
     unit(where, "spooler").active = "inactive"
-    with pytest.raises(errors.Failed, match="processes of it live on"):
+    with pytest.raises(errors.Failed, match="still has processes"):
         judge(where)
 
 
@@ -188,7 +188,7 @@ def test_a_product_without_words_of_its_own_has_its_greetings_read() -> None:
     seen = where.call(evidence.look, what, timeout=5.0)
     server.check_answers(what, seen)
     main(where, "ical").state = "T"
-    with pytest.raises(errors.Degraded, match="optional services do not answer: ical"):
+    with pytest.raises(errors.Degraded, match="optional services do not respond: ical"):
         server.check_answers(what, seen)
     main(where, "dagent").state = "T"
     with pytest.raises(errors.Failed, match="dagent"):

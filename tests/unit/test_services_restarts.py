@@ -82,7 +82,7 @@ def test_a_service_that_hangs_is_killed_alone_and_only_once(node: Node, level: i
 
     hang()
     answer = node.monitor(level)
-    assert answer.code == 0 and "gateway hangs and is killed" in answer.log
+    assert answer.code == 0 and "gateway hangs; killing it" in answer.log
     assert {each for each, pid in pids(node).items() if pid != before[each]} == {"gateway"}
     hang()
     assert node.monitor(level).code == 1

@@ -53,7 +53,7 @@ def test_a_process_outside_its_unit_that_cannot_touch_the_data_is_ended_first(
     where = machine()
     outside = where.processes.run(program("spooler", **habits), cgroup="/user.slice")
     log = start(where, group())
-    assert "spooler runs already, outside of the cluster's hands" in log.warnings()
+    assert "spooler is already running outside the cluster" in log.warnings()
     assert outside.terms == 1 and not outside.here
     assert started(where)[-1] == "spooler" and sorted(started(where)) == sorted(NAMES)
 
@@ -61,7 +61,7 @@ def test_a_process_outside_its_unit_that_cannot_touch_the_data_is_ended_first(
 def test_a_process_outside_its_unit_that_sigkill_does_not_end_is_named_at_the_deadline() -> None:
     where = machine()
     where.processes.run(program("spooler", unkillable=True), cgroup="/user.slice")
-    with pytest.raises(errors.BudgetSpent, match="spooler runs already.* and does not end"):
+    with pytest.raises(errors.BudgetSpent, match="spooler is already running.* and does not exit"):
         start(where, group(), budget=60.0)
     assert "spooler" not in started(where)
 

@@ -53,7 +53,7 @@ def test_a_service_of_kopano_that_hangs_is_killed_after_its_own_time(
     node.main("server").program.term_takes = 5.0
     answer = node.stop()
     assert answer.code == 0 and least < answer.seconds - 5.0 < most
-    assert f"{name} has not ended in time and is killed" in answer.log
+    assert f"{name} did not stop in time; sending SIGKILL" in answer.log
 
 
 def test_a_server_that_upgrades_its_database_has_all_the_time(node: Node) -> None:
@@ -133,7 +133,7 @@ def test_a_hanging_disk_delays_the_fencing_no_longer_than_the_storage_may_take(
     for name in ("spooler", "server"):
         wait_for_disk(node, name)
     answer = node.stop()
-    assert answer.code == 1 and "the node has to be fenced" in answer.reason
+    assert answer.code == 1 and "the node must be fenced" in answer.reason
     assert least < answer.seconds < most
 
 

@@ -1,22 +1,27 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A group of services as one resource: how it starts, stops, and is found to serve.
+"""Start, stop and monitor a group of services as one cluster resource.
 
-Nothing in here knows a product. The package of a product derives MailServer and Examination, and
-start(), stop() and monitor() ask these where products differ. Where is it decided...
+This package has no code for a particular product. Each product subclasses MailServer and
+Validation, and start(), stop() and monitor() call these subclasses where products differ.
 
-what a service is, and which processes are its own      service
-in which points one mail server differs from another    mailserver
-whether this node is fit for a start                    examination; data and release for its disk
-when a start is done or has failed                      start
-when a stop kills                                       stop, Stop._kill_time()
-when a disk counts as dead                              hanging
-what a monitor and a probe answer                       monitor
-whether a service lives, and whether it serves          evidence, greetings (by protocol)
-how long it may take to answer                          greetings.greet()
-what keeps units from running outside the cluster       guards
-what is kept in /run                                    records, lasting
-who runs the processes: systemd or the agent            managers
-what makes unsynced letters reach the disk              synchronous
-what moves with the mail in a pair that setup has made  contents
-what an update of packages excuses                      updating
+service              what a service is, and which processes belong to it
+mailserver           the methods in which one mail server differs from another
+actions, parameters  the actions and parameters that all mail agents share
+validation           checks that this node can run the group
+data, release        checks of the data's disk, and of the version that last ran on the data
+start, launch        the preconditions of a start; the start of the services
+stop                 the stop; Stop._kill_time() decides when a service is killed
+monitor              the monitor and the probe
+health               the state of a service, from its unit, processes and sockets
+banners              the banner check for each protocol, and its timeouts
+http_request         an HTTP request to a local service
+restarts             services that systemd restarts individually
+disk_hang            when an unresponsive disk counts as failed
+guards               the drop-ins that keep units from running outside the cluster
+records              locks and the record of the active group, in /run
+grace_period         how long a fault has lasted, across monitors
+managers             what runs the processes: systemd or the agent
+synchronous          synchronous writes for mail servers that do not call fsync
+contents             what fails over with the mail in a pair that setup has built
+updating             services that are down during a package update
 """

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The actions that the agents of all mail servers have."""
+"""The actions that all mail server agents share."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from mailha.services.stop import stop
 
 def actions(server: Callable[[Call, Machine], MailServer], *, to_start: int, to_stop: int,
             to_answer: int = 60) -> tuple[Action, ...]:
-    """Return the actions of an agent with the timeouts that it advises, in seconds.
+    """Return the actions of an agent with their advised timeouts, in seconds.
 
-    server: the class of the mail server; its agent has the parameters require_stonith, manual_node
-    and, unless VersionCheck is told the directory, data_dir. to_answer: for the monitor that reads
-    greetings.
+    server: the class of the mail server. Its agent must have the parameters require_stonith and
+    manual_node, and also data_dir unless it passes a directory to VersionCheck.
+    to_answer: the timeout of the monitor that checks banners.
     """
     def run(action: Callable[[MailServer], None]) -> Callable[[Call, Machine], None]:
         return lambda call, machine: action(server(call, machine))

@@ -1,11 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Whether a service answers with the greeting that is its own.
+"""Check that a service sends the banner of a working service.
 
-A port that is open proves little: Kopano's ports are open and mute while its server upgrades the
-database or waits for it. So each protocol is asked for the first thing that only a working service
-says, and nothing is asked that would leave a failed login in a log. Addresses that speak TLS from
-the first byte are not connected to: a handshake that is broken off is an error in their log. ("tls"
-and "tcp" name such, and those of which no greeting is known.)
+An open port proves little: Kopano's ports are open but unresponsive while its server upgrades the
+database or waits for it. So the check reads the first reply that only a working service sends. It
+sends nothing that would log a failed login.
+
+Addresses with the protocol "tls" (implicit TLS) are not checked, because an aborted handshake logs
+an error. Addresses with the protocol "tcp" have no known banner, and are not checked either.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from mailha.node.machine import Machine
 from mailha.node.sockets import ANYWHERE, ClientSocket, ConnectionFailed, canonical, listens
 from mailha.services.service import Group, Listening, Service
 
-# What is sent first, and how the answer of a working service begins.
+# For each protocol: the request to send first, and the prefix of a working service's reply.
 _DIALOGUES = {
     "http": (b"HEAD / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n", b"HTTP/1."),
     "caldav": (b"OPTIONS / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n", b"HTTP/1."),
@@ -27,23 +28,23 @@ _DIALOGUES = {
     "imap": (b"", b"* OK"),
     "pop3": (b"", b"+OK"),
     "sieve": (b"", b'"IMPLEMENTATION"'),
-    # Of BlueMind's web server: 502 and 503 mean that its core is not there.
+    # A web server with /ping, such as BlueMind's. 502 and 503 mean that its backend is down.
     "ping": (b"OPTIONS /ping HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n", b"HTTP/1."),
-    # Nothing is known that it would answer: that it takes connections has to be enough.
+    # No request is known, so an accepted connection is enough.
     "connect": (b"", b""),
     "postgresql": (b"", b""),
     "milter": (b"", b""),
 }
-# Protocols whose answer has a status, and the first one that means that the service does not serve.
+# For protocols whose reply has a status: the lowest status that counts as a failure.
 _FIRST_BAD_STATUS = {"ping": 500}
-# Said before leaving, so that no service logs a connection that was lost.
-_FAREWELLS = {"lmtp": b"QUIT\r\n", "smtp": b"QUIT\r\n", "imap": b"a LOGOUT\r\n",
-              "pop3": b"QUIT\r\n", "sieve": b"LOGOUT\r\n"}
+# Sent before closing, so that the service does not log a lost connection.
+_QUIT_COMMANDS = {"lmtp": b"QUIT\r\n", "smtp": b"QUIT\r\n", "imap": b"a LOGOUT\r\n",
+                  "pop3": b"QUIT\r\n", "sieve": b"LOGOUT\r\n"}
 
 # PostgreSQL's protocol 3.0 (protocol-message-formats.html): the first message has no type.
 _VERSION_3 = 196608
-# This user exists wherever PostgreSQL does, so that no failed login gets into its log: when it asks
-# for the password we hang up, which it takes for a user who thought better of it.
+# Every PostgreSQL has this user, so no failed login is logged. We disconnect when it asks for the
+# password, and it treats that as a cancelled login.
 _USER = b"postgres"
 _STARTING_UP = b"57P03"
 
@@ -51,18 +52,18 @@ _STARTING_UP = b"57P03"
 _NEGOTIATE, _QUIT = b"O", b"Q"
 _OFFER = (6).to_bytes(4, "big") + (0x1ff).to_bytes(4, "big") + (0x1fffff).to_bytes(4, "big")
 
-# Bytes of an answer of PostgreSQL or a milter, at most.
-_LONGEST = 1 << 16
+# The maximum size of a reply from PostgreSQL or a milter, in bytes.
+_MAX_REPLY_SIZE = 1 << 16
 
-# Returns how many seconds are left.
+# A function that returns the remaining time in seconds.
 Left = Callable[[], float]
 
 
 class BadGreeting(errors.Failed):
-    """A service does not greet as a working one does.
+    """A service did not send the banner of a working service.
 
-    cause: as of ConnectionFailed ("timeout", "refused"...), "answer" when it did answer, "starting"
-    when it did and is about to serve (PostgreSQL in its recovery).
+    cause: a cause of ConnectionFailed ("timeout", "refused"...), "answer" for a wrong reply, or
+    "starting" if the service reports that it is not ready yet (PostgreSQL during recovery).
     """
 
     def __init__(self, reason: str, cause: str = "answer") -> None:
@@ -71,49 +72,49 @@ class BadGreeting(errors.Failed):
 
 
 def greets(service: Service) -> bool:
-    """Return whether the service has an address that can be asked for a greeting."""
-    return any(each.protocol in _DIALOGUES for each in (*service.listens, *service.asked))
+    """Return True if the service has an address with a banner to check."""
+    return any(address.protocol in _DIALOGUES for address in (*service.listens, *service.asked))
 
 
 def check(machine: Machine, service: Service, timeout: float,
           without: Collection[str] = ()) -> None:
-    """Raise BadGreeting unless the service greets as a working one does, at every address.
+    """Raise BadBanner unless the service sends a valid banner at every address.
 
-    The reason names service, address and what was said. timeout: seconds for all addresses
-    together. without: protocols that are not asked.
+    The reason names the service, the address and the reply. timeout: seconds for all addresses
+    together. without: protocols to skip.
     """
     deadline = machine.clock.monotonic() + timeout
-    asked = set()
+    checked = set()
     for listening in (*service.listens, *service.asked):
-        # "*:236 127.0.0.1:236" is asked once.
+        # "*:236 127.0.0.1:236" is checked only once.
         host = reachable(machine, listening.host, listening.port)
         key = (listening.protocol, host, listening.port)
         if listening.protocol in _DIALOGUES and listening.protocol not in without \
-                and key not in asked:
-            asked.add(key)
+                and key not in checked:
+            checked.add(key)
             _check_address(machine, service, listening, host,
                            max(0.1, deadline - machine.clock.monotonic()))
 
 
 def reachable(machine: Machine, host: str, port: int) -> str:
-    """Return an address by which a listener can be reached from this node.
+    """Return an address at which this node can reach a listener.
 
-    Of one that may listen anywhere: loopback if it can be reached there, since a firewall may stand
-    before every other address (bm-iptables), else the one address that it has chosen.
+    For the host ANYWHERE, prefer loopback, because a firewall (such as bm-iptables) may block every
+    other address. Otherwise use the address that the listener is bound to.
     """
     if host != ANYWHERE:
         return {"*": "127.0.0.1", "": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}.get(
             host, host)
-    listeners = [each for each in machine.sockets.listeners() if each.port == port]
+    listeners = [listener for listener in machine.sockets.listeners() if listener.port == port]
     for loopback in ("127.0.0.1", "::1"):
-        if any(listens(each, loopback, port) for each in listeners):
+        if any(listens(listener, loopback, port) for listener in listeners):
             return loopback
     return (canonical(listeners[0].address) or "127.0.0.1") if listeners else "127.0.0.1"
 
 
 def _check_address(machine: Machine, service: Service, listening: Listening, host: str,
                    timeout: float) -> None:
-    """Raise BadGreeting unless the service greets as a working one does at one address."""
+    """Raise BadBanner unless the service sends a valid banner at this address."""
     name = f"{service.name} at " + (f"{host}:{listening.port}" if listening.host == ANYWHERE
                                     else str(listening))
     deadline = machine.clock.monotonic() + timeout
@@ -125,50 +126,47 @@ def _check_address(machine: Machine, service: Service, listening: Listening, hos
         with machine.sockets.connect((host, listening.port) if listening.port else host, timeout
                                      ) as connection:
             if listening.protocol in ("postgresql", "milter"):
-                complaint = postgresql(connection, left) \
+                problem = postgresql(connection, left) \
                     if listening.protocol == "postgresql" else milter(connection, left)
-                if complaint:
-                    raise BadGreeting(f"{name} {complaint}", "starting"
-                                      if complaint.startswith("says") else "answer")
+                if problem:
+                    raise BadGreeting(f"{name} {problem}",
+                                      "starting" if problem.startswith("reports") else "answer")
             elif listening.protocol != "connect":
                 _check_first_line(connection, listening.protocol, name, left)
     except ConnectionFailed as error:
         if error.cause == "timeout":
-            raise BadGreeting(f"{name} takes connections and says nothing within {timeout:.3g} s",
-                              error.cause) from None
-        raise BadGreeting(f"{name} does not answer: {error.reason}", error.cause) from None
+            raise BadGreeting(f"{name} accepts connections but sends no banner within "
+                              f"{timeout:.3g} s", error.cause) from None
+        raise BadGreeting(f"{name} does not respond: {error.reason}", error.cause) from None
 
 
 def _check_first_line(connection: ClientSocket, protocol: str, name: str, left: Left) -> None:
-    """Raise BadGreeting unless the first line of the answer is a working service's.
-
-    Raises ConnectionFailed, too.
-    """
-    question, expected = _DIALOGUES[protocol]
-    if question:
-        connection.send(question, left())
+    """Raise BadBanner unless the first line of the reply is valid. Raises ConnectionFailed."""
+    request, expected = _DIALOGUES[protocol]
+    if request:
+        connection.send(request, left())
     line = connection.receive_line(left())
-    said = _printable(line)
+    reply = _printable(line)
     if not line.startswith(expected):
-        raise BadGreeting(
-            f"{name} says '{said}' where a working one says '{expected.decode()}'")
-    worst = _FIRST_BAD_STATUS.get(protocol)
+        raise BadGreeting(f"{name} replies '{reply}', expected '{expected.decode()}'")
+    first_bad_status = _FIRST_BAD_STATUS.get(protocol)
     status = line.split(b" ")[1:2]
-    if worst is not None and not (status and status[0].isdigit() and int(status[0]) < worst):
-        raise BadGreeting(f"{name} says '{said}', which means that it does not serve")
-    if protocol in _FAREWELLS:
-        _say_goodbye(connection, _FAREWELLS[protocol], left)
+    if first_bad_status is not None and not (status and status[0].isdigit()
+                                             and int(status[0]) < first_bad_status):
+        raise BadGreeting(f"{name} replies '{reply}', so it is not available")
+    if protocol in _QUIT_COMMANDS:
+        _quit(connection, _QUIT_COMMANDS[protocol], left)
 
 
-def _say_goodbye(connection: ClientSocket, farewell: bytes, left: Left) -> None:
-    """Say goodbye and read the answer until the other end closes, for a second at most.
+def _quit(connection: ClientSocket, command: bytes, left: Left) -> None:
+    """Send the quit command, then read until the service closes, for at most one second.
 
-    Kopano writes an error into its log when it finds nobody there any more (measured). The greeting
-    was right, so whatever happens now is of no interest.
+    Kopano logs an error if the client disconnects earlier (measured). The banner was valid, so
+    errors are ignored.
     """
     end = max(0.1, left() - 1.0)
     try:
-        connection.send(farewell, 1.0)
+        connection.send(command, 1.0)
         while left() > end and connection.receive(4096, left() - end):
             pass
     except ConnectionFailed:
@@ -176,49 +174,49 @@ def _say_goodbye(connection: ClientSocket, farewell: bytes, left: Left) -> None:
 
 
 def _printable(line: bytes) -> str:
-    """Return the beginning of a line, fit for a message."""
+    """Return the beginning of a line as printable text."""
     return errors.plain(line[:160].decode("utf-8", "replace"))[:160]
 
 
 def postgresql(connection: ClientSocket, left: Left) -> str:
-    """Return what is wrong with the answer of PostgreSQL to a new connection, "" if nothing.
+    """Send a startup message to PostgreSQL. Return the problem with its reply, or "".
 
-    Its request for a password is as good as an open door, and so is its refusal of this user or
-    address; only "the database system is starting up" (SQLSTATE 57P03: or shutting down, or
-    recovering) means that nobody is let in. Raises ConnectionFailed.
+    A password request counts as success, and so does a refusal of this user or address. Only
+    SQLSTATE 57P03 (starting up, shutting down or recovering) means that no client can connect.
+    Raises ConnectionFailed.
     """
     names = b"user\0" + _USER + b"\0database\0" + _USER + b"\0application_name\0mailha\0\0"
     connection.send((8 + len(names)).to_bytes(4, "big") + _VERSION_3.to_bytes(4, "big") + names,
                     left())
-    head = _exactly(connection, 5, left)
+    head = _receive_exactly(connection, 5, left)
     kind, length = head[:1], int.from_bytes(head[1:], "big")
-    if kind not in (b"R", b"E") or not 4 <= length <= _LONGEST:
-        return f"answers {head!r}, which is not PostgreSQL's"
-    body = _exactly(connection, length - 4, left)
+    if kind not in (b"R", b"E") or not 4 <= length <= _MAX_REPLY_SIZE:
+        return f"replies {head!r}, which is not the PostgreSQL protocol"
+    body = _receive_exactly(connection, length - 4, left)
     if kind == b"R":
         if body[:4] == bytes(4):
-            # Let in without a password: then one says goodbye (Terminate).
+            # The login succeeded without a password, so send Terminate.
             connection.send(b"X" + (4).to_bytes(4, "big"), left())
         return ""
     fields = {field[:1]: field[1:] for field in body.split(b"\0") if field}
     if fields.get(b"C") == _STARTING_UP:
-        said = fields.get(b"M", b"the database system is starting up")
-        return f"says '{errors.plain(said[:200].decode('utf-8', 'replace'))}'"
+        message = fields.get(b"M", b"the database system is starting up")
+        return f"reports '{errors.plain(message[:200].decode('utf-8', 'replace'))}'"
     return ""
 
 
 def milter(connection: ClientSocket, left: Left) -> str:
-    """Return what is wrong with the answer of a mail filter (milter), "" if nothing.
+    """Negotiate with a milter as Postfix does. Return the problem with its reply, or "".
 
-    The protocol is negotiated as Postfix does it. Raises ConnectionFailed.
+    Raises ConnectionFailed.
     """
     connection.send(_packet(_NEGOTIATE + _OFFER), left())
-    length = int.from_bytes(_exactly(connection, 4, left), "big")
-    if not 1 <= length <= _LONGEST:
-        return "answers with something that is not the milter protocol"
-    answer = _exactly(connection, length, left)
-    if answer[:1] != _NEGOTIATE:
-        return f"answers {answer[:1]!r} to the opening of the milter protocol"
+    length = int.from_bytes(_receive_exactly(connection, 4, left), "big")
+    if not 1 <= length <= _MAX_REPLY_SIZE:
+        return "does not reply in the milter protocol"
+    reply = _receive_exactly(connection, length, left)
+    if reply[:1] != _NEGOTIATE:
+        return f"replies {reply[:1]!r} to the milter negotiation"
     connection.send(_packet(_QUIT), left())
     return ""
 
@@ -228,43 +226,43 @@ def _packet(content: bytes) -> bytes:
     return len(content).to_bytes(4, "big") + content
 
 
-def _exactly(connection: ClientSocket, count: int, left: Left) -> bytes:
-    """Return so many bytes. Raises ConnectionFailed, also when the service hangs up before."""
-    found = b""
-    while len(found) < count:
-        piece = connection.receive(count - len(found), left())
+def _receive_exactly(connection: ClientSocket, count: int, left: Left) -> bytes:
+    """Return exactly count bytes. Raises ConnectionFailed, also if the service closes early."""
+    received = b""
+    while len(received) < count:
+        piece = connection.receive(count - len(received), left())
         if not piece:
-            raise ConnectionFailed("it closed the connection without an answer", "closed")
-        found += piece
-    return found
+            raise ConnectionFailed("it closed the connection without a reply", "closed")
+        received += piece
+    return received
 
 
-# What a deep monitor makes of them
+# Banner checks in a deep monitor
 
-# Seconds for which a service is asked again after a bad greeting: Kopano's dagent says 421 for a
-# moment after its server or the database came back, and on a node under load a Java machine is mute
-# while it cleans up its memory. A restart would add to the load. Where nobody listens any more
-# there is less to wait for, and the service is away.
+# Seconds for which a failed banner check is retried. Kopano's dagent replies 421 for a moment after
+# its server or the database is back, and a JVM on a loaded node does not respond during garbage
+# collection. A restart would add to the load. The retry is shorter if the service no longer
+# listens, because it is down then.
 GREETING_TIMEOUT = 20.0
 LISTENER_TIMEOUT = 5.0
 PAUSE = 0.5
 
-# Services that do not greet, with what each did instead.
+# The services that failed the banner check, each with its error.
 BadGreetings = list[tuple[Service, BadGreeting]]
 
 
 def greet(call: Call, machine: Machine, services: list[Service],
           without: tuple[str, ...] = ()) -> BadGreetings:
-    """Return the services that do not greet, and what each did instead.
+    """Check the banners of the services. Return those that fail, each with its error.
 
-    without: protocols that are not asked.
+    without: protocols to skip.
     """
-    asked = [service for service in services if greets(service)]
+    checkable = [service for service in services if greets(service)]
     bad = []
-    for number, service in enumerate(asked):
-        # Each may take its part of what is left; half of that stays for asking again. The least of
-        # it is little, because a dozen mute services must not use up more than is left.
-        share = max(0.1, min(10.0, call.left() / 2 / (len(asked) - number)))
+    for number, service in enumerate(checkable):
+        # The services share half of the remaining time; the other half is for retries. The minimum
+        # is small, so that a dozen unresponsive services cannot exceed the timeout.
+        share = max(0.1, min(10.0, call.left() / 2 / (len(checkable) - number)))
         try:
             check(machine, service, share, without)
         except BadGreeting as error:
@@ -274,28 +272,28 @@ def greet(call: Call, machine: Machine, services: list[Service],
 
 def ask_again(call: Call, machine: Machine, bad: BadGreetings, without: tuple[str, ...] = ()
               ) -> BadGreetings:
-    """Ask those again that did not greet, for a while; return the ones that still do not."""
-    begin, most = machine.clock.monotonic(), call.left() / 2
-    while bad and machine.clock.monotonic() < begin + min(most, _retry_timeout(bad)):
+    """Retry the failed banner checks for a while. Return those that still fail."""
+    begin, limit = machine.clock.monotonic(), call.left() / 2
+    while bad and machine.clock.monotonic() < begin + min(limit, _retry_timeout(bad)):
         machine.clock.sleep(PAUSE)
         bad = greet(call, machine, [service for service, _ in bad], without)
     return bad
 
 
 def _retry_timeout(bad: BadGreetings) -> float:
-    """Return for how many seconds the services are asked again."""
+    """Return for how many seconds to retry."""
     gone = all(error.cause in ("refused", "missing") for _, error in bad)
     return LISTENER_TIMEOUT if gone else GREETING_TIMEOUT
 
 
 def judge(group: Group, bad: BadGreetings, explain: Callable[[str], str] = str) -> None:
-    """Raise errors.Degraded if only optional services do not greet, errors.Failed if others.
+    """Raise errors.Failed if a required service failed, errors.Degraded if only optional ones did.
 
-    explain: makes the reason of a failure out of the complaint.
+    explain: may add to the reason of errors.Failed.
     """
     if not bad:
         return
     text = "; ".join(error.reason for _, error in bad)
     if not any(group.required(service) for service, _ in bad):
-        raise errors.Degraded(f"optional services do not answer: {text}")
+        raise errors.Degraded(f"optional services do not respond: {text}")
     raise errors.Failed(explain(text))

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The list of what moves with the mail: units, directories, files and packages.
+"""The list of the units, directories, files and packages that fail over with the mail.
 
-The list is a file on each node and not a parameter of the resources, because Pacemaker restarts a
-resource whose parameter changes, and with it everything that starts after it. `mailha setup`
-writes the file; the agents and config-sync read it.
+The list is a file on each node instead of a resource parameter, because Pacemaker restarts a
+resource whose parameter changes, and every resource after it. `mailha setup` writes the file. The
+agents and config-sync read it.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ MOUNTS_AGENT, SERVICES_AGENT = "ocf:mailha:site-mounts", "ocf:mailha:site-servic
 
 SINGLE_UNIT = "mail-site.service"
 SINGLE_FILE = f"/etc/systemd/system/{SINGLE_UNIT}"
-"""Exists on the machine that has kept the site after `mailha setup --undo`."""
+"""Exists on the machine that keeps the site after `mailha setup --undo`."""
 
 REHEARSAL = "/run/mailha/rehearsal"
 """Exists on a node while `mailha setup` runs the site there from a copy that it will discard."""
@@ -34,9 +34,10 @@ SERVICES, MAILSERVER, MTA, JOBS = PARTS = ("services", "mailserver", "mta", "job
 class SiteUnit(NamedTuple):
     """A systemd unit that runs on the active node only.
 
-    part: one of PARTS, or "" if another agent starts the unit. daemon: whether it must have a
-    process at all times. listens: its sockets, each "ADDRESS:PORT" or the path of a unix socket.
-    oneshot: whether it has Type=oneshot, which systemd cannot restart.
+    part: one of PARTS, or "" if another agent starts the unit.
+    daemon: True if it must always have a process.
+    listens: its sockets, each "ADDRESS:PORT" or the path of a unix socket.
+    oneshot: True if it has Type=oneshot, which systemd cannot restart.
     """
 
     name: str
@@ -47,24 +48,28 @@ class SiteUnit(NamedTuple):
 
 
 class Contents(NamedTuple):
-    """What moves with the mail.
+    """The units, directories, files and packages that fail over with the mail.
 
-    group: the prefix of the resource names. server: the agent of the mail server, "" if mailha has
-    none for it. address: the floating address. nodes: the names of both nodes. address6: the
-    floating IPv6 address, "" for none.
+    group: the prefix of the resource names.
+    server: the agent of the mail server, "" if mailha has none for it.
+    address, address6: the floating address, and the floating IPv6 address or "".
+    nodes: the names of both nodes.
 
-    units: what the site starts. guarded: every unit that must not start on the standby, which
-    includes templates and the services of timers, each with the resource that lets it start.
+    units: the units that the site starts.
+    guarded: every unit that must not start on the standby, including templates and the services of
+    timers. The value is the resource that allows its start.
     mounts: for each directory, its source on the mail disk.
 
-    files: what config-sync copies in addition to /etc and /usr/local; a directory ends with "/".
-    excluded: patterns of paths that config-sync does not copy. owned: the directories in /etc that
-    only the site's packages own. packages: those that must have the same version on both nodes
-    before config-sync copies anything.
+    files: the paths that config-sync copies in addition to /etc and /usr/local. A directory ends
+    with "/".
+    excluded: patterns of paths that config-sync does not copy.
+    owned: the directories in /etc that belong only to the site's packages.
+    packages: the packages that must have the same version on both nodes before config-sync copies
+    anything.
 
-    machine: the units, packages and paths that belong to a machine, and stay on it. both: the
-    units that run on both nodes with the same configuration. local: by node, the units and paths
-    that only this node had when it joined, and that are not the site's.
+    machine: the units, packages and paths that belong to a machine and stay on it.
+    both: the units that run on both nodes with the same configuration.
+    local: by node, the units and paths outside the site that only this node had when it joined.
     """
 
     group: str = ""
@@ -105,26 +110,27 @@ class Contents(NamedTuple):
 
 
 def parse(text: str) -> Contents:
-    """Return the contents in the text of FILE. Raises errors.Failed."""
+    """Parse the text of FILE. Raises errors.Failed."""
     try:
         members: dict[str, Any] = json.loads(text)
         if members["format"] != FORMAT:
             raise errors.Failed(f"{FILE} has format {members['format']}, and this release of "
                                 f"mailha reads format {FORMAT}",
                                 remedy="install the same release on both nodes")
-        members["units"] = [SiteUnit(**_known(SiteUnit._fields, unit)) for unit in members["units"]]
-        return Contents(**_known(Contents._fields, members))
+        members["units"] = [SiteUnit(**_known_members(SiteUnit._fields, unit))
+                            for unit in members["units"]]
+        return Contents(**_known_members(Contents._fields, members))
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise errors.Failed(f"{FILE} is damaged: {error}",
                             remedy="copy it from the other node") from None
 
 
 def read(machine: Machine) -> Contents:
-    """Return the contents on this node. Raises errors.NotInstalled and errors.Failed."""
+    """Read FILE on this node. Raises errors.NotInstalled and errors.Failed."""
     try:
         return parse(machine.files.read(FILE, LARGEST).decode("utf-8", "surrogateescape"))
     except FileNotFoundError:
-        raise errors.NotInstalled(f"there is no {FILE} on this node",
+        raise errors.NotInstalled(f"{FILE} does not exist on this node",
                                   remedy="copy it from the other node; 'mailha setup' writes it"
                                   ) from None
     except OSError as error:
@@ -132,13 +138,13 @@ def read(machine: Machine) -> Contents:
 
 
 def directories(machine: Machine) -> list[str]:
-    """Return the directories that move with the mail; none if this node has no readable list."""
+    """Return the directories that fail over with the mail, or [] if FILE cannot be read."""
     try:
         return list(read(machine).mounts)
     except errors.MailhaError:
         return []
 
 
-def _known(fields: Sequence[str], members: Mapping[str, Any]) -> dict[str, Any]:
+def _known_members(fields: Sequence[str], members: Mapping[str, Any]) -> dict[str, Any]:
     """Return the members that this release knows; a later release may write more."""
     return {name: value for name, value in members.items() if name in fields}

@@ -1,18 +1,18 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Whether the services of a group serve, found out without connecting to anything.
+"""Determine the state of a group's services without connecting to them.
 
-The order of the evidence, for each service:
+Each service is checked in this order:
 
-1. What systemd says of the unit. "active" proves nothing yet, and "inactive" does not prove that
-   nothing runs.
-2. Its control group: which processes are in it. This is what decides whether anything runs.
-3. The identity of a process: one of them must run the service's program and must not be stopped by
-   a signal (state T). One that a debugger holds for a moment (t) counts as alive. Where that one
-   leads helpers, it must also have been given the service's configuration.
-4. Every address that it shall listen on is listened on, and by one of those processes.
+1. The state of its unit. "active" does not prove that the service works, and "inactive" does not
+   prove that nothing runs.
+2. The processes in its cgroup. They decide whether anything runs.
+3. The identity of the processes. One must run the service's program, and must not be stopped by a
+   signal (state T). A process that a debugger has paused (state t) counts as running. If the
+   service has helpers, that process must also use the service's configuration file.
+4. Its sockets. One of those processes must listen on each address of the service.
 
-Where systemd cannot be asked (it restarts itself, or hangs), 2 to 4 decide alone. Directly
-managed services have 3 and 4, beginning with the process that start has written down.
+If systemd does not respond (it is restarting or hung), only 2 to 4 are checked. Directly managed
+services get checks 3 and 4, beginning with the process that start recorded.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from mailha.node.sockets import TcpListener, listens
 from mailha.node.systemd import SystemdUnavailable, Unit
 from mailha.services.service import SYSTEMD, Group, Service
 
-# The phases in which a service can be.
+# The phases of a service.
 SERVES = "serves"
 STARTING = "starting"
 STOPPING = "stopping"
@@ -35,11 +35,12 @@ DOWN = "down"
 
 
 class Health(NamedTuple):
-    """What was found of one service.
+    """The observed state of one service.
 
-    phase: one of the constants above; DOWN only where not one process of it lives. reason: what is
-    wrong, "" when it serves. unit: what systemd said, None where it was not asked or did not
-    answer. processes: its live processes.
+    phase: one of the constants above. It is DOWN only if no process of the service runs.
+    reason: the problem, or "" if the service is ready.
+    unit: the unit as systemd reports it, or None if systemd was not queried or did not respond.
+    processes: its running processes.
     """
 
     service: Service
@@ -50,20 +51,20 @@ class Health(NamedTuple):
 
     @property
     def serves(self) -> bool:
-        """Whether all evidence speaks for it."""
+        """True if the service passed all checks."""
         return self.phase == SERVES
 
     @property
     def missing(self) -> bool:
-        """Whether systemd has no such unit, or was forbidden to have one."""
+        """True if the unit does not exist or is masked."""
         return self.unit is not None and self.unit.load != "loaded"
 
     @property
     def empty(self) -> bool:
-        """Whether systemd takes the unit for running without a process, and so does not start it.
+        """True if systemd treats the unit as running and will not start it, but it has no process.
 
-        It calls a unit active whose daemons are dead (RemainAfterExit, as in every unit that is
-        made of an init script), and one that it is going to restart some time activating.
+        A unit with RemainAfterExit, such as one generated from an init script, stays "active" after
+        its daemons have died. A unit that waits for its automatic restart is "activating".
         """
         return not self.processes and self.unit is not None and (
             self.unit.active in ("active", "reloading")
@@ -72,111 +73,114 @@ class Health(NamedTuple):
 
 def look(machine: Machine, group: Group, *, timeout: float, sockets: bool = True,
          leaders: bool = False) -> list[Health]:
-    """Return what is found of every service of the group, in its order.
+    """Return the state of each service, in the order of the group.
 
-    timeout: seconds for asking systemd. sockets: whether to look at the listeners too; a stop needs
-    to know of processes only. leaders: whether of a service with helpers the process that leads
-    them is enough: a Cyrus in full use has thousands of processes, and a monitor no time to read
-    them all. Raises errors.Failed when even the kernel does not answer.
+    timeout: seconds for the queries to systemd.
+    sockets: also check the listening sockets. A stop needs only the processes.
+    leaders: for a service with helpers, read only its main process. A busy Cyrus has thousands of
+    processes, and a monitor has no time to read them all.
+
+    Raises errors.Failed if the kernel's tables cannot be read.
     """
     if group.manager == SYSTEMD:
-        seen = _judge_units(machine, group, timeout, leaders)
+        states = _check_units(machine, group, timeout, leaders)
     else:
-        seen = _judge_direct_services(machine, group)
+        states = _check_direct_services(machine, group)
     if sockets:
-        _check_sockets(machine, seen)
-    return seen
+        _check_sockets(machine, states)
+    return states
 
 
 def pause(waited: float) -> float:
-    """Return how many seconds to wait before the next look at services that come or go.
+    """Return the seconds to wait before checking starting or stopping services again.
 
-    Each look calls systemctl and walks over /proc, on a node that is busy as it is: so the longer
-    it takes, the less often.
+    Each check runs systemctl and scans /proc on a node that is already busy, so the interval grows
+    with the time waited.
     """
     return min(1.0, max(0.03, waited / 15))
 
 
-def whole(seen: list[Health]) -> bool:
-    """Return whether every service serves."""
-    return all(state.serves for state in seen)
+def whole(states: list[Health]) -> bool:
+    """Return True if every service is ready."""
+    return all(state.serves for state in states)
 
 
-def complaint(seen: list[Health]) -> str:
-    """Return what is wrong, service by service, "" where nothing is."""
-    return "; ".join(f"{state.service.name}: {state.reason}" for state in seen if not state.serves)
+def complaint(states: list[Health]) -> str:
+    """Return the problem of each service that is not ready, or "" if all are."""
+    return "; ".join(f"{state.service.name}: {state.reason}"
+                     for state in states if not state.serves)
 
 
-def nothing_lives(machine: Machine, group: Group, seen: list[Health]) -> bool:
-    """Return whether not one process of the group lives, in a unit or outside of any."""
-    if any(state.phase != DOWN for state in seen):
+def nothing_lives(machine: Machine, group: Group, states: list[Health]) -> bool:
+    """Return True if no process of the group runs, inside or outside its units."""
+    if any(state.phase != DOWN for state in states):
         return False
     return not any(find_processes(machine, list(group.services)).values())
 
 
 def find_processes(machine: Machine, services: list[Service], *, tools: bool = False
                    ) -> dict[str, list[Process]]:
-    """Return, by service, every live process that runs its program with its configuration.
+    """Return, by service, every process that runs its program with its configuration.
 
-    It walks over /proc, and so finds processes outside their units that no pid file and no record
-    names: a server that still waits for its database has written none. tools: whether to look for
-    the tools of the services (Service.tools), too.
+    This scans /proc, so it also finds processes that are in no unit, pid file or record. For
+    example, a server that still waits for its database has no pid file yet. tools: also search for
+    the tools of the services (Service.tools).
     """
-    wanted = {service.name: service.programs(tools=tools) for service in services}
-    searched = {each.path for service in services for each in service.search}
-    found = machine.processes.find_each(searched.union(*wanted.values()))
-    result = {service.name: [process for path in sorted(wanted[service.name])
-                             for process in found.get(path, []) if service.claims(process)]
+    programs = {service.name: service.programs(tools=tools) for service in services}
+    searched = {program.path for service in services for program in service.search}
+    running = machine.processes.find_each(searched.union(*programs.values()))
+    result = {service.name: [process for path in sorted(programs[service.name])
+                             for process in running.get(path, []) if service.claims(process)]
               for service in services}
     for service in services:
-        for each in service.search:
-            result[service.name] += [process for process in found.get(each.path, [])
-                                     if each.fits(process)]
+        for program in service.search:
+            result[service.name] += [process for process in running.get(program.path, [])
+                                     if program.fits(process)]
     mains = {service.main: service.name for service in services if service.main}
     for main, processes in (machine.processes.find_java(mains) if mains else {}).items():
         result[mains[main]] += processes
     return result
 
 
-# Units, control groups and processes
+# Units, cgroups and processes
 
-def _judge_units(machine: Machine, group: Group, timeout: float, leaders: bool) -> list[Health]:
-    """Return what units, control groups and processes say of each service.
+def _check_units(machine: Machine, group: Group, timeout: float, leaders: bool) -> list[Health]:
+    """Return the state of each service from its unit, cgroup and processes.
 
-    Of an active unit whose control group has the service nothing else needs to be known. All that
-    systemd knows is asked only of the others, because each of these costs as much as a process.
+    An active unit whose cgroup contains the service needs no further query. The full properties are
+    queried only for the other units, because each one costs as much as starting a process.
     """
     end = machine.clock.monotonic() + timeout
-    seen: dict[str, Health] = {}
+    ready: dict[str, Health] = {}
     units: dict[str, Unit] = {}
     try:
         active = machine.systemd.active([service.unit for service in group.services],
                                         timeout=timeout)
         for service in group.services:
             if service.unit in active:
-                state = _judge_unit(machine, service, active[service.unit], leaders)
+                state = _check_unit(machine, service, active[service.unit], leaders)
                 if state.serves:
-                    seen[service.name] = state
-        unclear = [service.unit for service in group.services if service.name not in seen]
+                    ready[service.name] = state
+        unclear = [service.unit for service in group.services if service.name not in ready]
         if unclear:
             units = machine.systemd.units(unclear, timeout=end - machine.clock.monotonic())
     except SystemdUnavailable:
-        # While systemd restarts itself it does not answer; that says nothing about a service
-        # (pacemaker pull requests 3880 and 3927). The control groups stay as they are meanwhile.
+        # systemd does not respond while it restarts, but the services are not affected (Pacemaker
+        # pull requests 3880 and 3927). The cgroups remain valid in the meantime.
         pass
-    return [seen.get(service.name)
-            or _judge_unit(machine, service, units.get(service.unit), leaders)
+    return [ready.get(service.name)
+            or _check_unit(machine, service, units.get(service.unit), leaders)
             for service in group.services]
 
 
-def _judge_unit(machine: Machine, service: Service, unit: Unit | None, leaders: bool) -> Health:
-    """Return what is found of a unit."""
-    # Also when it is inactive: systemd leaves processes behind with KillMode=process.
+def _check_unit(machine: Machine, service: Service, unit: Unit | None, leaders: bool) -> Health:
+    """Return the state of a service that runs in a unit."""
+    # Read the cgroup of an inactive unit too, because KillMode=process leaves processes behind.
     path = usual(service.unit) if unit is None else unit.control_group or usual(unit.name)
     processes: list[Process] = []
     for process in map(machine.processes.read, machine.cgroups.processes(path)):
         if process is not None and process.alive:
-            if leaders and service.helpers and _leads(service, process):
+            if leaders and service.helpers and _is_leader(service, process):
                 processes = [process]
                 break
             processes.append(process)
@@ -184,147 +188,144 @@ def _judge_unit(machine: Machine, service: Service, unit: Unit | None, leaders: 
         unit.active, f"{service.unit} is {unit.active} ({unit.sub})")
     if not processes:
         if active in ("active", "reloading"):
-            return Health(service, BROKEN, f"systemd calls {service.unit} {active}, but not one "
-                          "process of it lives", unit)
+            return Health(service, BROKEN, f"systemd reports {service.unit} as {active}, but it "
+                          "has no process", unit)
         if active in ("activating", "deactivating"):
-            # A crash loop between two tries (auto-restart), or a stop that is not done.
+            # The unit is between two automatic restarts, or its stop has not finished.
             phase = STARTING if active == "activating" else STOPPING
             return Health(service, phase, status, unit)
         if unit is not None and unit.load in ("masked", "not-found"):
             return Health(service, DOWN, f"{service.unit} is {unit.load}", unit)
-        return Health(service, DOWN, status or "not one process of it lives", unit)
+        return Health(service, DOWN, status or "no process is running", unit)
     if active == "deactivating":
         return Health(service, STOPPING, f"{status}: it is being stopped", unit, processes)
     if active in ("activating", "maintenance"):
         return Health(service, STARTING, status, unit, processes)
     if active in ("inactive", "failed") and unit is not None and unit.job:
-        # It was started between the question to systemd and the look at its control group.
-        return Health(service, STARTING, f"{status}, and there is an order to {unit.job} it", unit,
+        # The unit was started after the query to systemd and before its cgroup was read.
+        return Health(service, STARTING, f"{status}, and a {unit.job} job is pending", unit,
                       processes)
     if active in ("inactive", "failed"):
-        return Health(service, BROKEN, f"{status}, but processes of it live on: "
-                      f"{_names(processes)}", unit, processes)
-    return _judge_processes(service, unit, processes)
+        return Health(service, BROKEN, f"{status}, but it still has processes: "
+                      f"{_format_processes(processes)}", unit, processes)
+    return _check_processes(service, unit, processes)
 
 
-def _judge_direct_services(machine: Machine, group: Group) -> list[Health]:
-    """Return what is found of directly managed services.
-
-    The processes that start has written down are looked at first.
-    """
-    seen: dict[str, list[Process]] = {}
+def _check_direct_services(machine: Machine, group: Group) -> list[Health]:
+    """Return the state of directly managed services, trying the recorded processes first."""
+    processes: dict[str, list[Process]] = {}
     for service in group.services:
         pid, start_time = group.processes.get(service.name, (0, 0))
         process = machine.processes.read(pid) if pid else None
         if process is not None and process.alive and process.start_time == start_time:
-            seen[service.name] = [process]
-    unknown = [service for service in group.services if service.name not in seen]
+            processes[service.name] = [process]
+    unknown = [service for service in group.services if service.name not in processes]
     if unknown:
-        seen.update(find_processes(machine, unknown))
-    return [_judge_direct_service(service, seen[service.name]) for service in group.services]
+        processes.update(find_processes(machine, unknown))
+    return [_check_direct_service(service, processes[service.name]) for service in group.services]
 
 
-def _judge_direct_service(service: Service, processes: list[Process]) -> Health:
-    """Return what the processes of a directly managed service say of it."""
+def _check_direct_service(service: Service, processes: list[Process]) -> Health:
+    """Return the state of a directly managed service from its processes."""
     if not processes:
-        return Health(service, DOWN, "not one process of it lives")
-    if service.helpers and not any(_leads(service, process) for process in processes):
-        return Health(service, BROKEN, "its main process is dead, but others live on: "
-                      f"{_names(processes)}", None, processes)
-    return _judge_processes(service, None, processes)
+        return Health(service, DOWN, "no process is running")
+    if service.helpers and not any(_is_leader(service, process) for process in processes):
+        return Health(service, BROKEN, "its main process is dead, but others still run: "
+                      f"{_format_processes(processes)}", None, processes)
+    return _check_processes(service, None, processes)
 
 
-def _judge_processes(service: Service, unit: Unit | None, processes: list[Process]) -> Health:
-    """Return whether the processes are the service's, and not stopped by a signal."""
-    own = processes
+def _check_processes(service: Service, unit: Unit | None, processes: list[Process]) -> Health:
+    """Check that the processes belong to the service and are not stopped by a signal."""
+    matching = processes
     if service.program:
-        own = [process for process in processes if process.runs(service.program)
-               and (not service.helpers or service.claims(process))]
-        if not own:
-            # Also what is seen for a moment after systemd has forked and before it executes.
-            return Health(service, STARTING, f"{service.program} does not run; in its place there "
-                          f"is {_names(processes)}", unit, processes)
+        matching = [process for process in processes if process.runs(service.program)
+                    and (not service.helpers or service.claims(process))]
+        if not matching:
+            # This also happens for a moment between systemd's fork and exec.
+            return Health(service, STARTING, f"{service.program} is not running; the unit runs "
+                          f"{_format_processes(processes)} instead", unit, processes)
     if service.leader and not any(process.executable.rpartition("/")[2] == service.leader
-                                  for process in own):
-        # systemd does not know which one it is, and goes on calling the unit active.
-        return Health(service, BROKEN, f"its {service.leader} is dead, but others live on: "
-                      f"{_names(processes)}", unit, processes)
-    stopped = [process for process in own if process.stopped]
+                                  for process in matching):
+        # systemd does not know the main process, so it still reports the unit as active.
+        return Health(service, BROKEN, f"its {service.leader} is dead, but others still run: "
+                      f"{_format_processes(processes)}", unit, processes)
+    stopped = [process for process in matching if process.stopped]
     if stopped:
         return Health(service, BROKEN, f"process {stopped[0].pid} is stopped by a signal (state T)",
                       unit, processes)
     return Health(service, SERVES, "", unit, processes)
 
 
-def _leads(service: Service, process: Process) -> bool:
-    """Return whether a process is the one that leads the helpers of its service."""
+def _is_leader(service: Service, process: Process) -> bool:
+    """Return True if the process is the main process of a service with helpers."""
     return bool(service.program) and process.runs(service.program) and service.claims(process)
 
 
 # Sockets
 
-def _check_sockets(machine: Machine, seen: list[Health]) -> None:
-    """Change the phase of each running service whose sockets are missing or another's."""
+def _check_sockets(machine: Machine, states: list[Health]) -> None:
+    """Change the phase of each running service with a missing socket, or one it does not own."""
     pipes: dict[str, list[int]] | None = None
     listeners: list[TcpListener] | None = None
-    for number, state in enumerate(seen):
+    for number, state in enumerate(states):
         if not state.serves:
             continue
-        wanted: list[tuple[str, set[int]]] = []
+        expected: list[tuple[str, set[int]]] = []
         if state.service.listens:
             if listeners is None:
                 listeners = machine.sockets.listeners()
-            group = 0 if state.unit is None else machine.cgroups.number(
+            cgroup = 0 if state.unit is None else machine.cgroups.number(
                 state.unit.control_group or usual(state.unit.name))
-            for each in state.service.listens:
-                fitting = [listener for listener in listeners
-                           if listens(listener, each.host, each.port)]
-                # Made in the unit's own control group, it is the unit's. Elsewhere the processes
-                # have to be asked, of which a Java machine has hundreds of open files.
-                if not group or all(listener.group != group for listener in fitting):
-                    wanted.append((str(each), {listener.inode for listener in fitting}))
+            for address in state.service.listens:
+                matching = [listener for listener in listeners
+                            if listens(listener, address.host, address.port)]
+                # A socket that was created in the unit's cgroup belongs to the unit. Otherwise the
+                # open files of the processes must be read, and a JVM has hundreds.
+                if not cgroup or all(listener.group != cgroup for listener in matching):
+                    expected.append((str(address), {listener.inode for listener in matching}))
         if state.service.pipes:
             if pipes is None:
                 pipes = machine.sockets.unix_listeners()
             for path in state.service.pipes:
-                wanted.append((path, set(_pipe_listeners(pipes, path))))
-        if not wanted:
+                expected.append((path, set(_pipe_listeners(pipes, path))))
+        if not expected:
             continue
-        silent = [name for name, inodes in wanted if not inodes]
-        if silent:
-            seen[number] = state._replace(
-                phase=STARTING, reason=f"it does not listen on {', '.join(silent)}")
+        missing = [name for name, inodes in expected if not inodes]
+        if missing:
+            states[number] = state._replace(
+                phase=STARTING, reason=f"it does not listen on {', '.join(missing)}")
             continue
-        foreign = _not_owned(machine, state.processes, wanted)
+        foreign = _not_owned(machine, state.processes, expected)
         if foreign and not any(map(machine.processes.is_same, state.processes)):
-            seen[number] = state._replace(phase=STARTING, reason="it ended while it was looked at")
+            states[number] = state._replace(phase=STARTING, reason="it exited during the check")
         elif foreign:
-            seen[number] = state._replace(phase=BROKEN, reason=f"{', '.join(foreign)} is listened "
-                                          "on by another process than its own")
+            states[number] = state._replace(
+                phase=BROKEN, reason=f"another process listens on {', '.join(foreign)}")
 
 
 def _pipe_listeners(pipes: dict[str, list[int]], path: str) -> list[int]:
     """Return the sockets that listen at a path. /var/run is /run on every system with systemd."""
     if path in pipes:
         return pipes[path]
-    other = path[4:] if path.startswith("/var/run/") else "/var" + path
-    return pipes.get(other, []) if path.startswith(("/var/run/", "/run/")) else []
+    alias = path[4:] if path.startswith("/var/run/") else "/var" + path
+    return pipes.get(alias, []) if path.startswith(("/var/run/", "/run/")) else []
 
 
 def _not_owned(machine: Machine, processes: Sequence[Process],
-               wanted: list[tuple[str, set[int]]]) -> list[str]:
-    """Return the names of those wanted sockets of which no process holds a listener."""
-    all_inodes = set().union(*(inodes for _, inodes in wanted))
+               expected: list[tuple[str, set[int]]]) -> list[str]:
+    """Return the names of the expected sockets that none of the processes owns."""
+    all_inodes = set().union(*(inodes for _, inodes in expected))
     owned: set[int] = set()
     for process in processes:
         owned |= machine.sockets.owned_inodes(process.pid, all_inodes)
-        if all(inodes & owned for _, inodes in wanted):
+        if all(inodes & owned for _, inodes in expected):
             return []
-    return [name for name, inodes in wanted if not inodes & owned]
+    return [name for name, inodes in expected if not inodes & owned]
 
 
-def _names(processes: Sequence[Process]) -> str:
-    """Return the processes for a message."""
+def _format_processes(processes: Sequence[Process]) -> str:
+    """Format the processes for a message."""
     shown = [f"{process.executable or process.command} ({process.pid})"
              for process in processes[:5]]
     return ", ".join(shown + (["..."] if len(processes) > 5 else []))

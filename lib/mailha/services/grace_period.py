@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Since when a state lasts that is only a failure if it stays: from one monitor to the next."""
+"""Measure across monitors how long a fault has lasted, for faults that fail only after a time."""
 
 from __future__ import annotations
 
@@ -12,11 +12,12 @@ from mailha.node.machine import Machine
 
 
 class Lasting:
-    """One such state.
+    """The timer for one such fault, stored in a file.
 
-    directory: in /run, with one file for each name. name: of the resource, and more where it has
-    several. forgotten_after: seconds after which an old file counts for nothing: monitors pause
-    while a resource is in maintenance mode.
+    directory: a directory in /run, with one file for each name.
+    name: the resource name, with a suffix if the resource has several timers.
+    forgotten_after: seconds after which an old file is ignored. Monitors pause while a resource is
+    in maintenance mode.
     """
 
     def __init__(self, call: Call, machine: Machine, directory: str, name: str,
@@ -28,24 +29,24 @@ class Lasting:
         self._forgotten_after = forgotten_after
 
     def is_known(self) -> bool:
-        """Return whether the state has been seen, and not its end."""
+        """Return True if the fault has been seen and has not ended."""
         return self._machine.files.exists(self._path)
 
     def seconds(self, at_first: float = 0.0) -> float:
-        """Return for how long the state has lasted; at_first if it is seen for the first time."""
-        lasted = _read(self._machine, self._path, self._forgotten_after)
-        if lasted is not None:
-            return lasted
+        """Return how long the fault has lasted. The first call starts the timer at at_first."""
+        duration = _read(self._machine, self._path, self._forgotten_after)
+        if duration is not None:
+            return duration
         files, since = self._machine.files, self._machine.clock.monotonic() - at_first
         try:
             files.make_directory(self._directory)
             files.write_atomic(self._path, f"{since}\n".encode())
         except errors.MailhaError as error:
-            self._log.warning(f"{error}; so nobody knows how long this lasts")
+            self._log.warning(f"{error}; the duration of this fault cannot be tracked")
         return at_first
 
     def end(self) -> None:
-        """Forget the state, which is over; a /run that cannot be written is only logged."""
+        """Reset the timer because the fault is over. A failure to write to /run is only logged."""
         try:
             if self.is_known():
                 self._machine.files.remove(self._path)
@@ -54,15 +55,15 @@ class Lasting:
 
 
 def longest(machine: Machine, directory: str, forgotten_after: float) -> float:
-    """Return the seconds of the oldest state in a directory, 0 for none. Raises errors.Failed."""
+    """Return the seconds of the oldest timer in a directory, or 0. Raises errors.Failed."""
     return max((_read(machine, f"{directory}/{name}", forgotten_after) or 0.0
                 for name in machine.files.names(directory)), default=0.0)
 
 
 def _read(machine: Machine, path: str, forgotten_after: float) -> float | None:
-    """Return for how long the state of a file has lasted, None if that is unknown or forgotten."""
+    """Return the seconds of the timer in a file, or None if it is unreadable or has expired."""
     try:
-        lasted = machine.clock.monotonic() - float(machine.files.read(path))
+        duration = machine.clock.monotonic() - float(machine.files.read(path))
     except (OSError, ValueError, errors.MailhaError):
         return None
-    return lasted if 0 <= lasted < forgotten_after else None
+    return duration if 0 <= duration < forgotten_after else None

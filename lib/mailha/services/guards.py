@@ -1,11 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The drop-in that keeps a managed unit from running outside the cluster.
+"""The guard: a drop-in that keeps a managed unit from running outside the cluster.
 
-A unit that is enabled at boot, pulled in by another one, started by an upgrade of its package or by
-a hurried administrator would run at the same time as the cluster's copy and damage the data. With
-the guard it runs only where the record of an active group exists (mailha.services.records). systemd
-skips a start whose condition does not hold, and calls that a success; so start proves that the
-guard is in force and that its condition holds. Else the guard itself could prevent a healthy start.
+A unit can be started at boot, by another unit, by a package upgrade or by the administrator. It
+would then run at the same time as the cluster's instance and damage the data. With the guard, it
+runs only where the record of an active group exists (mailha.services.records).
+
+systemd skips a start whose condition is false, and reports success. So start verifies that the
+guard is in effect and that its condition is true. Otherwise the guard itself could block a healthy
+start.
 """
 
 from __future__ import annotations
@@ -19,8 +21,8 @@ from mailha.node.systemd import Unit
 from mailha.services import records
 from mailha.services.service import Service
 
-# Permanent, because the node must be safe right after a boot. The name sorts behind those that
-# administrators choose (override.conf), because the last value of Restart= counts.
+# The guard is in /etc, because the node must be safe right after a boot. Its name sorts after the
+# usual names of drop-ins (override.conf), because the last value of Restart= wins.
 DIRECTORY = "/etc/systemd/system"
 NAME = "zz-mailha.conf"
 
@@ -52,60 +54,60 @@ Environment={}
 
 
 class GuardNotInForce(errors.Failed):
-    """The guard was written and systemd does not obey it."""
+    """The guard was written, but systemd does not apply it."""
 
 
 def prepare(machine: Machine, services: Sequence[Service], resource: str, *, timeout: float,
             mount_points: Sequence[str] = ()) -> None:
-    """Guard the units of the services, and prove that systemd obeys.
+    """Write the guards of the services, and verify that systemd applies them.
 
-    timeout: seconds for systemd, all calls together. mount_points: as of set_up(). Raises
-    errors.Failed, GuardNotInForce, errors.NotAllowedHere, and what mailha.node.systemd raises.
+    timeout: seconds for all calls to systemd. mount_points: see set_up(). Raises errors.Failed,
+    GuardNotInForce, errors.NotAllowedHere, and the errors of mailha.node.systemd.
     """
     deadline = machine.clock.monotonic() + timeout
-    # The list has to be complete: a condition that somebody edits is in force after a reload only.
+    # Build the whole list first: any() alone would stop at the first guard that changed.
     changed = [set_up(machine, service, resource, mount_points) for service in services]
     if any(changed):
-        machine.systemd.reload(timeout=_left(machine, deadline))
-    flaws = _flaws(machine, services, resource, deadline)
-    if flaws:
-        # Somebody wrote our drop-in, or another one, and did not reload.
-        machine.systemd.reload(timeout=_left(machine, deadline))
-        flaws = _flaws(machine, services, resource, deadline)
-    if flaws:
-        unit, what = sorted(flaws.items())[0]
-        raise GuardNotInForce(f"the guard {path_of(unit)} is not in force: {what}",
-                              remedy="see which drop-in overrides it with "
+        machine.systemd.reload(timeout=_time_left(machine, deadline))
+    problems = _find_problems(machine, services, resource, deadline)
+    if problems:
+        # A drop-in of the unit may have been changed without a daemon-reload.
+        machine.systemd.reload(timeout=_time_left(machine, deadline))
+        problems = _find_problems(machine, services, resource, deadline)
+    if problems:
+        unit, problem = sorted(problems.items())[0]
+        raise GuardNotInForce(f"the guard {path_of(unit)} is not in effect: {problem}",
+                              remedy="find the drop-in that overrides it with "
                                      f"'systemctl cat {shlex.quote(unit)}'")
 
 
-def _flaws(machine: Machine, services: Sequence[Service], resource: str, deadline: float
-           ) -> dict[str, str]:
-    """Return, by unit, the flaws of the guards that have one."""
+def _find_problems(machine: Machine, services: Sequence[Service], resource: str, deadline: float
+                   ) -> dict[str, str]:
+    """Return the problem of each guard that is not in effect, by unit."""
     units = machine.systemd.units([service.unit for service in services],
-                                  timeout=_left(machine, deadline))
-    flaws = {name: flaw(machine, unit, resource) for name, unit in units.items()}
-    return {name: what for name, what in flaws.items() if what}
+                                  timeout=_time_left(machine, deadline))
+    problems = {name: flaw(machine, unit, resource) for name, unit in units.items()}
+    return {name: problem for name, problem in problems.items() if problem}
 
 
-def _left(machine: Machine, deadline: float) -> float:
-    """Return how many seconds systemd may take for one answer."""
+def _time_left(machine: Machine, deadline: float) -> float:
+    """Return the timeout for one query to systemd, in seconds."""
     return max(0.5, deadline - machine.clock.monotonic())
 
 
 def set_up(machine: Machine, service: Service, resource: str, mount_points: Sequence[str] = ()
            ) -> bool:
-    """Write the guard of a unit; return whether that changed it, and systemd has to be reloaded.
+    """Write the guard of a unit. Return True if it changed, so that systemd must be reloaded.
 
-    mount_points: where the disks with the group's data are mounted, as far as that is known.
+    mount_points: the known mount points of the group's data.
 
-    One that another resource has left is replaced: which resource may run a service is decided
-    before, see records.refuse_sharing(). Raises errors.Failed.
+    A guard of another resource is replaced, because records.refuse_sharing() has already decided
+    which resource may run the service. Raises errors.Failed.
     """
-    wanted = text(resource, service, mount_points)
-    if content(machine, service.unit) == wanted:
+    guard = text(resource, service, mount_points)
+    if content(machine, service.unit) == guard:
         return False
-    write(machine, service.unit, wanted)
+    write(machine, service.unit, guard)
     return True
 
 
@@ -117,7 +119,7 @@ def write(machine: Machine, unit: str, guard: str) -> None:
 
 
 def take_down(machine: Machine, unit: str) -> bool:
-    """Remove the guard of a unit; return whether it had one, and systemd has to be reloaded.
+    """Remove the guard of a unit. Return True if it had one, so that systemd must be reloaded.
 
     Raises errors.Failed.
     """
@@ -125,7 +127,7 @@ def take_down(machine: Machine, unit: str) -> bool:
 
 
 def owner(machine: Machine, unit: str) -> str:
-    """Return the resource whose guard the unit carries, "" if it carries none.
+    """Return the resource that owns the guard of the unit, or "" if the unit has no guard.
 
     Raises errors.Failed if a guard cannot be read.
     """
@@ -137,7 +139,7 @@ def owner(machine: Machine, unit: str) -> str:
 
 
 def content(machine: Machine, unit: str) -> str | None:
-    """Return what the guard of a unit says, None if there is none. Raises errors.Failed."""
+    """Return the text of a unit's guard, or None if it has none. Raises errors.Failed."""
     path = path_of(unit)
     try:
         return machine.files.read(path).decode("utf-8", "replace")
@@ -148,24 +150,25 @@ def content(machine: Machine, unit: str) -> str | None:
 
 
 def path_of(unit: str) -> str:
-    """Return the guard's path for a unit, by the unit's own name and not an alias."""
+    """Return the path of a unit's guard. unit: its real name, not an alias."""
     return f"{DIRECTORY}/{unit}.d/{NAME}"
 
 
 def text(resource: str, service: Service, mount_points: Sequence[str] = ()) -> str:
-    """Return the drop-in of a service for a resource. mount_points: as of set_up()."""
-    # The agent's stop comes first, and says what it kills.
-    end = f"{service.time_to_end() + 10:g}" if service.time_to_end() else "infinity"
-    # Of all others the agent looks after the disks before it starts them.
+    """Return the guard of a service for a resource. mount_points: see set_up()."""
+    # systemd waits 10 s longer than the agent, so that the agent kills first and logs it.
+    stop_timeout = f"{service.time_to_end() + 10:g}" if service.time_to_end() else "infinity"
+    # Only a service that systemd restarts needs the mount conditions. For all other services the
+    # agent checks the disks before it starts them.
     return condition(resource, mount_points if service.alone and service.touches_data else ()) + (
-        _BY_SYSTEMD.format(end) if service.alone else _BY_PACEMAKER) + (
+        _BY_SYSTEMD.format(stop_timeout) if service.alone else _BY_PACEMAKER) + (
         _ENVIRONMENT.format(service.environment) if service.environment else "")
 
 
 def condition(resource: str, mount_points: Sequence[str] = ()) -> str:
     """Return the part of a guard that lets a unit start only where a resource is active."""
     conditions = "\n".join([f"ConditionPathExists={_marker(resource)}", *(
-        f"ConditionPathIsMountPoint={_escaped(each)}" for each in mount_points)])
+        f"ConditionPathIsMountPoint={_escaped(path)}" for path in mount_points)])
     return f"""{MARK}{resource}
 # Only the cluster starts this unit: 'crm resource start' or 'pcs resource enable'.
 # To take the unit out of the cluster's hands: 'mailha guards off'.
@@ -177,39 +180,38 @@ Before=pacemaker.service pacemaker_remote.service
 
 
 def flaw(machine: Machine, unit: Unit, resource: str) -> str:
-    """Return why the guard of a unit is not in force in systemd, "" if it is."""
+    """Return why the guard of a unit is not in effect, or "" if it is."""
     if path_of(unit.name) not in unit.files:
         return "systemd does not see its condition, because it has not read the file"
     if unit.outdated:
-        return "systemd has read an older version of it, or of another file of the unit"
+        return "systemd has loaded an older version of the guard or of another file of the unit"
     marker = _marker(resource)
     conditions = conditions_of(machine, unit.files)
     if marker not in conditions:
-        # A condition with "|" is one of several of which any will do, one with "!" the opposite.
-        if any(each.lstrip("|! ") == marker for each in conditions):
+        # "|" makes a condition one of several alternatives, and "!" negates it.
+        if any(value.lstrip("|! ") == marker for value in conditions):
             return "its condition is weakened by '|' or '!'"
         return "systemd does not see its condition"
-    said = (content(machine, unit.name) or "").splitlines()
-    if unit.restart not in ("no", "on-failure") and f"Restart={unit.restart}" not in said \
-            and "[Service]" in said:
-        return f"Restart={unit.restart} is in force"
-    if unit.stop_timeout != "infinity" and "TimeoutStopSec=infinity" in said:
-        return "its TimeoutStopSec=infinity is not in force"
+    lines = (content(machine, unit.name) or "").splitlines()
+    if unit.restart not in ("no", "on-failure") and f"Restart={unit.restart}" not in lines \
+            and "[Service]" in lines:
+        return f"Restart={unit.restart} is in effect"
+    if unit.stop_timeout != "infinity" and "TimeoutStopSec=infinity" in lines:
+        return "its TimeoutStopSec=infinity is not in effect"
     return ""
 
 
 def is_conditional(machine: Machine, unit: Unit, resource: str) -> bool:
-    """Return whether a unit still starts only where the resource is active."""
+    """Return True if the unit still starts only where the resource is active."""
     return _marker(resource) in conditions_of(machine, unit.files)
 
 
 def conditions_of(machine: Machine, files: Iterable[str]) -> list[str]:
-    """Return the values of ConditionPathExists= that are in force, as the files of a unit say it.
+    """Return the effective values of ConditionPathExists= in the files of a unit.
 
-    systemctl does not show them. An empty condition takes all those before it away
-    (systemd.unit(5)).
+    systemctl does not show them. An empty condition resets all earlier ones (systemd.unit(5)).
     """
-    found: list[str] = []
+    conditions: list[str] = []
     for path in files:
         try:
             lines = machine.files.read(path).decode("utf-8", "replace").splitlines()
@@ -218,17 +220,17 @@ def conditions_of(machine: Machine, files: Iterable[str]) -> list[str]:
         for line in lines:
             key, _, value = line.partition("=")
             if key.strip().startswith("Condition") and not value.strip():
-                found.clear()
+                conditions.clear()
             elif key.strip() == "ConditionPathExists":
-                found.append(value.strip())
-    return found
+                conditions.append(value.strip())
+    return conditions
 
 
 def _marker(resource: str) -> str:
-    """Return the path of a resource's record as a unit file names it."""
+    """Return the path of a resource's record, escaped for a unit file."""
     return _escaped(records.path_of(resource))
 
 
 def _escaped(path: str) -> str:
-    """Return a path as a unit file names it, where "%" begins a specifier."""
+    """Escape a path for a unit file, where "%" begins a specifier."""
     return path.replace("%", "%%")

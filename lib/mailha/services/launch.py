@@ -20,24 +20,24 @@ from mailha.services.evidence import BROKEN, DOWN, STOPPING, Health
 from mailha.services.managers import CONT, KILL, TERM, Manager
 from mailha.services.service import Group, Service
 
-# Seconds for one greeting: a mute service is asked again rather than waited for, because another
-# one may have died in the meantime.
-GREETING_TIMEOUT = 2.0
-# Seconds after which the log says what is waited for.
-LONG = 10.0
-# Seconds for which a pid file may be empty while its service starts. It is written at once.
+# Seconds for one banner check. An unresponsive service is retried instead of waited for, because
+# another service may have died in the meantime.
+BANNER_TIMEOUT = 2.0
+# Seconds after which the log reports which services are not ready yet.
+LOG_AFTER = 10.0
+# Seconds for which a pid file may be empty during a start. Services write it immediately.
 EMPTY_PID_FILE = 30.0
-# Seconds for an answer of systemd after the deadline: the reason still has to be reported in time.
+# Seconds for a query to systemd after the deadline. The reason must still be reported in time.
 LAST_SYSTEMD_TIMEOUT = 0.5
-# The part of what is left of the timeout that optional services may take.
+# The fraction of the remaining time that optional services may take.
 SHARE_OF_OPTIONAL = 0.25
-# Seconds that a process outside its unit has to end before it is killed, at most, and which part of
-# what is left of the timeout.
+# The time between SIGTERM and SIGKILL for a process outside its unit: a maximum in seconds, and a
+# fraction of the remaining time.
 OUTSIDE_UNIT_TIMEOUT, SHARE_OF_OUTSIDE_UNIT = 30.0, 0.25
 
 
 def _is_empty(machine: Machine, path: str) -> bool:
-    """Return whether a file in /run is there and empty. Elsewhere a disk might hang."""
+    """Return True if the path is an empty file in /run. Other paths might be on a hung disk."""
     try:
         return path.startswith("/run/") and machine.files.read(path) == b""
     except (OSError, errors.Failed):
@@ -47,16 +47,17 @@ def _is_empty(machine: Machine, path: str) -> bool:
 class Start:
     """One start of a group.
 
-    manager: who launches. deadline: of machine.clock, when the start has to have an answer.
-    explain: returns what a dead service said last (its log), "" if nothing, for the reason of the
-    failure, or raises a better one. ask: asks a service that greets whether it truly serves, within
-    so many seconds; raises errors.Failed as long as it does not. Without it the greeting counts.
-    full_disk: returns which disk of the data is full, if one is.
+    manager: launches the services.
+    deadline: when the start must return, by machine.clock.
+    explain: returns the last log line of a dead service or "", or raises a more specific error.
+    check_ready: raises errors.Failed while a service is not ready. It gets a timeout in seconds.
+    The default checks the banner.
+    full_disk: returns an error if a disk with the data is full.
     """
 
     def __init__(self, machine: Machine, group: Group, manager: Manager, *,
                  deadline: float, log: Output, explain: Callable[[Service], str],
-                 ask: Callable[[Service, float], None] | None = None,
+                 check_ready: Callable[[Service, float], None] | None = None,
                  full_disk: Callable[[], errors.Degraded | None] = lambda: None) -> None:
         self._machine = machine
         self._group = group
@@ -64,12 +65,12 @@ class Start:
         self._deadline = deadline
         self._log = log
         self._explain = explain
-        self._ask = ask or functools.partial(banners.check, machine)
+        self._check_ready = check_ready or functools.partial(banners.check, machine)
         self._full_disk = full_disk
         self._launched: set[str] = set()
-        self._proven: set[str] = set()
+        self._ready: set[str] = set()
         self._given_up: set[str] = set()
-        self._without_room: set[str] = set()
+        self._disk_full: set[str] = set()
         self._last_reason: dict[str, str] = {}
         self._empty: set[str] = set()
         self._active: set[str] = set()
@@ -77,13 +78,13 @@ class Start:
         self._kill_times: dict[tuple[int, int], float] = {}
 
     def run(self) -> None:
-        """Start what does not run yet and return when the whole group serves.
+        """Start the services that are not running, and return when the whole group is ready.
 
-        Services that serve already are left alone, so a group that was started in part is
-        completed. An optional service that does not come up is a warning.
+        Running services are left alone, so a partly started group is completed. An optional service
+        that fails to start causes only a warning.
 
-        Raises errors.Failed with the reason of the first service that failed, errors.BudgetSpent
-        with what is still missing at the deadline, and errors.NotAllowedHere.
+        Raises errors.Failed for the first service that fails, errors.BudgetSpent if services are
+        not ready at the deadline, and errors.NotAllowedHere.
         """
         try:
             for wave in self._group.waves():
@@ -105,25 +106,25 @@ class Start:
                 return
             now = self._machine.clock.monotonic()
             if now >= self._deadline:
-                self._report_late(waiting, now - begin)
+                self._report_timeout(waiting, now - begin)
             if now >= optional_end and not any(self._group.required(service)
                                                for service in waiting):
                 for service in waiting:
-                    self._give_up(service, self._last_reason.get(service.name, "it is mute"))
+                    self._give_up(service, self._last_reason.get(service.name, "no response"))
                 return
-            if now - begin >= LONG and not is_logged:
-                # Such as a directory server that is down, which only Kopano's own log names.
+            if now - begin >= LOG_AFTER and not is_logged:
+                # The cause, such as an LDAP server that is down, may be only in the service's log.
                 is_logged = True
                 self._log.info("waiting for " + "; ".join(
-                    f"{each.name}: {self._last_reason.get(each.name, 'it is mute')}"
-                    for each in waiting))
+                    f"{service.name}: {self._last_reason.get(service.name, 'no response')}"
+                    for service in waiting))
             self._machine.clock.sleep(min(evidence.pause(now - begin), self._deadline - now))
 
     def _step_all(self, wave: list[Service]) -> list[Service]:
-        """Do the next step for each service of the wave; return those that do not serve yet."""
+        """Advance each service of the wave by one step. Return those that are not ready yet."""
         pending = [service for service in wave
-                   if service.name not in self._proven and service.name not in self._given_up]
-        for state in self._look(pending):
+                   if service.name not in self._ready and service.name not in self._given_up]
+        for state in self._read_health(pending):
             service = state.service
             try:
                 self._step(state)
@@ -132,12 +133,12 @@ class Start:
                     raise
                 self._give_up(service, str(error))
         return [service for service in pending
-                if service.name not in self._proven and service.name not in self._given_up]
+                if service.name not in self._ready and service.name not in self._given_up]
 
     def _step(self, state: Health) -> None:
-        """Launch a service, or check how far it has come.
+        """Launch a service, or check its progress.
 
-        Raises errors.Failed when it is dead, or in a state that no waiting will cure.
+        Raises errors.Failed if the service is dead, or in a state in which waiting cannot help.
         """
         service = state.service
         if state.unit is not None and state.unit.active == "active":
@@ -147,17 +148,18 @@ class Start:
         elif self._may_recover(state):
             return
         else:
-            self._require_room(state)
+            self._handle_exit(state)
             return
         if state.phase == BROKEN:
             raise errors.Failed(f"{service.name} is broken: {state.reason}",
-                                remedy="Pacemaker stops all of it and tries again; see its log")
+                                remedy="Pacemaker stops all services and retries; see the "
+                                       "service's log")
         if state.phase == STOPPING:
             self._last_reason[service.name] = state.reason
             return
         if state.phase == DOWN:
             if service.name not in self._launched:
-                if self._end_outside_unit(service):
+                if self._stop_outside_unit(service):
                     return
                 self._launched.add(service.name)
                 self._log.info(f"starting {service.name}")
@@ -166,21 +168,22 @@ class Start:
             job = self._manager.pending(service, self._systemd_timeout())
             if job or (state.unit is not None and state.unit.job):
                 self._last_reason[service.name] = (
-                    f"systemd has queued its start and not begun it: see 'systemctl list-jobs' for "
-                    f"what {service.unit} waits for")
+                    "its start job is still queued in systemd: 'systemctl list-jobs' shows what "
+                    f"{service.unit} waits for")
                 return
-            self._require_room(state)
+            self._handle_exit(state)
             return
         if not state.serves:
             self._require_pid(state)
             self._last_reason[service.name] = state.reason
             return
-        self._check_greeting(state)
+        self._check_banner(state)
 
     def _require_pid(self, state: Health) -> None:
         """Raise errors.Failed if systemd waits for a pid file that stays empty.
 
-        A full /run leaves it so, and PostgreSQL does not write it again. Its unit has no timeout.
+        This happens when /run is full. PostgreSQL never rewrites the file, and its unit has no
+        timeout.
         """
         name, unit = state.service.name, state.unit
         if unit is None or unit.sub != "start" or not _is_empty(self._machine, unit.pid_file):
@@ -189,35 +192,36 @@ class Start:
         now = self._machine.clock.monotonic()
         if now - self._without_pid.setdefault(name, now) >= EMPTY_PID_FILE:
             raise errors.Failed(f"{name}: its pid file {unit.pid_file} is empty, and systemd waits "
-                                "for it", remedy="see whether that file system is full")
+                                "for it", remedy="check whether that file system is full")
 
-    def _require_room(self, state: Health) -> None:
-        """Raise errors.Failed for a service that has ended, unless the disk of its data is full.
+    def _handle_exit(self, state: Health) -> None:
+        """Raise errors.Failed for a service that has exited, unless the disk with its data is full.
 
-        Then start it again as soon as there is room. To fail would help nobody: the other node has
-        the same disk, and with both banned mail would stay away long after somebody has made room.
+        If the disk is full, start the service again as soon as there is free space. Failing would
+        not help: the other node has the same disk, and with both nodes banned mail would stay down
+        long after the administrator has freed space.
         """
         name = state.service.name
-        if name in self._without_room:
+        if name in self._disk_full:
             if self._full_disk() is None:
-                self._without_room.discard(name)
+                self._disk_full.discard(name)
                 self._launched.discard(name)
                 self._empty.discard(name)
             return
-        reason = self._reason_of_death(state)
+        reason = self._exit_reason(state)
         full = self._full_disk()
         if full is None:
             raise errors.Failed(reason)
-        self._without_room.add(name)
+        self._disk_full.add(name)
         self._last_reason[name] = full.reason
-        self._log.warning(f"{reason}; {full.reason}; it is started again when there is room")
+        self._log.warning(f"{reason}; {full.reason}; it will be restarted when there is free space")
 
     def _may_recover(self, state: Health) -> bool:
-        """Return whether to wait for a unit without process that systemd calls active.
+        """Return True to keep waiting for a unit that systemd reports as active without a process.
 
-        One that was so before is stopped first: systemd takes it for started. One that we launched
-        is looked at a second time, because its process may just have died, or not have arrived in
-        its control group yet.
+        If we have not launched the unit yet, stop it first, because systemd treats it as started.
+        If we have, check it a second time: its process may have just died, or may not be in its
+        cgroup yet.
         """
         service = state.service
         self._last_reason[service.name] = state.reason
@@ -229,99 +233,99 @@ class Start:
         self._empty.add(service.name)
         return True
 
-    def _check_greeting(self, state: Health) -> None:
-        """Take a service with processes and sockets for started if it truly serves."""
+    def _check_banner(self, state: Health) -> None:
+        """Mark a running, listening service as ready if it passes the banner check."""
         service = state.service
         left = max(0.1, self._deadline - self._machine.clock.monotonic())
         try:
             if banners.greets(service):
-                self._ask(service, min(GREETING_TIMEOUT, left))
-            elif max((self._machine.processes.age(each) for each in state.processes),
+                self._check_ready(service, min(BANNER_TIMEOUT, left))
+            elif max((self._machine.processes.age(process) for process in state.processes),
                      default=0.0) < service.settle:
-                self._last_reason[service.name] = f"it has not lived for {service.settle:g} s"
+                self._last_reason[service.name] = f"it has run for less than {service.settle:g} s"
                 return
         except errors.Failed as error:
             self._last_reason[service.name] = error.reason
             return
-        self._proven.add(service.name)
-        self._log.info(f"{service.name} serves")
+        self._ready.add(service.name)
+        self._log.info(f"{service.name} is ready")
 
-    def _end_outside_unit(self, service: Service) -> bool:
-        """End processes of a service outside its unit; return whether one of them still lives.
+    def _stop_outside_unit(self, service: Service) -> bool:
+        """Stop the processes of a service that run outside its unit. Return True while any remain.
 
-        Somebody has started them by hand while this node was passive. A probe leaves alone what
-        cannot touch the data, so it must not make a start fail either.
+        The administrator started them by hand while this node was the standby. A probe ignores
+        processes that cannot access the data, so they must not make a start fail either.
 
-        Raises errors.Failed over one that works on the data: nobody knows what it has done to them.
+        Raises errors.Failed if the service accesses the data, because the data may be damaged.
         """
-        found = evidence.find_processes(self._machine, [service])[service.name]
-        if not found:
+        processes = evidence.find_processes(self._machine, [service])[service.name]
+        if not processes:
             return False
-        where = (f"{found[0].executable or service.program} runs already, outside of the cluster's "
-                 f"hands (process {found[0].pid}, control group {found[0].cgroup() or 'unknown'})")
+        where = (f"{processes[0].executable or service.program} is already running outside the "
+                 f"cluster (pid {processes[0].pid}, cgroup {processes[0].cgroup() or 'unknown'})")
         if service.touches_data:
             raise errors.Failed(
-                where, remedy="end it; Pacemaker's stop of the resource does so, too")
+                where, remedy="stop that process; a stop of the resource does that too")
         now = self._machine.clock.monotonic()
-        for process in found:
-            known = (process.pid, process.start_time)
-            if known not in self._kill_times:
-                self._kill_times[known] = now + min(OUTSIDE_UNIT_TIMEOUT,
-                                                    (self._deadline - now) * SHARE_OF_OUTSIDE_UNIT)
-                self._log.warning(f"{where}: it is told to end")
+        for process in processes:
+            identity = (process.pid, process.start_time)
+            if identity not in self._kill_times:
+                self._kill_times[identity] = now + min(
+                    OUTSIDE_UNIT_TIMEOUT, (self._deadline - now) * SHARE_OF_OUTSIDE_UNIT)
+                self._log.warning(f"{where}: sending SIGTERM")
                 self._machine.processes.signal(process, TERM)
                 self._machine.processes.signal(process, CONT)
-            elif now >= self._kill_times[known]:
+            elif now >= self._kill_times[identity]:
                 self._machine.processes.signal(process, KILL)
-        self._last_reason[service.name] = f"{where}, and does not end"
+        self._last_reason[service.name] = f"{where}, and does not exit"
         return True
 
-    def _reason_of_death(self, state: Health) -> str:
-        """Return why a service is dead, with the last line that it has logged."""
-        last = self._explain(state.service)
-        return f"{state.service.name} ended right after its start" + (
-            f"; its last words: {last}" if last else f" ({state.reason})")
+    def _exit_reason(self, state: Health) -> str:
+        """Return the message for a service that has exited, with its last log line."""
+        last_line = self._explain(state.service)
+        return f"{state.service.name} exited right after its start" + (
+            f"; last log line: {last_line}" if last_line else f" ({state.reason})")
 
     def _check_all(self) -> None:
-        """Raise errors.Failed if a required service has died while another one came up."""
-        for state in self._look([service for service in self._group.services
-                                 if service.name not in self._given_up]):
+        """Raise errors.Failed if a required service has died while others were starting."""
+        for state in self._read_health([service for service in self._group.services
+                                        if service.name not in self._given_up]):
             if state.serves:
                 continue
-            text = (self._reason_of_death(state) if state.phase == DOWN
+            text = (self._exit_reason(state) if state.phase == DOWN
                     else f"{state.service.name}: {state.reason}")
             if self._group.required(state.service):
                 raise errors.Failed(text)
             self._log.warning(f"optional service {text}")
 
-    def _report_late(self, waiting: list[Service], seconds: float) -> None:
-        """Raise errors.BudgetSpent with what is missing, or give up on optional services."""
+    def _report_timeout(self, waiting: list[Service], seconds: float) -> None:
+        """Give up on optional services, and raise errors.BudgetSpent for required ones."""
         required = [service for service in waiting if self._group.required(service)]
         for service in waiting:
             if service not in required:
-                self._give_up(service, self._last_reason.get(service.name, "it is mute"))
+                self._give_up(service, self._last_reason.get(service.name, "no response"))
         if required:
-            what = "; ".join(f"{service.name}: "
-                             f"{self._last_reason.get(service.name, 'it does not answer')}"
-                             for service in required)
+            details = "; ".join(
+                f"{service.name}: {self._last_reason.get(service.name, 'no response')}"
+                for service in required)
             remedy = "see its log; if it needs longer, raise the timeout of the start operation"
             if all(service.serves_at_once and service.name in self._active for service in required):
                 remedy = "it has started, so a longer timeout does not help: see its log"
-            raise errors.BudgetSpent(f"after {seconds:.0f} s not everything serves: {what}",
+            raise errors.BudgetSpent(f"start timed out after {seconds:.0f} s: {details}",
                                      remedy=remedy)
 
-    def _give_up(self, service: Service, why: str) -> None:
-        """Go on without an optional service."""
+    def _give_up(self, service: Service, reason: str) -> None:
+        """Continue without an optional service."""
         self._given_up.add(service.name)
-        self._log.warning(f"optional service {service.name} does not serve: {why}")
+        self._log.warning(f"optional service {service.name} is not available: {reason}")
 
-    def _look(self, services: list[Service]) -> list[Health]:
-        """Return what is found of some of the group's services."""
+    def _read_health(self, services: list[Service]) -> list[Health]:
+        """Return the state of the given services of the group."""
         part = self._group._replace(services=services, processes=self._manager.processes())
         return evidence.look(self._machine, part, timeout=self._systemd_timeout()) \
             if services else []
 
     def _systemd_timeout(self) -> float:
-        """Return how many seconds systemd may take for one answer."""
+        """Return the timeout for one query to systemd, in seconds."""
         left = self._deadline - self._machine.clock.monotonic()
         return max(1.0, min(10.0, left / 4))

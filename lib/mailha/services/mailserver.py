@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""All in which one mail server differs from another."""
+"""The base class with the methods in which one mail server differs from another."""
 
 from __future__ import annotations
 
@@ -17,12 +17,11 @@ from mailha.services.service import Group, Service
 class MailServer:
     """One call of an agent that runs a mail server.
 
-    What start(), stop() and monitor() of the modules with these names do is the same for all mail
-    servers. Each product derives its own class, and says in these methods what is particular about
-    it. Only the first three have no default.
+    start(), stop() and monitor() are the same for all mail servers. Each product subclasses this
+    class, and overrides the methods in which it differs. Only the first three have no default.
 
-    deadline: of machine.clock, when the action has to have an answer. begin: of the wall clock,
-    when the first service was started.
+    deadline: when the action must return, by machine.clock.
+    begin: the wall clock time at which the first service was started.
     """
 
     def __init__(self, call: Call, machine: Machine) -> None:
@@ -31,104 +30,104 @@ class MailServer:
         self.deadline = machine.clock.monotonic() + call.left()
         self.begin = 0.0
 
-    # Its services
+    # Services
 
     def bare_group(self) -> Group:
-        """Return the group as the parameters name it, without reading any configuration of it.
+        """Return the group from the parameters alone, without reading the product's configuration.
 
-        That is enough to find its processes, for a stop or a probe without a record.
+        This is enough to find its processes in a stop or a probe without a record.
         """
         raise NotImplementedError
 
     def examine(self) -> Group:
-        """Return the group as this node would run it. Raises what keeps it from running here."""
+        """Validate this node, and return the group as it would run here. Raises the first error."""
         raise NotImplementedError
 
     def release(self, group: Group) -> VersionCheck | None:
-        """Return the version to compare with what last ran on the data.
+        """Return the check of the installed version against the one that last ran on the data.
 
-        None where every release reads what any other one has written. Raises errors.MailhaError.
+        Return None if every release can read the data of every other. Raises errors.MailhaError.
         """
         raise NotImplementedError
 
     def unrecorded_group(self) -> Group:
-        """Return the group for a probe or a monitor where no start has left its record."""
+        """Return the group for a probe or a monitor when there is no record of a start."""
         return self.bare_group()
 
     def is_complete(self, recorded: set[str]) -> bool:
-        """Return whether the services that a start has recorded are all that the resource names."""
-        return recorded == {each.name for each in self.bare_group().services}
+        """Return True if the recorded services are exactly those that the resource names."""
+        return recorded == {service.name for service in self.bare_group().services}
 
     def touches_data(self) -> bool:
-        """Return whether two of this resource would damage the data."""
-        return any(each.touches_data for each in self.bare_group().services)
+        """Return True if two instances of this resource would damage the data."""
+        return any(service.touches_data for service in self.bare_group().services)
 
-    # Its start, in this order
+    # Start, in the order of the calls
 
     def make_room(self, group: Group) -> None:
-        """Remove what dead services have left, make what the start needs. Raises errors.Failed."""
+        """Remove stale files and create what the start needs. Raises errors.Failed."""
 
     def wait(self, group: Group) -> bool:
-        """Wait for what is not in the group; return whether that took so long that all may differ.
+        """Wait for external dependencies. Return True if the node must be validated again.
 
-        Raises errors.BudgetSpent, and errors.Failed when a stop is ordered meanwhile.
+        Raises errors.BudgetSpent, and errors.Failed if a stop is requested in the meantime.
         """
         return False
 
     def environment(self) -> Mapping[str, str]:
-        """Return the environment of programs that no unit runs."""
+        """Return the environment for programs that run without a unit."""
         return {}
 
     def prepared(self) -> None:
-        """Do what has to follow the record of the group, before anything is started."""
+        """Called after the group is recorded and before any service is started."""
 
     def ask(self, service: Service, timeout: float) -> None:
-        """Raise errors.Failed as long as a service does not truly serve."""
+        """Raise errors.Failed if the service is not ready yet."""
         banners.check(self.machine, service, timeout)
 
     def explain(self, service: Service, release: VersionCheck | None) -> str:
-        """Return the last words of a dead service, "" if there are none, or raise a better reason.
+        """Return the last log line of a dead service or "", or raise a more specific error.
 
-        release: to be retracted if the service has refused the data.
+        release: must be retracted if the service has refused the data.
         """
         return ""
 
     def still_prepares(self, group: Group) -> bool:
-        """Return whether what does not serve in time is at work that would have to begin again."""
+        """Return True if a late service is still doing work that a restart would have to repeat."""
         return False
 
     def end(self, group: Group) -> None:
-        """Report what there is to report about a group that serves."""
+        """Called after the whole group is ready, for example to log warnings."""
 
-    # Its monitor
+    # Monitor
 
-    def check_state(self, group: Group, seen: list[Health]) -> errors.Degraded | None:
-        """Return what degrades a group that serves otherwise; raise errors.Failed for worse."""
+    def check_state(self, group: Group, states: list[Health]) -> errors.Degraded | None:
+        """Return an error if the running group is degraded. Raise errors.Failed if it failed."""
         return None
 
-    def check_answers(self, group: Group, seen: list[Health]) -> None:
-        """Talk to every service that serves by all other evidence, at depth 10 and deeper.
+    def check_answers(self, group: Group, states: list[Health]) -> None:
+        """Connect to every service that passed the other checks, at depth 10 and above.
 
         Raises errors.Degraded and errors.Failed.
         """
         call, machine = self.call, self.machine
-        bad = banners.greet(call, machine, [each.service for each in seen if each.serves])
+        bad = banners.greet(call, machine, [state.service for state in states if state.serves])
         bad = banners.ask_again(call, machine, bad)
         banners.judge(group, restarts.greet_again(call, machine, group, bad))
 
-    def excuse(self, group: Group, seen: list[Health]) -> errors.Degraded | None:
-        """Return why a group of which something is missing is degraded and not to be recovered."""
+    def excuse(self, group: Group, states: list[Health]) -> errors.Degraded | None:
+        """Return a reason to treat missing services as degraded instead of failed, or None."""
         return None
 
-    # Its stop
+    # Stop
 
     def must_go_on(self, state: Health) -> bool:
-        """Return whether a service does what must not be cut short, however long it takes."""
+        """Return True if the service is doing work that must not be interrupted."""
         return False
 
     def group_to_stop(self) -> Group:
-        """Return the group with all that a stop has to end, besides what start has recorded."""
+        """Return the services that a stop must end in addition to those that start recorded."""
         return self.bare_group()
 
     def tidy_up(self, group: Group) -> None:
-        """Remove what the services have left; whatever this raises is a warning."""
+        """Remove the files that the services left behind. Any exception is logged as a warning."""

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What starts and stops the processes of a group: systemd, or this agent itself.
+"""The two managers that start and stop the processes of a group: systemd, and the agent itself.
 
-Both managers have the same methods, so that starting and stopping a group is written once. What the
-processes print can be read afterwards: in the journal, or in a file of the directly managed ones.
+Both have the same methods, so start and stop are written only once. The output of the processes
+goes to the journal, or to a file if they are managed directly.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ TERM, KILL, CONT = 15, 9, 18
 
 OUTPUT_DIRECTORY = "/var/log/mailha"
 
-# Seconds that systemd may take for one answer; a healthy one takes milliseconds.
+# The timeout for one query to systemd, in seconds. A healthy systemd takes milliseconds.
 SYSTEMD_TIMEOUT = 10.0
 
 _JOURNAL_TIMEOUT = 5.0
@@ -30,17 +30,17 @@ _LONGEST_LINE = 300
 
 def manager_of(machine: Machine, group: Group, environment: Callable[[], Mapping[str, str]]
                ) -> Manager:
-    """Return the manager that the group names. environment: asked only for a direct one."""
+    """Return the manager of the group. environment: called only for a DirectManager."""
     if group.manager == SYSTEMD:
         return SystemdManager(machine, group)
     return DirectManager(machine, group, environment())
 
 
 class SystemdManager:
-    """Lets systemd run the units.
+    """Runs the services as systemd units.
 
-    Nothing is ever waited for inside systemctl: jobs are queued (--no-block), and their results are
-    looked at. So no killed client and no queued job can keep the agent from its end.
+    Jobs are queued with --no-block and then polled. systemctl never waits, so neither a killed
+    client nor a queued job can block the agent.
     """
 
     def __init__(self, machine: Machine, group: Group) -> None:
@@ -54,13 +54,14 @@ class SystemdManager:
         Raises errors.Failed and errors.NotAllowedHere.
         """
         if self._machine.systemd.state(timeout=min(timeout, SYSTEMD_TIMEOUT)) == "stopping":
-            raise errors.Failed("this node is shutting down, systemd starts nothing any more",
-                                remedy="wait for it to come back")
+            raise errors.Failed("this node is shutting down, so systemd starts no more units",
+                                remedy="wait until the node is back")
         records.write(self._machine, self._group)
-        # What the administrator calls optional Pacemaker does not restart.
-        guards.prepare(self._machine, [each._replace(alone=each.alone or not self._group.required(
-            each)) for each in self._group.services], self._group.resource, timeout=timeout,
-            mount_points=self._group.mount_points)
+        # systemd restarts the optional services, because Pacemaker does not.
+        services = [service._replace(alone=service.alone or not self._group.required(service))
+                    for service in self._group.services]
+        guards.prepare(self._machine, services, self._group.resource, timeout=timeout,
+                       mount_points=self._group.mount_points)
 
     def launch(self, service: Service, timeout: float) -> None:
         """Queue the start of a unit. Raises errors.Failed and errors.NotAllowedHere."""
@@ -70,20 +71,20 @@ class SystemdManager:
             self._jobs[service.name] = self._machine.systemd.start(service.unit, timeout=timeout)
         except (NoSuchUnit, UnitMasked) as error:
             raise errors.NotAllowedHere(
-                f"{service.name} cannot be started: {error.reason}",
+                f"cannot start {service.name}: {error.reason}",
                 remedy=f"install it, or 'systemctl unmask {shlex.quote(service.unit)}'") from None
 
     def pending(self, service: Service, timeout: float) -> str:
-        """Return "waiting" or "running" while systemd has our order for the unit, else ""."""
+        """Return the state of our job for the unit: "waiting", "running", or "" for no job."""
         job = self._jobs.get(service.name, "")
         return self._machine.systemd.job_state(job, timeout=timeout) if job else ""
 
     def abandon(self, timeout: float) -> None:
-        """Take back every order that systemd has not begun to carry out.
+        """Cancel every job that systemd has not begun yet.
 
-        A unit that comes up after its start was called a failure would run behind the cluster's
-        back. timeout: seconds for one question; after the first that is not answered no more are
-        asked, because there is hardly any time left.
+        Otherwise a unit could start after the agent has reported a failure, unknown to the cluster.
+        timeout: seconds for one query. The first timeout ends the loop, because little time is
+        left.
         """
         for job in self._jobs.values():
             try:
@@ -95,10 +96,10 @@ class SystemdManager:
                 pass
 
     def stop(self, service: Service, timeout: float) -> None:
-        """Queue the stop of a unit; nothing happens where there is no such unit.
+        """Queue the stop of a unit. Do nothing if the unit does not exist.
 
-        The second order for a unit that is being stopped joins the first one: no second SIGTERM.
-        Raises errors.Failed.
+        systemd merges a second stop job into the first, so there is no second SIGTERM. Raises
+        errors.Failed.
         """
         try:
             self._jobs[service.name] = self._machine.systemd.stop(service.unit, timeout=timeout)
@@ -110,90 +111,89 @@ class SystemdManager:
         self._machine.systemd.kill(service.unit, timeout=timeout)
 
     def forget_failure(self, service: Service, timeout: float) -> None:
-        """Let systemd forget that the unit failed: a SIGKILL of ours is no failure."""
+        """Reset the failed state of the unit, because our own SIGKILL is not a failure."""
         try:
             self._machine.systemd.reset_failed(service.unit, timeout=timeout)
         except (SystemdUnavailable, UnitError):
             pass
 
     def processes(self) -> dict[str, tuple[int, int]]:
-        """Return nothing: systemd knows the processes."""
+        """Return no processes, because systemd tracks them."""
         return {}
 
 
 class DirectManager:
-    """Runs the programs itself, each in a session of its own, where there is no systemd unit.
+    """Runs the programs without systemd units, each in a new session.
 
-    environment: of the programs.
+    environment: the environment of the programs.
     """
 
     def __init__(self, machine: Machine, group: Group, environment: Mapping[str, str]) -> None:
         self._machine = machine
         self._group = group
         self._environment = environment
-        self._known = dict(group.processes)
+        self._processes = dict(group.processes)
 
     def prepare(self, timeout: float) -> None:
         """Write the record of the group. Raises errors.Failed."""
         self._record()
 
     def launch(self, service: Service, timeout: float) -> None:
-        """Start the program and write down its process. Raises errors.Failed.
+        """Start the program and record its process. Raises errors.Failed.
 
-        What it prints goes to a file: the reason of a failure is there when the service could not
-        open its own log.
+        Its output goes to a file, which has the error if the service cannot open its own log.
         """
         output: str | None = output_path(self._group.resource, service)
         try:
             self._machine.files.make_directory(OUTPUT_DIRECTORY, 0o750)
             self._machine.files.write_atomic(output_path(self._group.resource, service), b"", 0o640)
         except errors.MailhaError:
-            # A full disk of the logs is no reason to have no mail.
+            # A full log disk must not keep mail down.
             output = None
         pid = self._machine.children.spawn_detached(
             [service.program, *service.arguments], environment=self._environment, output=output)
         process = self._machine.processes.read(pid)
         if process is not None:
-            self._known[service.name] = (pid, process.start_time)
+            self._processes[service.name] = (pid, process.start_time)
             self._record()
 
     def _record(self) -> None:
-        """Write the record of the group with the processes that are known by now."""
-        records.write(self._machine, self._group._replace(processes=self._known))
+        """Write the record of the group with the processes started so far."""
+        records.write(self._machine, self._group._replace(processes=self._processes))
 
     def pending(self, service: Service, timeout: float) -> str:
-        """Return "": what was launched runs or is dead."""
+        """Return "", because this manager has no job queue."""
         return ""
 
     def abandon(self, timeout: float) -> None:
-        """Do nothing: nothing is queued."""
+        """Do nothing, because this manager has no job queue."""
 
     def stop(self, service: Service, timeout: float) -> None:
-        """Do nothing: the stop of a group itself signals processes that belong to no unit."""
+        """Do nothing. Stop itself signals the processes that belong to no unit."""
 
     def kill(self, service: Service, timeout: float) -> None:
         """Do nothing, see stop()."""
 
     def forget_failure(self, service: Service, timeout: float) -> None:
-        """Do nothing: no failure is recorded anywhere."""
+        """Do nothing, because this manager records no failures."""
 
     def processes(self) -> dict[str, tuple[int, int]]:
-        """Return pid and start time of what was started, by the service's name."""
-        return dict(self._known)
+        """Return the pid and start time of each started service, by name."""
+        return dict(self._processes)
 
 
 Manager = Union[SystemdManager, DirectManager]
 
 
 def output_path(resource: str, service: Service) -> str:
-    """Return the file that takes what a directly managed service prints."""
+    """Return the output file of a directly managed service."""
     return f"{OUTPUT_DIRECTORY}/{resource}-{service.name}.log"
 
 
 def lines(machine: Machine, unit: str, since: float, priority: str = "debug") -> list[str]:
-    """Return the last lines of a unit's processes; none if the journal cannot be read.
+    """Return the last journal lines of a unit's processes, or [] if the journal is unreadable.
 
-    since: seconds since 1970; what was said before is left out. priority: the lowest that counts.
+    since: seconds since 1970; older lines are skipped. priority: the lowest priority to include.
     """
     try:
         finished = machine.children.run(
@@ -208,10 +208,10 @@ def lines(machine: Machine, unit: str, since: float, priority: str = "debug") ->
 
 
 def last_line(machine: Machine, unit: str, since: float) -> str:
-    """Return the last line that says something, fit for a message; "" if there is none."""
+    """Return the last non-empty journal line as printable text, or ""."""
     return next(filter(None, map(plain, reversed(lines(machine, unit, since)))), "")
 
 
 def plain(line: str) -> str:
-    """Return a line of a log fit for a message."""
+    """Return a log line as printable text of limited length."""
     return errors.plain(line)[:_LONGEST_LINE]

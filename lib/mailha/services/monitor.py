@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The monitor and the probe of a mail server, from what is found of its services.
+"""The monitor and the probe of a mail server.
 
-Depth 0 needs the record that start has left, and no configuration file. The other depths begin with
-it, then write to the disks, and talk to every service that serves by all other evidence.
+Depth 0 needs only the record that start wrote, and no configuration file. Greater depths also write
+to the disks, and connect to every service that passed the checks of depth 0.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from mailha.services.mailserver import MailServer
 from mailha.services.parameters import optional_services
 from mailha.services.service import SYSTEMD, Group
 
-# Promise: an address may be away for these seconds. An IPv6 address is, after a link has come back.
+# Promise: an address may be missing for this many seconds, as an IPv6 address is after a link flap.
 ADDRESS_TIMEOUT = 3.0
 
 PAUSE = 0.5
 
 
 def monitor(server: MailServer) -> None:
-    """Return if the group runs here; raise as judge_services() does, and for a probe as probe()."""
+    """Return if the group runs here. Raises as check_services(), or in a probe as probe()."""
     updating.unless_announced(server.call, server.machine, lambda: _monitor(server))
 
 
@@ -42,95 +42,97 @@ def _monitor(server: MailServer) -> None:
         call.log.warning(str(error))
     group = record._replace(optional=optional_services(call)) if record is not None \
         else server.unrecorded_group()
-    seen = evidence.look(machine, group, timeout=call.left() * restarts.SYSTEMD_SHARE,
-                         leaders=not call.is_probe)
+    states = evidence.look(machine, group, timeout=call.left() * restarts.SYSTEMD_SHARE,
+                           leaders=not call.is_probe)
     if call.is_probe:
         try:
-            probe(machine, group, seen, active=damaged or record is not None)
+            probe(machine, group, states, active=damaged or record is not None)
         except LeftOver as finding:
             call.log.warning(str(finding))
             raise
         except errors.Failed:
-            if record is None or server.excuse(group, seen) is None:
+            if record is None or server.excuse(group, states) is None:
                 raise
         return
-    seen = restarts.settle(call, machine, group, seen)
-    degraded = _judge(server, group, seen, is_recorded=record is not None)
+    states = restarts.settle(call, machine, group, states)
+    degraded = _check_group(server, group, states, is_recorded=record is not None)
     _require_disks_and_addresses(call, machine, group)
     if record is None:
-        call.log.warning(f"{call.resource} serves, but {records.path_of(call.resource)} is gone: "
-                         "its units could not be started again without a stop of the resource")
+        call.log.warning(f"{call.resource} is running, but {records.path_of(call.resource)} is "
+                         "missing: its units cannot restart until the resource is restarted")
     full = None
     if call.check_level >= 10 or disk_hang.silence(call, machine).is_known():
-        # First: a service that waits for its disk is mute, and no restart would cure that.
+        # Check the disk first. A service that waits for it does not respond, and a restart would
+        # not help.
         full = disk_hang.check(call, machine, data.directories(call, group))
-    degraded = server.check_state(group, seen) or degraded
+    degraded = server.check_state(group, states) or degraded
     if call.check_level >= 10:
-        restarts.revive(call, machine, group, seen)
-        server.check_answers(group, seen)
+        restarts.revive(call, machine, group, states)
+        server.check_answers(group, states)
         degraded = full or degraded
     if degraded is not None:
         raise degraded
 
 
-def _judge(server: MailServer, group: Group, seen: list[Health], *, is_recorded: bool
-           ) -> errors.Degraded | None:
-    """Return what degrades the group, None if everything serves; raises all that is worse."""
+def _check_group(server: MailServer, group: Group, states: list[Health], *, is_recorded: bool
+                 ) -> errors.Degraded | None:
+    """Return an error if the group is degraded, or None if all is well. Raises anything worse."""
     try:
-        judge_services(server.machine, group, seen)
-    except errors.Degraded as finding:
-        return finding
+        judge_services(server.machine, group, states)
+    except errors.Degraded as error:
+        return error
     except (errors.Failed, errors.NotRunning):
-        excused = server.excuse(group, seen) if is_recorded else None
-        if excused is None:
+        degraded = server.excuse(group, states) if is_recorded else None
+        if degraded is None:
             raise
-        return excused
+        return degraded
     if group.left_out:
         return errors.Degraded(
-            f"optional services were left out at the start: {', '.join(group.left_out)}",
-            remedy="the log of the start says why; 'crm_resource --restart' tries again")
+            f"optional services were skipped at the start: {', '.join(group.left_out)}",
+            remedy="the log of the start has the reason; 'crm_resource --restart' tries again")
     return None
 
 
-def judge_services(machine: Machine, group: Group, seen: list[Health]) -> None:
-    """Return if the whole group serves.
+def judge_services(machine: Machine, group: Group, states: list[Health]) -> None:
+    """Return if the whole group is ready.
 
-    Raises errors.NotRunning if nothing of it lives, errors.Degraded if only optional services do
-    not serve, or if it serves and could not be started again, and errors.Failed otherwise.
+    Raises errors.NotRunning if no process runs. Raises errors.Degraded if only optional services
+    are down, or if a running service could not be started again. Otherwise raises errors.Failed.
     """
-    bad = [state for state in seen if not state.serves]
+    bad = [state for state in states if not state.serves]
     if not bad:
-        missing = [state for state in seen if state.missing]
+        missing = [state for state in states if state.missing]
         if missing:
-            # Its service serves, so it is left alone; the next start would be refused.
+            # The service is running, so leave it alone. But the next start would fail.
             raise errors.Degraded(
-                f"{missing[0].service.name} serves, but its unit {missing[0].service.unit} is "
-                f"{missing[0].unit.load if missing[0].unit else ''}: it could not be started again",
+                f"{missing[0].service.name} is running, but its unit {missing[0].service.unit} is "
+                f"{missing[0].unit.load if missing[0].unit else ''}, so the next start would fail",
                 remedy=_remedy_for_missing(missing[0]))
         return
-    if len(bad) == len(seen) and evidence.nothing_lives(machine, group, seen):
-        gone = [state for state in seen if state.missing and group.required(state.service)]
-        if gone:
-            raise errors.Failed(f"nothing of it runs, and {gone[0].reason}",
-                                remedy=_remedy_for_missing(gone[0]))
-        raise errors.NotRunning(f"nothing of it runs ({evidence.complaint(seen)})")
+    if len(bad) == len(states) and evidence.nothing_lives(machine, group, states):
+        missing_units = [state
+                         for state in states if state.missing and group.required(state.service)]
+        if missing_units:
+            raise errors.Failed(f"no service is running, and {missing_units[0].reason}",
+                                remedy=_remedy_for_missing(missing_units[0]))
+        raise errors.NotRunning(f"no service is running ({evidence.complaint(states)})")
     required = [state for state in bad if group.required(state.service)]
     if not required:
-        raise errors.Degraded(f"optional services do not serve: {evidence.complaint(bad)}",
+        raise errors.Degraded(f"optional services are not available: {evidence.complaint(bad)}",
                               remedy=_remedy_for_optional(group, bad))
     if all(map(restarts.is_under_way, required)):
         raise errors.Degraded(f"{evidence.complaint(required)}: it is being restarted",
-                              remedy="the cluster waits for the end of that")
+                              remedy="the cluster waits until the restart has finished")
     raise errors.Failed(evidence.complaint(bad))
 
 
 def _remedy_for_missing(state: Health) -> str:
-    """Return what to do about a unit that is masked or not there."""
-    return f"systemctl unmask {shlex.quote(state.service.unit)}, or install it again"
+    """Return the remedy for a unit that is masked or does not exist."""
+    return f"systemctl unmask {shlex.quote(state.service.unit)}, or reinstall it"
 
 
 def _remedy_for_optional(group: Group, bad: list[Health]) -> str:
-    """Return where the reason of a dead optional service can be read."""
+    """Return where to find the log of dead optional services."""
     if group.manager != SYSTEMD:
         return ""
     return "see 'journalctl -u " + " -u ".join(state.service.unit for state in bad) + "'"
@@ -139,59 +141,59 @@ def _remedy_for_optional(group: Group, bad: list[Health]) -> str:
 # Probes
 
 class LeftOver(errors.NotRunning):
-    """Cleanly stopped as far as the data is concerned, yet something runs that should not."""
+    """The resource is stopped, but a service that cannot access the data is still running."""
 
 
-def probe(machine: Machine, group: Group, seen: list[Health], *, active: bool) -> None:
-    """Return if the group is active here, whole or with only optional services missing.
+def probe(machine: Machine, group: Group, states: list[Health], *, active: bool) -> None:
+    """Return if the group is active on this node. Optional services may be down.
 
-    active: whether start has been here in this boot and stop has not. A probe that says "running"
-    or "failed" on a passive node makes Pacemaker restart the services on the active one. So without
-    that mark only a process that works on the data counts.
+    active: True if the resource was started here since boot, and not stopped. If it is False, only
+    processes that access the data count. The reason: a probe that reports "running" or "failed" on
+    the standby makes Pacemaker restart the services on the active node.
 
-    Raises errors.NotRunning, LeftOver (which is one, and says what is odd), errors.NotAllowedHere
-    where software or a unit is missing and nothing runs, and errors.Failed where it runs in part.
+    Raises errors.NotRunning or its subclass LeftOver. Raises errors.NotAllowedHere if nothing runs
+    and a program or unit is missing, and errors.Failed if only a part of the group runs.
     """
-    outside = _outside_units(machine, group, seen)
-    lives = [service.name for service, state in zip(group.services, seen)
-             if state.phase != DOWN or service.name in outside]
-    if not lives:
-        missing = [state for state in seen if state.missing and group.required(state.service)]
+    outside = _outside_units(machine, group, states)
+    running = [service.name for service, state in zip(group.services, states)
+               if state.phase != DOWN or service.name in outside]
+    if not running:
+        missing = [state for state in states if state.missing and group.required(state.service)]
         if missing:
             raise errors.NotAllowedHere(f"{missing[0].service.name} cannot run here: "
                                         f"{missing[0].reason}", remedy="install it on this node")
         program = _missing_program(machine, group)
         if program:
-            raise errors.NotInstalled(f"there is no {program} on this node",
+            raise errors.NotInstalled(f"{program} does not exist on this node",
                                       remedy="install it on this node")
-        raise errors.NotRunning("nothing of it runs")
-    if not active and not any(service.touches_data and service.name in lives
+        raise errors.NotRunning("no service is running")
+    if not active and not any(service.touches_data and service.name in running
                               for service in group.services):
-        raise LeftOver(f"{', '.join(lives)} runs on this node although the cluster has not started "
-                       "it here; it cannot touch the data and is left alone")
-    # A second dagent is of no use to anybody, and no harm: nothing is restarted for it.
-    doubled = [service.name for service in group.services
-               if service.touches_data and service.name in outside]
-    if doubled:
-        raise errors.Failed(f"{', '.join(doubled)} runs outside of its unit")
-    required = [state for state in seen if not state.serves and group.required(state.service)
+        raise LeftOver(f"{', '.join(running)} runs on this node, but the cluster did not start it "
+                       "here; it cannot access the data and is left alone")
+    # A second instance that does not access the data is harmless, so it causes no restart.
+    duplicated = [service.name for service in group.services
+                  if service.touches_data and service.name in outside]
+    if duplicated:
+        raise errors.Failed(f"{', '.join(duplicated)} runs outside of its unit")
+    required = [state for state in states if not state.serves and group.required(state.service)
                 and not restarts.is_under_way(state)]
     if required:
         raise errors.Failed(evidence.complaint(required))
 
 
-def _outside_units(machine: Machine, group: Group, seen: list[Health]) -> list[str]:
+def _outside_units(machine: Machine, group: Group, states: list[Health]) -> list[str]:
     """Return the names of services that have a process outside their units."""
     if group.manager != SYSTEMD:
         return []
-    known = {process.pid for state in seen for process in state.processes}
-    found = evidence.find_processes(machine, list(group.services))
-    return [name for name, processes in found.items()
-            if any(process.pid not in known for process in processes)]
+    unit_pids = {process.pid for state in states for process in state.processes}
+    processes_by_service = evidence.find_processes(machine, list(group.services))
+    return [name for name, processes in processes_by_service.items()
+            if any(process.pid not in unit_pids for process in processes)]
 
 
 def _missing_program(machine: Machine, group: Group) -> str:
-    """Return a program that is missing here, "" for none, or if units run the programs."""
+    """Return a missing program of a directly managed group, or ""."""
     if group.manager == SYSTEMD:
         return ""
     return next((service.program for service in group.services if group.required(service)
@@ -201,42 +203,42 @@ def _missing_program(machine: Machine, group: Group) -> str:
 # Disks and addresses
 
 def _require_disks_and_addresses(call: Call, machine: Machine, group: Group) -> None:
-    """Raise errors.Failed if disk or address of services that run has gone.
+    """Raise errors.Failed if a disk or an address of the running services has disappeared.
 
-    They do not notice: what is written goes to a disk that nobody sees any more, and the address
-    may be on another node by now.
+    The services do not notice it. They keep writing to a disk that is no longer visible, and the
+    address may already be on another node.
     """
     if group.mount_points and call.parameters.get("require_mount", True):
         table = mounts.mounts(machine)
-        for place in group.mount_points:
-            _require_mount(table.find(place), place)
+        for mount_point in group.mount_points:
+            _require_mount(table.find(mount_point), mount_point)
     hosts = {listening.host for service in group.services for listening in service.listens}
-    here = machine.sockets.local_addresses()
-    if not all(is_local(host, here) for host in hosts):
+    addresses = machine.sockets.local_addresses()
+    if not all(is_local(host, addresses) for host in hosts):
         _require_addresses(call, machine, group)
 
 
 def _require_mount(mount: Mount, mount_point: str) -> None:
-    """Raise errors.Failed unless a disk that can be written to is visible at the mount point."""
+    """Raise errors.Failed unless a writable file system is mounted at the mount point."""
     if mount.mount_point != mount_point:
-        raise errors.Failed(f"the disk with its data is no longer mounted at {mount_point}",
-                            remedy="see who has unmounted it")
+        raise errors.Failed(f"the data disk is no longer mounted at {mount_point}",
+                            remedy="find out what unmounted it")
     if mount.read_only:
-        raise errors.Failed(f"the disk with its data, {mount.source} at {mount_point}, has become "
-                            "read-only", remedy="see the kernel's log for errors of it")
+        raise errors.Failed(f"the data disk {mount.source} at {mount_point} has become read-only",
+                            remedy="check the kernel log for errors of this disk")
 
 
 def _require_addresses(call: Call, machine: Machine, group: Group) -> None:
-    """Raise errors.Failed unless each address of a required service is here, or comes back soon."""
+    """Raise errors.Failed if an address of a required service is missing and stays missing."""
     hosts = {listening.host for service in group.services if group.required(service)
              for listening in service.listens}
     end = machine.clock.monotonic() + min(ADDRESS_TIMEOUT, call.left() / 4)
     while hosts:
-        here = machine.sockets.local_addresses()
-        hosts = {host for host in hosts if not is_local(host, here)}
+        addresses = machine.sockets.local_addresses()
+        hosts = {host for host in hosts if not is_local(host, addresses)}
         if hosts and machine.clock.monotonic() >= end:
-            raise errors.Failed(f"{', '.join(sorted(hosts))}, on which it listens, is no longer an "
-                                "address of this node", remedy="see who has taken it away; the "
-                                "cluster brings it up with ocf:heartbeat:IPaddr2")
+            raise errors.Failed(
+                f"the listen address {', '.join(sorted(hosts))} is no longer on this node",
+                remedy="find out what removed it; the cluster adds it with ocf:heartbeat:IPaddr2")
         if hosts:
             machine.clock.sleep(PAUSE)

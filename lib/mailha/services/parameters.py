@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The parameters that mean the same in every mail agent, and how long a disk may take to answer."""
+"""The parameters that all mail agents share, and the timeout for a disk access."""
 
 from __future__ import annotations
 
 from mailha.agent.declaration import Call, Parameter
 from mailha.agent.values import Boolean, Name
 
-# Seconds that a disk or a package database may take for one answer, at most, and which part of what
-# is left of the timeout.
+# The timeout for one access to a disk or a package database: a maximum in seconds, and a fraction
+# of the remaining time.
 LONGEST = 20.0
 SHARE = 0.15
 
@@ -15,34 +15,34 @@ REQUIRE_MOUNT = Parameter(
     "require_mount", Boolean(), default="true", reloadable=True,
     short="require that data_dir is mounted",
     long="""\
-start refuses unless data_dir is a mount point or contains a file .mailha-data. Create that file,
-with the disk mounted, if data_dir is a directory on a larger disk. Set false only if the data is on
-the node's own disk.""")
+start fails unless data_dir is a mount point or contains the file .mailha-data. If data_dir is a
+directory on a larger disk, create that file while the disk is mounted. Set to false only if the
+data is on the node's local disk.""")
 
 MANUAL_NODE = Parameter(
     "manual_node", Name(), default="", reloadable=True,
-    short="the only node that may run it without STONITH",
+    short="the only node that may run the resource without STONITH",
     long="""\
-For failover by hand in a cluster without STONITH: the only node that may run the resource. For a
-failover, make sure that this node is off, then set the other name.""")
+For manual failover in a cluster without STONITH: the only node that may run the resource. To fail
+over, make sure that this node is powered off, then set the name of the other node.""")
 
 
 def require_stonith(danger: str) -> Parameter:
-    """Return the parameter. danger: what two active servers do to the data, one sentence."""
+    """Return the parameter. danger: one sentence on what two active servers do to the data."""
     return Parameter(
         "require_stonith", Boolean(), default="true", reloadable=True,
         short="require that the other nodes can be fenced",
         long=f"""\
-start refuses unless STONITH is on and covers every other node. {danger}
-Set false only if a fencing-guard before it in the group checks the same.""")
+start fails unless STONITH is enabled and covers every other node. {danger}
+Set to false only if a fencing-guard earlier in the group makes the same check.""")
 
 
 def disk_timeout(call: Call) -> float:
-    """Return how many seconds a disk or a package database may take for one answer."""
+    """Return the timeout for one access to a disk or a package database, in seconds."""
     return max(1.0, min(LONGEST, call.left() * SHARE))
 
 
 def optional_services(call: Call) -> tuple[str, ...]:
-    """Return the names of the services without which the group may be started."""
+    """Return the names of the services that the group can start without."""
     names: tuple[str, ...] = call.parameters.get("optional_services", ())
     return names

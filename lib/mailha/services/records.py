@@ -1,14 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What start and stop leave in /run: locks, orders to stop, and the record of an active group.
+"""The files that start and stop keep in /run: the record of an active group, locks, stop requests.
 
-The record (``/run/mailha/active/RESOURCE``) is the file on whose existence every guarded unit
-depends (ConditionPathExists): start makes it before anything else, stop removes it before anything
-else, and a power loss removes it too. It also holds what start has proven, so that a recurring
-monitor needs no configuration file of the product: a file that is edited, broken or gone while the
-services run says nothing about services that serve.
+Every guarded unit requires that the record (``/run/mailha/active/RESOURCE``) exists
+(ConditionPathExists). start creates it first, stop removes it first, and a power loss removes it
+too. The record also describes the started services, so a recurring monitor reads no configuration
+file of the product. A file that is edited, broken or deleted does not affect running services.
 
-From the records a resource also knows which services another one runs on this node: two resources
-never share one.
+The records also show which services another resource runs on this node. Two resources never share a
+service.
 """
 
 from __future__ import annotations
@@ -33,30 +32,30 @@ PAUSE = 0.1
 # The record of an active group
 
 class RecordUnreadable(errors.Failed):
-    """There is a record and it cannot be understood; the group was active in any case."""
+    """The record exists but cannot be read or parsed. The group was active in any case."""
 
 
-# Which word of the record sets which field of a service: once, or once for each value.
+# The Service field for each keyword of the record. A list has one line for each value.
 _TEXTS = {"unit": "unit", "program": "program", "main": "main", "configuration": "configuration",
           "default": "default_configuration", "option": "option", "leader": "leader",
           "pidfile": "pid_file"}
 _LISTS = {"listen": "listens", "ask": "asked", "pipe": "pipes", "needs": "needs",
           "daemon": "daemon_options", "tool": "tool_options"}
-# The same of paths of programs, of which there are many: DIRECTORY NAME NAME...
+# Paths of programs are many, so they are grouped: KEYWORD DIRECTORY NAME NAME...
 _PROGRAMS = {"helpers": "helpers", "tools": "tools"}
 
 
 def path_of(resource: str) -> str:
-    """Return the record's path. Raises errors.Failed for a name that no resource has."""
+    """Return the path of the record. Raises errors.Failed for an invalid resource name."""
     return of_resource(DIRECTORY, resource)
 
 
 def read(machine: Machine, resource: str) -> Group | None:
-    """Return the group as its start has recorded it; None if it is not active in this boot.
+    """Return the group that start recorded, or None if the resource is not active.
 
-    Which services are optional is not recorded: today's parameters say it.
+    The record does not list the optional services; the current parameters define them.
 
-    Raises RecordUnreadable, and errors.Failed if it cannot be found out whether there is one.
+    Raises RecordUnreadable, and errors.Failed if it is unknown whether a record exists.
     """
     path = path_of(resource)
     try:
@@ -65,19 +64,19 @@ def read(machine: Machine, resource: str) -> Group | None:
         return None
     except OSError as error:
         raise RecordUnreadable(f"cannot read {path}: {error.strerror}",
-                               remedy="see whether /run is whole") from None
+                               remedy="check the file system of /run") from None
     except ValueError as error:
-        what = str(error)
+        problem = str(error)
     except errors.Failed as error:
-        what = error.reason
-    raise RecordUnreadable(f"the record {path} cannot be understood: {what}",
+        problem = error.reason
+    raise RecordUnreadable(f"cannot parse the record {path}: {problem}",
                            remedy="the next start writes a new one")
 
 
 def _parse(lines: list[str], resource: str) -> Group:
     """Return the group that the lines of a record describe. Raises ValueError.
 
-    Unknown words are passed over: a record of a later build of the same format.
+    Unknown keywords are ignored, because a later release may add some.
     """
     manager = ""
     services: list[Service] = []
@@ -94,7 +93,8 @@ def _parse(lines: list[str], resource: str) -> Group:
             elif word == "without":
                 left_out.append(value)
             elif word == "service":
-                # How it stops is not recorded; what no parameter names any more gets all the time.
+                # The stop timeout is not recorded. A service that is no longer in the parameters
+                # gets the whole timeout of the stop.
                 services.append(Service(value, unit="", stop_timeout=0))
             elif word == "process":
                 pid, start_time = value.split(" ")
@@ -103,7 +103,7 @@ def _parse(lines: list[str], resource: str) -> Group:
                 services[-1] = services[-1]._replace(
                     **_field(services[-1], word, value))
         except (ValueError, IndexError):
-            raise ValueError(f"its line '{line[:80]}' means nothing") from None
+            raise ValueError(f"invalid line '{line[:80]}'") from None
     if not manager or not services:
         raise ValueError("it names no manager or no service")
     return Group(resource, manager, services, (), mount_points, left_out, processes)
@@ -120,23 +120,24 @@ def _field(service: Service, word: str, value: str) -> dict[str, Any]:
         paths = [f"{directory}/{name}" for name in names]
         return {_PROGRAMS[word]: (*getattr(service, _PROGRAMS[word]), *paths)}
     if word in _LISTS:
-        more: str | Listening = value
+        item: str | Listening = value
         if word in ("listen", "ask"):
             protocol, host, port = value.split(" ")
-            more = Listening(protocol, host, int(port))
-        return {_LISTS[word]: (*getattr(service, _LISTS[word]), more)}
+            item = Listening(protocol, host, int(port))
+        return {_LISTS[word]: (*getattr(service, _LISTS[word]), item)}
     return {}
 
 
 def write(machine: Machine, group: Group) -> None:
-    """Make the record, or replace it. Raises errors.Failed."""
+    """Create or replace the record. Raises errors.Failed."""
     lines = [f"manager {group.manager}"]
     for service in group.services:
         lines += _lines(service)
         if service.name in group.processes:
             lines.append("process {} {}".format(*group.processes[service.name]))
-    # A name with a line end or with bytes that are no UTF-8 has no place in the record.
-    lines += [f"mount {place}" for place in group.mount_points if place.isprintable()]
+    # Skip paths with a newline or with invalid UTF-8, which the record cannot store.
+    lines += [f"mount {mount_point}"
+              for mount_point in group.mount_points if mount_point.isprintable()]
     lines += [f"without {name}" for name in group.left_out]
     path = path_of(group.resource)
     machine.files.make_directory(DIRECTORY, 0o755)
@@ -149,8 +150,8 @@ def _lines(service: Service) -> list[str]:
     lines += [f"{word} {getattr(service, name)}" for word, name in _TEXTS.items()
               if getattr(service, name)]
     for word, name in _LISTS.items():
-        lines += [f"{word} {' '.join(map(str, each)) if isinstance(each, Listening) else each}"
-                  for each in getattr(service, name)]
+        lines += [f"{word} {' '.join(map(str, item)) if isinstance(item, Listening) else item}"
+                  for item in getattr(service, name)]
     for word, name in _PROGRAMS.items():
         directories: dict[str, list[str]] = {}
         for path in getattr(service, name):
@@ -161,32 +162,31 @@ def _lines(service: Service) -> list[str]:
 
 
 def is_active(machine: Machine, resource: str) -> bool:
-    """Return whether the record is there, whatever it says. Raises errors.Failed."""
+    """Return True if the record exists, whatever it contains. Raises errors.Failed."""
     return machine.files.exists(path_of(resource))
 
 
 def remove(machine: Machine, resource: str) -> bool:
     """Remove the record; False if there was none. Raises errors.Failed."""
     path = path_of(resource)
-    # Looked at first: on a read-only file system the kernel refuses to remove a file before it
-    # finds out that there is none.
+    # Check first: on a read-only file system, unlink fails even if the file does not exist.
     return machine.files.exists(path) and machine.files.remove(path)
 
 
 def remove_or_warn(call: Call, machine: Machine) -> None:
-    """Remove the record; one that cannot be removed is only logged: it must not fence this node."""
+    """Remove the record. A failure is only logged, because it must not cause fencing."""
     try:
         remove(machine, call.resource)
     except errors.MailhaError as error:
-        call.log.warning(f"{error}; until that is cured its units could be started by hand")
+        call.log.warning(f"{error}; until this is fixed, the units can be started by hand")
 
 
 # Services that another resource runs
 
 def refuse_sharing(machine: Machine, group: Group) -> None:
-    """Raise errors.NotAllowedHere if another resource, active on this node, runs a service.
+    """Raise errors.NotAllowedHere if another resource on this node runs one of the services.
 
-    Two resources never share a service: the stop of the one would be a failure of the other.
+    Two resources never share a service, because stopping one would make the other fail.
     """
     others = of_others(machine, group)
     for service in group.services:
@@ -201,8 +201,7 @@ def refuse_sharing(machine: Machine, group: Group) -> None:
 def without_others(call: Call, machine: Machine, group: Group) -> Group:
     """Return the group without the services that another resource runs on this node.
 
-    A service that is named in two resources by mistake must not be taken down by a probe and the
-    stop that follows it.
+    If a service is in two resources by mistake, a probe and the following stop must not stop it.
     """
     others = of_others(machine, group)
     taken = [service for service in group.services if service.unit in others]
@@ -211,117 +210,118 @@ def without_others(call: Call, machine: Machine, group: Group) -> Group:
     call.log.warning(f"service '{taken[0].name}' is run by the cluster resource "
                      f"'{others[taken[0].unit]}', and is left alone; name each service in one "
                      "resource only")
-    return group._replace(services=[each for each in group.services if each not in taken])
+    return group._replace(services=[service for service in group.services if service not in taken])
 
 
 def of_others(machine: Machine, group: Group) -> dict[str, str]:
-    """Return which units of the group another resource runs on this node: its name by unit.
+    """Return the units of the group that another resource runs here, with that resource's name.
 
-    A record of which nothing lives counts for nothing, nor does one that cannot be read: it may be
-    that of a resource that was renamed or deleted while it was not managed.
+    Unreadable records and records without a running process are ignored. They may belong to a
+    resource that was renamed or deleted while it was unmanaged.
     """
-    own = {service.unit for service in group.services}
-    return {service.unit: other for other, service in services_of_others(machine, group.resource)
-            if service.unit in own and _is_alive(machine, service)}
+    units = {service.unit for service in group.services}
+    return {service.unit: owner for owner, service in services_of_others(machine, group.resource)
+            if service.unit in units and _has_process(machine, service)}
 
 
 def services_of_others(machine: Machine, resource: str) -> list[tuple[str, Service]]:
     """Return each service that other resources have recorded on this node, with its resource.
 
-    Whether it lives is not looked at. A record that cannot be read is passed over.
+    The services need not be running. Unreadable records are skipped.
     """
-    found: list[tuple[str, Service]] = []
-    for other in machine.files.names(DIRECTORY):
-        # A name with a dot in front is a record that is just being written.
-        if other == resource or other.startswith("."):
+    services: list[tuple[str, Service]] = []
+    for owner in machine.files.names(DIRECTORY):
+        # A name that begins with a dot is a record that is being written.
+        if owner == resource or owner.startswith("."):
             continue
         try:
-            record = read(machine, other)
+            record = read(machine, owner)
         except errors.Failed:
             continue
-        found += [(other, service) for service in (record.services if record else ())]
-    return found
+        services += [(owner, service) for service in (record.services if record else ())]
+    return services
 
 
 def lives(machine: Machine, service: Service) -> bool:
-    """Return whether a process of a recorded service lives on this node, as far as can be seen.
+    """Return True if a process of a recorded service runs on this node.
 
-    A node without systemd has no control groups; its services are known by their programs.
+    A node without systemd has no cgroups, so its services are identified by their programs.
     """
     try:
-        return _is_alive(machine, service)
+        return _has_process(machine, service)
     except errors.Failed:
         return any(service.claims(process)
                    for process in machine.processes.find(service.program))
 
 
-def _is_alive(machine: Machine, service: Service) -> bool:
-    """Return whether a process of the service lives, in its unit or outside."""
+def _has_process(machine: Machine, service: Service) -> bool:
+    """Return True if a process of the service runs, inside or outside its unit."""
     return machine.cgroups.populated(usual(service.unit)) or bool(service.program) and any(
         service.claims(process) for process in machine.processes.find(service.program))
 
 
-# Locks, and orders to stop
+# Locks and stop requests
 
 class Busy(errors.Failed):
-    """Another start or stop of the resource has not ended."""
+    """Another start or stop of the resource is still running."""
 
 
 def take(machine: Machine, resource: str, timeout: float) -> FileLock:
-    """Return the lock of a resource, to be released by the caller.
+    """Acquire and return the lock of a resource. The caller must release it.
 
-    It allows one start or stop at a time on this node. Pacemaker never runs two, but
-    `crm_resource --force-start` by hand during a stop of the cluster does. The lock ends with the
-    process that holds it, however that ends.
+    The lock allows one start or stop at a time on this node. Pacemaker never runs two, but an
+    administrator can run `crm_resource --force-start` during a stop. The kernel releases the lock
+    when its process exits.
 
-    timeout: seconds to wait for the lock. Raises Busy when it is not free by then, and
-    errors.Failed if the lock's file cannot be made.
+    timeout: seconds to wait for the lock. Raises Busy after that, and errors.Failed if the lock
+    file cannot be created.
     """
-    return _take_file(machine, of_resource(LOCK_DIRECTORY, resource), timeout,
+    return _lock_file(machine, of_resource(LOCK_DIRECTORY, resource), timeout,
                       f"another start or stop of '{resource}'")
 
 
 def take_common(machine: Machine, software: str, timeout: float) -> FileLock:
-    """Return the lock that all resources of a software share, to be released by the caller.
+    """Acquire and return the lock that all resources of one product share.
 
-    A start holds it from its look at the others until the others can see its record. Raises as
-    take() does.
+    A start holds it from checking the other resources until its own record is written. The caller
+    must release it. Raises as lock().
     """
-    return _take_file(machine, of_resource(COMMON_DIRECTORY, software), timeout,
+    return _lock_file(machine, of_resource(COMMON_DIRECTORY, software), timeout,
                       f"another start of {software}")
 
 
 def is_held(machine: Machine, resource: str) -> bool:
-    """Return whether a start or stop of a resource is under way. Raises errors.Failed."""
+    """Return True if a start or stop of the resource is in progress. Raises errors.Failed."""
     path = of_resource(LOCK_DIRECTORY, resource)
     if not machine.files.exists(path):
         return False
-    held = machine.files.lock(path)
-    if held is None:
+    lock = machine.files.lock(path)
+    if lock is None:
         return True
-    held.release()
+    lock.release()
     return False
 
 
-def _take_file(machine: Machine, path: str, timeout: float, who: str) -> FileLock:
-    """Return the lock of a file. who: what may hold it, for the message."""
+def _lock_file(machine: Machine, path: str, timeout: float, holder: str) -> FileLock:
+    """Acquire and return the lock on a file. holder: describes the holder in the error."""
     machine.files.make_directory(path.rpartition("/")[0], 0o755)
     deadline = machine.clock.monotonic() + timeout
     while True:
-        held = machine.files.lock(path)
-        if held is not None:
-            return held
+        lock = machine.files.lock(path)
+        if lock is not None:
+            return lock
         if machine.clock.monotonic() >= deadline:
-            raise Busy(f"{who} has been running on this node for {timeout:.0f} s",
-                       remedy="wait until it has ended: 'lslocks' names the process that holds "
+            raise Busy(f"{holder} has been running on this node for {timeout:.0f} s",
+                       remedy="wait until it has finished; 'lslocks' shows the process that holds "
                               f"{path}")
         machine.clock.sleep(PAUSE)
 
 
 def want_stop(machine: Machine, resource: str) -> None:
-    """Order a start of the resource that is under way to give way to a stop.
+    """Request that a running start of the resource aborts, because a stop is waiting.
 
-    Where that cannot be written, the start has to be waited for. Never raises errors.MailhaError.
+    If the request cannot be written, the stop must wait for the start. Never raises
+    errors.MailhaError.
     """
     try:
         machine.files.make_directory(WANTED_DIRECTORY, 0o755)
@@ -331,7 +331,7 @@ def want_stop(machine: Machine, resource: str) -> None:
 
 
 def forget_stop(machine: Machine, resource: str) -> None:
-    """Take back want_stop(). Never raises errors.MailhaError."""
+    """Remove the stop request. Never raises errors.MailhaError."""
     try:
         machine.files.remove(of_resource(WANTED_DIRECTORY, resource))
     except errors.MailhaError:
@@ -339,10 +339,10 @@ def forget_stop(machine: Machine, resource: str) -> None:
 
 
 def give_way(machine: Machine, resource: str) -> None:
-    """Raise errors.Failed if a stop of the resource has been ordered while a start is under way.
+    """Raise errors.Failed if a stop of the resource was requested during this start.
 
-    A start by hand that waits for its database for minutes would else go on after a stop has said
-    that nothing runs, and the other node has taken over.
+    A manual start may wait minutes for its database. Without this check it could continue after the
+    stop has succeeded and the other node has taken over.
     """
     if machine.files.exists(of_resource(WANTED_DIRECTORY, resource)):
-        raise errors.Failed(f"a stop of '{resource}' was ordered while it was being started")
+        raise errors.Failed(f"the start of '{resource}' was aborted because a stop was requested")

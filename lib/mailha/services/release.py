@@ -1,13 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Which version of a mail server may open the data: the one that did, or a newer one that may.
+"""Decide whether the installed version of a mail server may open the data.
 
-A newer release upgrades its database and never goes back. Older software over newer data ends
-without mail, Kopano's even with exit code 0; a newer release that starts by a failover, because its
-node was updated first, leaves the other node without a way back.
+A newer release upgrades the database irreversibly. Older software fails on newer data, and Kopano
+even exits with 0 then. If one node is updated first and a failover starts the newer release there,
+the other node can no longer take over.
 
-So the version that last ran is recorded beside the data, on the data's own disk, where the node
-that takes over can read it. And a newer release needs the administrator's approval, given on the
-node with ``mailha accept-version``.
+So the version that last ran is recorded on the data's disk, where either node can read it. A newer
+release needs the administrator's approval, given on that node with ``mailha accept-version``.
 """
 
 from __future__ import annotations
@@ -37,10 +36,12 @@ DIRECTORY = "/var/lib/mailha/accepted"
 
 
 class VersionCheck:
-    """The comparison of the installed version with the one that last ran on the data.
+    """Compares the installed version with the version that last ran on the data.
 
-    product: its name for people. software: its name in the record. installed: the version on this
-    node. directory: that of the data; without it the parameter data_dir says it.
+    installed: the version on this node.
+    product: the product's name in messages.
+    software: the product's name in the record.
+    directory: the data directory. The default is the parameter data_dir.
     """
 
     def __init__(self, call: Call, machine: Machine, installed: Version, *, product: str,
@@ -52,40 +53,39 @@ class VersionCheck:
         self._software = software
         self._directory = directory or call.parameters["data_dir"]
         self._accepted = False
-        self._before: Record | None = None
+        self._previous: Record | None = None
 
     def check(self) -> None:
         """Return if this version may open the data.
 
-        A missing record is a warning: the data of a new installation has none. A damaged one is no
-        better than a newer version: a later mailha may have written it for later software.
-        Raises errors.NotAllowedHere, and errors.Failed if the disk does not answer.
+        A missing record is only a warning, because a new installation has none. A damaged record is
+        treated like a newer version, because a later mailha may have written it for later software.
+        Raises errors.NotAllowedHere, and errors.Failed if the disk does not respond.
         """
         try:
             before = read(self._machine, self._directory, disk_timeout(self._call))
         except RecordDamaged as error:
             if not self._is_accepted():
                 raise errors.NotAllowedHere(
-                    f"it needs {self._command()}: {error.reason}",
-                    remedy=f"if no newer {self._product} than {self._installed} has run on this "
-                           "data, or a backup is there, run it on this node and clean up the "
-                           "resource") from None
+                    f"the start needs {self._command()}: {error.reason}",
+                    remedy=f"if no {self._product} newer than {self._installed} has run on this "
+                           "data, or if you have a backup, run that command on this node and clean "
+                           "up the resource") from None
             self._accepted = True
             self._call.log.warning(f"{error.reason}; the administrator has approved that "
                                    f"{self._product} {self._installed} opens the data")
             return
         if before is None:
             self._call.log.warning(f"{self._directory} has no record of the version that last ran; "
-                                   f"{self._product} {self._installed} is taken for the "
-                                   "right one")
+                                   f"assuming that {self._product} {self._installed} is correct")
             return
-        self._before = before
+        self._previous = before
         if self._installed.older(before.version):
             if self._is_accepted() and restored(self._machine, self._call.resource):
                 self._accepted = True
                 self._call.log.warning(
-                    f"{self._directory} says that {before.version} ran on this data; the "
-                    f"administrator has approved {self._installed}, whose backup was restored")
+                    f"the record in {self._directory} shows that {before.version} ran on this "
+                    f"data; the administrator has approved {self._installed} for a restored backup")
                 return
             raise errors.NotAllowedHere(
                 f"{self._product} {self._installed} on this node is older than {before.version}, "
@@ -97,10 +97,10 @@ class VersionCheck:
             raise errors.NotAllowedHere(
                 # Within 128 characters: crm_mon shows no more.
                 f"{self._product} {self._installed} on this node is a newer release than "
-                f"{before.version}: it needs {self._command()}, as it would upgrade the database, "
-                "and there is no way back",
-                remedy="make a backup first ('mailha backup' on the active node), run it on this "
-                       "node, then clean up the resource")
+                f"{before.version}: it needs {self._command()}, because it upgrades the database "
+                "irreversibly",
+                remedy="make a backup first ('mailha backup' on the active node), run "
+                       "accept-version on this node, then clean up the resource")
         self._accepted = True
 
     def _command(self) -> str:
@@ -108,15 +108,15 @@ class VersionCheck:
         return f"'mailha accept-version {self._call.resource}'"
 
     def _is_accepted(self) -> bool:
-        """Return whether the administrator has approved exactly this version."""
+        """Return True if the administrator has approved exactly this version."""
         accepted = accepted_version(self._machine, self._call.resource)
         return accepted is not None and accepted.text == self._installed.text
 
     def record(self) -> None:
-        """Write down, before the server touches the data, that this version runs on it now.
+        """Record that this version runs on the data. Call this before the server opens the data.
 
-        On a full disk the record may stay as it is where it names this version: mail can still be
-        read there, and deleted. Raises errors.Failed in every other case.
+        A full disk is tolerated if the record already has this version, because users can still
+        read and delete mail. Raises errors.Failed in every other case.
         """
         node = self._call.node or "unknown"
         record = Record(self._software, self._installed, node,
@@ -124,34 +124,33 @@ class VersionCheck:
         try:
             write(self._machine, self._directory, record, disk_timeout(self._call))
         except DiskFull as error:
-            if self._before is None or self._before.version != self._installed:
+            if self._previous is None or self._previous.version != self._installed:
                 raise
-            self._call.log.warning(f"{error.reason}: no more mail can be taken in; make room there")
+            self._call.log.warning(f"{error.reason}: no new mail can be accepted; free some space")
         if self._accepted:
             consume(self._machine, self._call.resource)
 
     def retract(self) -> None:
-        """Put the record back as it was: the server has refused the data.
+        """Restore the previous record, because the server has refused the data.
 
-        Or else the older version that was tried would keep the newer one from its own data. A
-        failure to do so is only logged.
+        Otherwise the record would name a version that never ran on the data, and could block the
+        version that did. A failure is only logged.
         """
         try:
-            if self._before is None:
+            if self._previous is None:
                 remove(self._machine, self._directory, disk_timeout(self._call))
             else:
-                write(self._machine, self._directory, self._before, disk_timeout(self._call))
+                write(self._machine, self._directory, self._previous, disk_timeout(self._call))
         except errors.MailhaError as error:
             self._call.log.warning(str(error))
 
 
-# The record of the version that last ran. The data directory belongs to the mail software, whose
-# user may put anything there: the record is never read or written through a symbolic link, and its
-# text is checked. Everything that touches the directory runs in a child with a deadline: the disk
-# may be dead.
+# The record of the version that last ran. The mail software's user owns the data directory and can
+# put anything there. So the record is never accessed through a symbolic link, and its text is
+# validated. Every access runs in a child process with a deadline, because the disk may be dead.
 
 class RecordDamaged(errors.Failed):
-    """There is a record and it cannot be understood, so what ran last is unknown."""
+    """The record exists but cannot be parsed, so the version that last ran is unknown."""
 
 
 class DiskFull(errors.Failed):
@@ -159,7 +158,7 @@ class DiskFull(errors.Failed):
 
 
 class Record(NamedTuple):
-    """What ran last: software ("kopano"), its full version, the node, and seconds since 1970."""
+    """The last run: software ("kopano"), full version, node, and time in seconds since 1970."""
 
     software: str
     version: Version
@@ -167,17 +166,17 @@ class Record(NamedTuple):
     when: float
 
     def content(self) -> bytes:
-        """Return the record as it is written, one field a line, for people too."""
-        moment = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(self.when))
+        """Return the content of the record file, with one readable field on each line."""
+        timestamp = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(self.when))
         return pack([f"software {self.software}", f"version {self.version}", f"node {self.node}",
-                     f"time {moment}"])
+                     f"time {timestamp}"])
 
 
 def read(machine: Machine, directory: str, timeout: float) -> Record | None:
     """Return the record in a data directory; None if there is none.
 
     Raises RecordDamaged, errors.Failed if the directory cannot be read, and
-    mailha.node.paths.DiskSilent if the disk does not answer within timeout seconds.
+    mailha.node.paths.DiskSilent if the disk does not respond within timeout seconds.
     """
     path = _path(directory)
 
@@ -187,7 +186,7 @@ def read(machine: Machine, directory: str, timeout: float) -> Record | None:
             file = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
             try:
                 if not stat.S_ISREG(os.fstat(file).st_mode):
-                    return b"strange it is no regular file"
+                    return b"strange it is not a regular file"
                 return b"content " + os.read(file, LARGEST + 1)
             finally:
                 os.close(file)
@@ -206,15 +205,14 @@ def read(machine: Machine, directory: str, timeout: float) -> Record | None:
     if kind == b"strange":
         raise _damaged_record(path, os.fsdecode(content))
     raise errors.Failed(f"cannot read '{path}': {os.fsdecode(content)}",
-                        remedy="see whether the data directory is mounted and readable")
+                        remedy="check that the data directory is mounted and readable")
 
 
 def write(machine: Machine, directory: str, record: Record, timeout: float) -> None:
-    """Write the record into a data directory, so that it survives a power cut from here on.
+    """Write the record into a data directory, and sync it to the disk.
 
-    Raises DiskFull, errors.Failed if it cannot be written for another reason, and
-    mailha.node.paths.DiskSilent if the disk does not answer within timeout seconds. The old record
-    stays whole in each case.
+    Raises DiskFull, mailha.node.paths.DiskSilent if the disk does not respond within timeout
+    seconds, and errors.Failed for other errors. The old record stays intact in each case.
     """
     path = _path(directory)
     data = record.content()
@@ -228,8 +226,8 @@ def write(machine: Machine, directory: str, record: Record, timeout: float) -> N
     except ChildFailed as error:
         is_full = error.errno in (errno.ENOSPC, errno.EDQUOT)
         raise (DiskFull if is_full else errors.Failed)(
-            f"cannot write '{path}': {_why(error)}",
-            remedy="see whether the data's disk is full or read-only") from None
+            f"cannot write '{path}': {_describe_error(error)}",
+            remedy="check whether the data disk is full or read-only") from None
 
 
 def remove(machine: Machine, directory: str, timeout: float) -> None:
@@ -244,19 +242,19 @@ def remove(machine: Machine, directory: str, timeout: float) -> None:
     try:
         paths.touch(machine, path, work, timeout)
     except ChildFailed as error:
-        raise errors.Failed(f"cannot remove '{path}': {_why(error)}",
-                            remedy="see whether the data's disk is read-only") from None
+        raise errors.Failed(f"cannot remove '{path}': {_describe_error(error)}",
+                            remedy="check whether the data disk is read-only") from None
 
 
-def _why(error: ChildFailed) -> str:
-    """Return why a child could not touch the disk."""
+def _describe_error(error: ChildFailed) -> str:
+    """Return why a child process could not access the disk."""
     return os.strerror(error.errno) if error.errno else error.reason
 
 
 def parse(content: bytes, path: str) -> Record:
-    """Return the record in a text; path: for the message.
+    """Parse a record. path: only for the error message.
 
-    Raises RecordDamaged. A record of a later format is damaged too: what it says is not known here.
+    Raises RecordDamaged, also for a record in a later format.
     """
     if len(content) > LARGEST:
         raise _damaged_record(path, f"it has more than {LARGEST} bytes")
@@ -272,9 +270,9 @@ def parse(content: bytes, path: str) -> Record:
     return Record(fields["software"], version, fields["node"], when)
 
 
-def _seconds(moment: str) -> float:
-    """Return the seconds since 1970 of a moment in the form in which it is written."""
-    return float(calendar.timegm(time.strptime(moment, "%Y-%m-%dT%H:%M:%SZ")))
+def _seconds(timestamp: str) -> float:
+    """Convert a timestamp of the record to seconds since 1970."""
+    return float(calendar.timegm(time.strptime(timestamp, "%Y-%m-%dT%H:%M:%SZ")))
 
 
 def _path(directory: str) -> str:
@@ -282,32 +280,32 @@ def _path(directory: str) -> str:
     return os.path.join(directory, NAME)
 
 
-def _damaged_record(path: str, what: str) -> RecordDamaged:
-    """Return the error for a record that cannot be understood."""
-    return RecordDamaged(f"the record of the last run '{path}' is damaged: {what}",
-                         remedy="'mailha accept-version' lets the installed version write it anew")
+def _damaged_record(path: str, problem: str) -> RecordDamaged:
+    """Return the error for a record that cannot be parsed."""
+    return RecordDamaged(f"the record of the last run '{path}' is damaged: {problem}",
+                         remedy="'mailha accept-version' lets the installed version rewrite it")
 
 
 # The administrator's approval: one file for each resource. It names exactly one version, is valid
-# on this node only, and is used up by the start that relies on it. Given for data that have been
-# restored from a backup, it lets an older version start over a record that still names a newer one.
+# on this node only, and is removed by the start that uses it. An approval for a restored backup
+# lets an older version start although the record still names a newer one.
 
 class AcceptanceDamaged(errors.Failed):
-    """There is an approval of the administrator and it cannot be understood."""
+    """The approval file exists but cannot be parsed."""
 
 
 def update_remedy(installed: Version, last: Version, resource: str) -> str:
-    """Return what to do on a node whose software is older than the one that last ran."""
+    """Return the remedy for a node whose software is older than the version that last ran."""
     command = "" if last.newer_release(installed) else " (in a pair: 'mailha update')"
-    return f"update this node{command}; the older version cannot read the newer data. Only where " \
+    return f"update this node{command}; the older version cannot read the newer data. Only if " \
         f"a backup of {installed} has been restored: 'mailha accept-version --restored {resource}'"
 
 
 def accept(machine: Machine, resource: str, version: Version, *, restored: bool = False) -> None:
-    """Approve that this version starts for the resource on this node, in place of any other.
+    """Approve this version for the resource on this node, replacing any earlier approval.
 
-    restored: whether the data are those of a backup of this version, whatever their record says.
-    Raises errors.Failed if it cannot be written.
+    restored: True if the data is a restored backup of this version, whatever its record contains.
+    Raises errors.Failed if the approval cannot be written.
     """
     path = path_of(resource)
     machine.files.make_directory(DIRECTORY, 0o755)
@@ -322,18 +320,18 @@ def accepted_version(machine: Machine, resource: str) -> Version | None:
 
     Raises AcceptanceDamaged, and errors.Failed if the file cannot be read.
     """
-    found = _read_approval(machine, resource)
-    return None if found is None else found[0]
+    approval = _read_approval(machine, resource)
+    return None if approval is None else approval[0]
 
 
 def restored(machine: Machine, resource: str) -> bool:
-    """Return whether the approval is for restored data. Raises as accepted_version() does."""
-    found = _read_approval(machine, resource)
-    return found is not None and found[1]
+    """Return True if the approval is for restored data. Raises as accepted_version()."""
+    approval = _read_approval(machine, resource)
+    return approval is not None and approval[1]
 
 
 def consume(machine: Machine, resource: str) -> bool:
-    """Remove the approval; return whether there was one.
+    """Remove the approval. Return True if there was one.
 
     Raises errors.Failed if the file cannot be removed.
     """
@@ -341,7 +339,7 @@ def consume(machine: Machine, resource: str) -> bool:
 
 
 def _read_approval(machine: Machine, resource: str) -> tuple[Version, bool] | None:
-    """Return the version, and whether the data have been restored; None without an approval."""
+    """Return the approved version and the "restored" flag, or None without an approval."""
     path = path_of(resource)
     try:
         content = machine.files.read(path)
@@ -350,20 +348,20 @@ def _read_approval(machine: Machine, resource: str) -> tuple[Version, bool] | No
     except OSError as error:
         raise errors.Failed(f"cannot read '{path}': {error.strerror}") from None
     try:
-        named, *more = unpack(content)
-        if not named.startswith("version ") or more not in ([], ["restored"]):
+        first_line, *more = unpack(content)
+        if not first_line.startswith("version ") or more not in ([], ["restored"]):
             raise ValueError
-        return Version(named[len("version "):]), bool(more)
+        return Version(first_line[len("version "):]), bool(more)
     except (ValueError, errors.MailhaError):
         raise _damaged_approval(path) from None
 
 
 def path_of(resource: str) -> str:
-    """Return the approval's path. Raises errors.Failed for a name that no resource has."""
+    """Return the path of the approval. Raises errors.Failed for an invalid resource name."""
     return of_resource(DIRECTORY, resource)
 
 
 def _damaged_approval(path: str) -> AcceptanceDamaged:
-    """Return the error for an approval that cannot be understood."""
-    return AcceptanceDamaged(f"'{path}' does not name one accepted version",
-                             remedy="give it again with 'mailha accept-version RESOURCE'")
+    """Return the error for an approval that cannot be parsed."""
+    return AcceptanceDamaged(f"'{path}' does not contain exactly one accepted version",
+                             remedy="run 'mailha accept-version RESOURCE' again")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a service is, what a group of services is, and which processes are a service's own."""
+"""Services, groups of services, and the rules for which processes belong to a service."""
 
 from __future__ import annotations
 
@@ -14,20 +14,22 @@ from mailha.node.systemd import Unit
 SYSTEMD = "systemd"
 DIRECT = "direct"
 
-# Promise: a service has these seconds to end before it is killed, without and with data, unless its
-# Service.stop_timeout says otherwise. systemd gives 90 s, and no product's units ask for more.
+# Promise: a service has this many seconds to stop before it is killed, unless Service.stop_timeout
+# is set. The second value is for services that access the data. systemd's default is 90 s, and no
+# product's units ask for more.
 STOP_TIMEOUT, STOP_TIMEOUT_WITH_DATA = 30.0, 90.0
 
-# With one of these a program prints something and ends, whatever its other options are.
+# With one of these options a program only prints information and exits.
 _INFORMATION_OPTIONS = ("-V", "--version", "--help")
 
 
 class Listening(NamedTuple):
     """An address that a service listens on.
 
-    protocol: what it speaks there ("lmtp", "imap", "http"...). host: a numeric address,
-    "localhost", "*" for every address, or ANYWHERE for some address. port: a TCP port. A unix
-    socket has its path as the host, and port 0.
+    protocol: "lmtp", "imap", "http" and so on.
+    host: a numeric address, "localhost", "*" for all addresses, ANYWHERE if the address does not
+    matter, or the path of a unix socket.
+    port: a TCP port, or 0 for a unix socket.
     """
 
     protocol: str
@@ -43,10 +45,12 @@ class Listening(NamedTuple):
 
 
 class Searched(NamedTuple):
-    """A program that is looked for where a service may run outside of its unit.
+    """A program to search for, to find a service that runs outside its unit.
 
-    path: the program. option: the one that names the data that it works on, "" if all are the
-    service's. usual: what holds where it is not given. below: how its value begins.
+    path: the program.
+    option: the option that names its data, or "" if all its processes belong to the service.
+    usual: the default value of that option.
+    below: the prefix that the value must have.
     """
 
     path: str
@@ -55,7 +59,7 @@ class Searched(NamedTuple):
     below: str = ""
 
     def fits(self, process: Process) -> bool:
-        """Return whether a process that runs the program works on the service's data."""
+        """Return True if a process of the program uses the service's data."""
         return not self.option or configuration_of(
             process.arguments, self.usual, self.option).startswith(self.below)
 
@@ -63,118 +67,118 @@ class Searched(NamedTuple):
 class Service(NamedTuple):
     """One service of a mail server.
 
-    A product lists each of its services once, with all that is always true of it; configuration
-    files and units of a node add the rest.
+    A product lists each of its services once, with the fixed properties. The rest comes from the
+    configuration files and units of the node.
     """
 
     name: str
-    """As the administrator calls it: "gateway"."""
+    """The name that the administrator uses, such as "gateway"."""
     unit: str
     """Its systemd unit."""
     needs: Sequence[str] = ()
-    """Names of services without which it does not work: they are started before it, and when one of
-    them fails the whole group is restarted."""
+    """The services that it requires. They start first, and if one fails, the whole group is
+    restarted."""
     after: Sequence[str] = ()
-    """Names of services that are started before it, too, but that it finds again by itself when
-    they were restarted."""
+    """Other services that start first. It reconnects by itself when they restart."""
     alone: bool = False
-    """Whether systemd restarts it when it dies, and nothing else: see with_leaves()."""
+    """True if systemd restarts it individually when it dies; see with_leaves()."""
     touches_data: bool = False
-    """Whether it works on the data itself, so that two of it would damage them."""
+    """True if it accesses the data directly, so that two instances would damage the data."""
     stop_timeout: float | None = None
-    """Seconds from SIGTERM until a stop kills it. 0 gives it all the time that the stop has, for
-    what upgrades or recovers a database. None: the usual time, see time_to_end()."""
+    """Seconds from SIGTERM to SIGKILL. 0 means the whole timeout of the stop, for a service that
+    upgrades or recovers a database. None means the default; see effective_stop_timeout()."""
     holds_up: bool = False
-    """Whether the others cannot end while it hangs. Then its time runs together with theirs."""
+    """True if it blocks the stop of other services while it hangs. Its stop timeout then counts
+    from the beginning of the whole stop."""
     optional: bool = False
-    """Whether mail goes on without it: for the default of the parameter optional_services."""
+    """True if mail works without it. This sets the default of the parameter optional_services."""
     environment: str = ""
     """A variable that its unit needs, as in "NAME=VALUE"."""
 
-    # Where it exists
+    # In which releases and installations it exists
 
     since: tuple[int, int] = (0, 0)
     """The first release of the product that has it."""
     until: tuple[int, int] = (99, 0)
     """The first release without it."""
     in_every_build: bool = True
-    """Whether every build of these releases has it."""
+    """True if every build of these releases has it."""
     other_units: Sequence[str] = ()
-    """Names that its unit has elsewhere, each tried before the ones behind it."""
+    """Alternative names of its unit, in order of preference."""
     wanted: bool = False
-    """Whether it is there only where another unit wants it: an instance of a template, which has
-    one of every name."""
+    """True if it exists only when another unit wants it. This is for instances of a template, which
+    systemd loads under any name."""
 
     # How its processes are recognised
 
     program: str = ""
-    """The path that its processes run; "" where it is not known: then its unit alone tells."""
+    """The path of its executable. If this is "", only the unit identifies its processes."""
     arguments: Sequence[str] = ()
-    """What the program is started with where no unit runs it."""
+    """The arguments of the program when it runs without a unit."""
     configuration: str = ""
-    """The file that it reads."""
+    """Its configuration file."""
     default_configuration: str = ""
-    """The file that it reads when its command line names none."""
+    """The configuration file that it reads if its command line names none."""
     option: str = "-c"
-    """The option that names the configuration to its programs."""
+    """The option with which its programs take the configuration file."""
     main: str = ""
-    """A word of its Java virtual machine's command line that no other has."""
+    """An argument that identifies the command line of its JVM."""
     leader: str = ""
-    """File name of the program without which the others of the unit serve nobody."""
+    """The file name of the main program, without which the unit's other processes are useless."""
     masters: Sequence[str] = ()
-    """File names of programs that only lead the others and write nothing themselves, so that they
-    have nothing left to do without them."""
+    """The file names of programs that only supervise workers and write nothing, so that they can be
+    killed once the workers have exited."""
     helpers: Sequence[str] = ()
-    """Paths of programs that its program starts and that go on without it. Then the one process
-    that runs the program speaks for all. Helpers and tools are its own where they were given its
-    configuration."""
+    """The paths of programs that its main process starts and that can outlive it. The main process
+    then determines the state of the service. A helper or tool belongs to the service if it uses the
+    service's configuration file."""
     tools: Sequence[str] = ()
-    """Paths of programs that work on the data for a while, started by it or by hand."""
+    """The paths of short-lived programs that access the data, started by the service or by hand."""
     search: Sequence[Searched] = ()
-    """By what it is found outside of its unit where no program is known."""
+    """The programs that identify it outside its unit if `program` is not set."""
     daemon_options: Sequence[str] = ()
-    """Options without one of which its program does a piece of work for somebody and ends."""
+    """The program runs as a daemon only with one of these options. Otherwise it is a tool."""
     tool_options: Sequence[str] = ()
-    """Options with one of which its program does so."""
+    """With one of these options the program runs as a tool and exits."""
 
-    # How it is found to serve
+    # How its readiness is checked
 
     listens: Sequence[Listening] = ()
     """TCP addresses on which it must listen."""
     pipes: Sequence[str] = ()
     """Paths of unix sockets on which it must listen."""
     asked: Sequence[Listening] = ()
-    """Addresses that it has only as long as it serves there, and is asked for its greeting."""
+    """Addresses that get a banner check, but that are open only while the service is ready."""
     settle: float = 1.0
-    """Seconds that it must have lived to be believed, if it listens nowhere."""
+    """Seconds that it must have run to count as ready, if it has no banner."""
     serves_at_once: bool = False
     """True if it has nothing to load or recover once its unit is active, so waiting cannot help."""
     pid_file: str = ""
-    """The one that it leaves behind."""
+    """The pid file that it leaves behind."""
 
     def run_by(self, unit: Unit) -> Service:
-        """Return it as this unit runs it."""
-        # systemd refuses to load one of the type "oneshot" that it is to restart always.
+        """Return the service adjusted to the unit that runs it."""
+        # systemd refuses to load a unit with Type=oneshot and Restart=always.
         return self._replace(unit=unit.name, alone=self.alone and unit.kind != "oneshot")
 
     def time_to_end(self) -> float:
-        """Return the seconds from SIGTERM until it is killed, 0 for no limit of its own."""
+        """Return the seconds from SIGTERM to SIGKILL, or 0 for the whole timeout of the stop."""
         if self.stop_timeout is None:
             return STOP_TIMEOUT_WITH_DATA if self.touches_data else STOP_TIMEOUT
         return self.stop_timeout
 
     def programs(self, *, tools: bool = False) -> set[str]:
-        """Return the programs whose processes may be its own. tools: those included."""
+        """Return the programs that its processes may run. tools: include its tools."""
         return {path for path in (self.program, *self.helpers, *(self.tools if tools else ()))
                 if path}
 
     def claims(self, process: Process) -> bool:
-        """Return whether a process that runs the program does it as this service.
+        """Return True if a process that runs the program belongs to this service.
 
-        Two instances may share a program and differ in the file that they were given (-c FILE).
-        And a program may be a daemon and a tool: "kopano-dagent RECIPIENT" delivers one letter, and
-        this agent asks kopano-server for its version. Taken for the service, such a one made a
-        probe restart everything, and was killed by a stop.
+        Two instances may share a program and differ only in their configuration (-c FILE). A
+        program may also be both a daemon and a tool: "kopano-dagent RECIPIENT" delivers one
+        message, and the agent runs kopano-server to get its version. If such a process counted as
+        the service, a probe would cause a restart, and a stop would kill it.
         """
         arguments = process.arguments
         if any(argument in _INFORMATION_OPTIONS for argument in arguments) \
@@ -183,25 +187,26 @@ class Service(NamedTuple):
             return False
         if not self.configuration:
             return True
-        named = configuration_of(process.arguments, self.default_configuration, self.option)
-        if self.helpers and not named.startswith("/"):
-            # Several instances have an etc/imapd.conf, and none may lose a process to another.
-            return self._means(process, named)
-        return is_same_file(named, self.configuration)
+        given = configuration_of(process.arguments, self.default_configuration, self.option)
+        if self.helpers and not given.startswith("/"):
+            # Several instances may have an etc/imapd.conf, so the file name is not enough.
+            return self._is_relative_configuration(process, given)
+        return is_same_file(given, self.configuration)
 
-    def _means(self, process: Process, named: str) -> bool:
-        """Return whether a relative name is certain to mean this service's configuration.
+    def _is_relative_configuration(self, process: Process, given: str) -> bool:
+        """Return True if a relative path certainly refers to this service's configuration file.
 
-        A script that enters the tree of its instance and calls bin/master names its files so. It
-        is certain where the process stands, as long as it has not become a daemon, which stands in
-        "/"; and of a program that lies in the tree of the configuration ("etc" beside "bin").
+        A script that changes to the directory of its instance and runs bin/master uses relative
+        paths. Two cases are certain: the path resolves from the working directory of the process (a
+        daemon changes that to "/"), or the program is in the "bin" next to the configuration's
+        "etc".
         """
         directory = process.directory()
-        if directory.strip("/") and is_same_file(f"{directory}/{named}", self.configuration):
+        if directory.strip("/") and is_same_file(f"{directory}/{given}", self.configuration):
             return True
-        tree, _, ending = self.configuration.rpartition("/etc/")
+        tree, _, suffix = self.configuration.rpartition("/etc/")
         return bool(tree) and process.executable.rpartition("/")[0] == f"{tree}/bin" \
-            and f"/etc/{ending}".endswith("/" + named.lstrip("./"))
+            and f"/etc/{suffix}".endswith("/" + given.lstrip("./"))
 
     def __repr__(self) -> str:
         return f"<service {self.name}>"
@@ -217,22 +222,22 @@ class Group(NamedTuple):
     services: Sequence[Service]
     """Each once, in the order in which the administrator named them."""
     optional: Collection[str] = ()
-    """Names of those whose failure is no reason to recover the group."""
+    """The names of the services whose failure does not cause a recovery of the group."""
     mount_points: Sequence[str] = ()
-    """Where the disks with its data are mounted, as far as that is known and matters."""
+    """The mount points of its data, if they are known and must be checked."""
     left_out: Sequence[str] = ()
     """Names of optional services that cannot run on this node."""
     processes: Mapping[str, tuple[int, int]] = {}
-    """Of directly managed services, pid and start time by name, as far as they are known."""
+    """The known pid and start time of each directly managed service, by name."""
 
     def required(self, service: Service) -> bool:
-        """Return whether the group is not whole without the service."""
+        """Return True if the service is not optional."""
         return service.name not in self.optional
 
     def waves(self) -> list[list[Service]]:
-        """Return the services in the order of their start; those of one wave are independent.
+        """Return the services in start order, as waves that can each start in parallel.
 
-        A need that is not in the group is met outside of it.
+        A dependency that is not in the group is assumed to be running.
         """
         names = {service.name for service in self.services}
         waiting = list(self.services)
@@ -240,10 +245,10 @@ class Group(NamedTuple):
         result = []
         while waiting:
             ready = [service for service in waiting
-                     if all(each in started or each not in names
-                            for each in (*service.needs, *service.after))]
+                     if all(name in started or name not in names
+                            for name in (*service.needs, *service.after))]
             if not ready:
-                raise ValueError(f"services need each other in a circle: {waiting}")
+                raise ValueError(f"circular dependency between services: {waiting}")
             result.append(ready)
             started.update(service.name for service in ready)
             waiting = [service for service in waiting if service.name not in started]
@@ -251,28 +256,28 @@ class Group(NamedTuple):
 
 
 def with_leaves(services: Iterable[Service]) -> list[Service]:
-    """Return all services of a product, those marked as "alone" that no other one needs.
+    """Return the services, with `alone` set on each one that no other service needs.
 
-    The death of such a service costs only itself: the sessions of all other users go on.
+    When such a service dies, only that service is restarted, and all other sessions continue.
     """
-    known = list(services)
-    needed = {name for each in known for name in each.needs}
-    return [each._replace(alone=each.name not in needed) for each in known]
+    all_services = list(services)
+    needed = {name for service in all_services for name in service.needs}
+    return [service._replace(alone=service.name not in needed) for service in all_services]
 
 
 def has_option(arguments: Sequence[str], options: Sequence[str]) -> bool:
-    """Return whether a command line has one of the options, "-l" also within "-vl"."""
+    """Return True if a command line has one of the options. "-l" also matches "-vl"."""
     return any(argument in options or argument[:1] == "-" and argument[1:].isalpha()
                and any(len(option) == 2 and option[1] in argument for option in options)
                for argument in arguments[1:])
 
 
-def is_same_file(named: str, path: str) -> bool:
-    """Return whether a command line that names a file may mean the one at the path.
+def is_same_file(given: str, path: str) -> bool:
+    """Return True if a path from a command line may refer to the file at `path`.
 
-    A relative name is taken for it if it ends alike: where the process stood when it was started is
-    not known, and a server that is overlooked is worse than one that is doubted.
+    A relative path matches if the file name is the same. The working directory at the start of the
+    process is unknown, and missing a running server is worse than a false match.
     """
-    if not named.startswith("/"):
-        return posixpath.basename(named) == posixpath.basename(path)
-    return posixpath.normpath(named) == posixpath.normpath(path)
+    if not given.startswith("/"):
+        return posixpath.basename(given) == posixpath.basename(path)
+    return posixpath.normpath(given) == posixpath.normpath(path)

@@ -20,57 +20,56 @@ from mailha.services.managers import Manager, manager_of
 from mailha.services.service import SYSTEMD, Group
 from mailha.services.stop import Stop
 
-# The part of the timeout for which another start or stop is waited for.
+# The fraction of the timeout to wait for another start or stop.
 SHARE_OF_LOCK = 0.3
 
-# The part of the timeout that reading the CIB may take, and the most, in seconds.
+# The time limit for reading the CIB: a fraction of the timeout, and a maximum in seconds.
 SHARE_OF_CIB = 0.2
 CIB_TIMEOUT = 30.0
 
-# The part of the timeout in which services that ran before their guard have to end.
+# The fraction of the timeout for stopping services that started before their guard existed.
 SHARE_OF_STOP = 0.4
-# Seconds by which age of a process and time of a file may differ.
+# Seconds of tolerance when comparing the start time of a process with the mtime of a file.
 CLOCK_TOLERANCE = 1.0
 
 
 def start(server: MailServer) -> None:
-    """Start the group and return when every service truly serves.
+    """Start the group, and return when every service is ready.
 
-    Raises errors.NotAllowedHere if this node must not run it, errors.Failed if it did not come
-    up or cannot yet, errors.BudgetSpent with what is still missing.
+    Raises errors.NotAllowedHere if this node must not run the group, errors.Failed if the start
+    failed or is not possible yet, and errors.BudgetSpent on timeout.
     """
     call, machine = server.call, server.machine
-    held = records.take(machine, call.resource, call.left() * SHARE_OF_LOCK)
+    lock = records.take(machine, call.resource, call.left() * SHARE_OF_LOCK)
     try:
-        # What a stop has left that was killed before its end.
+        # Remove the request of an earlier stop that was killed before it finished.
         records.forget_stop(machine, call.resource)
         _require_single_node(server)
         record = _read_record(server)
-        if record is not None and _serves(server, record):
-            call.log.info("everything serves already")
+        if record is not None and _is_running(server, record):
+            call.log.info("all services are already running")
             return
         _start_group(server, server.examine(), record)
     finally:
-        held.release()
+        lock.release()
 
 
 def _require_single_node(server: MailServer) -> None:
-    """Raise errors.NotAllowedHere unless the cluster lets only this node run the group.
+    """Raise errors.NotAllowedHere unless the cluster ensures that only this node runs the group.
 
-    Reads the parameters require_stonith and manual_node. Raises errors.WrongParameter in a clone
-    that works on the data.
+    Reads the parameters require_stonith and manual_node. Raises errors.WrongParameter if the
+    resource is cloned and accesses the data.
     """
     call = server.call
     clone_max = call.meta("clone_max")
     if clone_max.isdigit() and int(clone_max) > 1 and server.touches_data():
         raise errors.WrongParameter(
-            f"it is in a clone of {clone_max} instances, and two servers destroy the data",
-            remedy="take it out of the clone, or set clone-max=1")
+            f"the resource is in a clone of {clone_max} instances, and two servers destroy the "
+            "data", remedy="remove it from the clone, or set clone-max=1")
     if not call.parameters["require_stonith"]:
         return
     if not call.in_cluster:
-        call.log.info("called by hand, so nothing fails over by itself: STONITH is not asked "
-                      "for")
+        call.log.info("called by hand, so there is no automatic failover: STONITH is not checked")
         return
     warning = stonith.verdict(server.machine, node=call.node, resource=call.resource,
                               manual_node=call.parameters["manual_node"],
@@ -80,24 +79,24 @@ def _require_single_node(server: MailServer) -> None:
 
 
 def _read_record(server: MailServer) -> Group | None:
-    """Return what a start before this one has recorded, None if there is nothing to be read."""
+    """Return the group that an earlier start recorded, or None without a readable record."""
     try:
         return records.read(server.machine, server.call.resource)
     except records.RecordUnreadable:
         return None
 
 
-def _serves(server: MailServer, record: Group) -> bool:
-    """Return whether all that was recorded serves, so that nothing may be disturbed."""
-    if not server.is_complete({each.name for each in record.services}):
+def _is_running(server: MailServer, record: Group) -> bool:
+    """Return True if all recorded services are ready, so that the start has nothing to do."""
+    if not server.is_complete({service.name for service in record.services}):
         return False
     return evidence.whole(evidence.look(server.machine, record, timeout=server.call.left() / 4))
 
 
 def _start_group(server: MailServer, group: Group, record: Group | None) -> None:
-    """Start the group when this node fulfils all that it needs.
+    """Check the remaining preconditions, then start the group.
 
-    record: what a start before this one has recorded.
+    record: the group that an earlier start recorded.
     """
     call, machine = server.call, server.machine
     release = server.release(group)
@@ -105,7 +104,7 @@ def _start_group(server: MailServer, group: Group, record: Group | None) -> None
         release.check()
     server.make_room(group)
     if server.wait(group):
-        # Minutes may have passed: address, disk and cluster are what they are now.
+        # Minutes may have passed, so check the cluster, the address and the disk again.
         _require_single_node(server)
         group = server.examine()
         if release is not None:
@@ -116,78 +115,79 @@ def _start_group(server: MailServer, group: Group, record: Group | None) -> None
     manager = manager_of(machine, group, server.environment)
     server.begin = machine.clock.wall()
     was_active = records.is_active(machine, call.resource)
-    guarded = _guard_times(machine, group)
+    guard_times = _read_guard_times(machine, group)
     try:
         manager.prepare(max(1.0, call.left() / 4))
         if release is not None:
-            # Last, because a version that is recorded keeps older software off the other node.
+            # This comes last, because a recorded version blocks older software on the other node.
             release.record()
         server.prepared()
     except errors.MailhaError:
-        # Nothing was started, so nothing may be able to start by itself.
+        # Nothing was started. Remove the record, so that the guards block the units again.
         if not was_active:
             records.remove_or_warn(call, machine)
         raise
     if not was_active:
-        _stop_unguarded(call, machine, group, manager, guarded)
+        _stop_unguarded(call, machine, group, manager, guard_times)
     try:
         Start(machine, group, manager, deadline=server.deadline, log=call.log,
-              explain=lambda service: server.explain(service, release), ask=server.ask,
+              explain=lambda service: server.explain(service, release),
+              check_ready=server.ask,
               full_disk=lambda: data.full_disk(call, machine, data.directories(call, group))).run()
     except errors.BudgetSpent as error:
         if not server.still_prepares(group):
             raise
-        call.log.warning(f"{error.reason}; it is left to go on")
+        call.log.warning(f"{error.reason}; startup continues in the background")
     server.end(group)
 
 
-def _guard_times(machine: Machine, group: Group) -> dict[str, float]:
-    """Return when each unit's guard was written, by unit; units without one of ours are left out.
+def _read_guard_times(machine: Machine, group: Group) -> dict[str, float]:
+    """Return the mtime of each guard of this resource, by unit.
 
-    To be asked before the start writes any. In seconds since 1970. Raises errors.Failed.
+    Call this before the start writes any guard. Raises errors.Failed.
     """
-    found = {}
+    times = {}
     for service in group.services:
         if guards.owner(machine, service.unit) == group.resource:
             written = machine.files.modified(guards.path_of(service.unit))
             if written is not None:
-                found[service.unit] = written
-    return found
+                times[service.unit] = written
+    return times
 
 
 def _stop_unguarded(call: Call, machine: Machine, group: Group, manager: Manager,
-                    guarded: dict[str, float]) -> None:
-    """Stop services on the data that run and were not started by the cluster.
+                    guard_times: dict[str, float]) -> None:
+    """Stop running services that access the data and that the cluster did not start.
 
-    On a node that has no guards yet, the boot starts enabled units between the probe and the start
-    of the resource, and before the disks are mounted. Such a PostgreSQL, Postfix or Cyrus has its
-    files in the directories below the mounts: it greets like any other, and all that it takes is
-    lost with the next failover. So it is restarted.
+    On a node without guards, systemd starts enabled units at boot: after the probe, and before the
+    disks are mounted. A PostgreSQL, Postfix or Cyrus that started this way uses the directories
+    that the mounts later hide. It sends a normal banner, but all mail that it accepts is lost at
+    the next failover. So it is restarted.
 
-    What runs in a unit that was guarded before it began, on the other hand, has been started by the
-    cluster, and only the record of that is lost; it is left alone.
+    A service that started after its guard was written is left alone: the cluster started it, and
+    only the record is lost.
 
-    To be called where no record was, when the guards are in force. guarded: of _guard_times().
-    Raises errors.Failed if one does not end.
+    Call this when there was no record, after the guards are in effect. guard_times: from
+    _read_guard_times(). Raises errors.Failed if a service does not stop.
     """
     if group.manager != SYSTEMD:
         return
-    seen = evidence.look(machine, group, timeout=call.left() / 8, sockets=False)
-    found = [state.service for state in seen if state.service.touches_data
-             and _is_older_than_guard(machine, state, guarded.get(state.service.unit))]
-    if not found:
+    states = evidence.look(machine, group, timeout=call.left() / 8, sockets=False)
+    unguarded = [state.service for state in states if state.service.touches_data
+                 and _is_older_than_guard(machine, state, guard_times.get(state.service.unit))]
+    if not unguarded:
         return
     call.log.warning(
-        f"{', '.join(service.name for service in found)} runs already, and was not started by the "
-        "cluster: it is restarted, because it may have its files below the mounts; 'mailha "
-        "guards on' keeps it from being started by a boot")
-    Stop(machine, group._replace(services=found), manager,
+        f"{', '.join(service.name for service in unguarded)} is already running, but the cluster "
+        "did not start it: restarting it, because it may use files that the mounts hide; 'mailha "
+        "guards on' prevents its start at boot")
+    Stop(machine, group._replace(services=unguarded), manager,
          deadline=machine.clock.monotonic() + call.left() * SHARE_OF_STOP, log=call.log).run()
 
 
-def _is_older_than_guard(machine: Machine, state: Health, guarded: float | None) -> bool:
-    """Return whether a process of a service is older than the guard of its unit."""
-    if not state.processes or guarded is None:
+def _is_older_than_guard(machine: Machine, state: Health, guard_time: float | None) -> bool:
+    """Return True if a process of the service is older than the guard of its unit."""
+    if not state.processes or guard_time is None:
         return bool(state.processes)
     oldest = max(machine.processes.age(process) for process in state.processes)
-    return machine.clock.wall() - oldest < guarded - CLOCK_TOLERANCE
+    return machine.clock.wall() - oldest < guard_time - CLOCK_TOLERANCE

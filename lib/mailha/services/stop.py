@@ -1,18 +1,18 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Stopping a group of services: in reverse order, each within its time, with proof.
+"""Stop a group of services in reverse order, each within its timeout, and verify the result.
 
-* What a signal has stopped is woken first, in the whole group: a frozen server would keep those
-  that talk to it from ending, and a frozen worker its master.
-* One SIGTERM each, ever. The second one kills a Kopano server in the middle of a database upgrade,
-  and so would an agent that was killed at its timeout and is called again; therefore it is written
-  down which processes have had theirs.
-* SIGKILL to what has not ended when its time is over: Stop._kill_time() decides that. What may
-  upgrade or recover a database has no limit of its own, but the whole timeout, less what killing
-  and proof need. Only a dead disk ends that sooner (hanging.py).
-* Success means that no process lives: none in the units' control groups, none that runs one of the
-  programs with the group's configuration, whatever unit, record or pid file says.
-* Nothing here reads a configuration or asks whether the stop is allowed. A stop that fails fences
-  the node, so it fails only where something lives on.
+* Processes that a signal has stopped get SIGCONT first, in the whole group. A frozen server would
+  keep its clients from exiting, and a frozen worker would keep its master from exiting.
+* Each process gets only one SIGTERM. A second one kills a Kopano server in the middle of a database
+  upgrade. The signalled processes are recorded in a file, because the agent may be killed at its
+  timeout and called again.
+* A service that has not exited in time gets SIGKILL; see Stop._kill_time(). A service that may
+  upgrade or recover a database has the whole timeout, less the time for SIGKILL and verification.
+  Only a dead disk shortens that (disk_hang.py).
+* Success means that no process runs: none in the cgroups of the units, and none that runs one of
+  the programs with the group's configuration. Unit states, records and pid files do not count.
+* The stop reads no configuration and has no preconditions. A failed stop fences the node, so it
+  fails only if a process is still running.
 """
 
 from __future__ import annotations
@@ -31,72 +31,71 @@ from mailha.services.mailserver import MailServer
 from mailha.services.managers import CONT, KILL, TERM, Manager, manager_of
 from mailha.services.service import DIRECT, Group, Service
 
-# For each resource, the processes that have had their SIGTERM.
+# Holds a file for each resource, with the processes that have received SIGTERM.
 SIGNALLED_DIRECTORY = "/run/mailha/told"
 
-# The part of the timeout for which another start or stop is waited for.
+# The fraction of the timeout to wait for another start or stop.
 SHARE_OF_LOCK = 0.3
-# Seconds for which it is waited for once more, at most, when everything has been stopped.
+# The maximum seconds to wait for the lock a second time, after all services have stopped.
 SECOND_LOCK_TIMEOUT = 30.0
 
-# Promise: a stop answers within its timeout. This part of it is kept for SIGKILL and the proof, and
-# these seconds at least and at most.
+# Promise: a stop returns within its timeout. This fraction of the timeout is reserved for SIGKILL
+# and verification, with a minimum and a maximum in seconds.
 KILL_SHARE, KILL_LEAST, KILL_MOST = 0.15, 1.0, 15.0
-# Seconds for a master (Service.masters) whose workers have all ended. One of Cyrus up to 3.8.4 that
-# was stopped with clients that come and go burns a core for ever then, and writes nothing
+# Seconds for a master (Service.masters) to exit after its last worker. The master of Cyrus up to
+# 3.8.4 can spin for ever at that point, without writing, if clients connected during the stop
 # (github.com/cyrusimap/cyrus-imapd/issues/5309).
 MASTER_TIMEOUT = 5.0
-# Seconds that a service has when its own time has passed while others ended, or a disk is dead.
+# Seconds that a service still gets if its timeout expired while others stopped, or a disk is dead.
 LEAST_TIME = 10.0
-# Seconds between two looks for what hangs on a disk. A usual stop is over before the first one.
+# Seconds between two checks for a hung disk. A normal stop finishes before the first check.
 DISK_PAUSE = 4.0
-# Seconds that systemd may leave a stop in its queue before the processes get their SIGTERM from us.
-# At the shutdown of the node the order of a unit waits for Pacemaker, which waits for us.
+# Seconds that a stop job may stay queued in systemd before the agent sends SIGTERM itself. During a
+# shutdown of the node, the job waits for Pacemaker, and Pacemaker waits for the agent.
 QUEUE_TIMEOUT = 1.0
-# Seconds for an answer of systemd, at most; and once it has left a question without one. The group
-# may have twenty units, and its processes can get their SIGTERM without it.
+# The timeout for a query to systemd in seconds: normally, and after a query has timed out. The
+# group may have twenty units, and the agent can send SIGTERM without systemd.
 SYSTEMD_TIMEOUT, SILENT_TIMEOUT = 5.0, 0.5
 
 
 def stop(server: MailServer) -> None:
-    """Stop every service and prove it. Raises errors.Failed if something lives on."""
+    """Stop every service and verify it. Raises errors.Failed if a process is still running."""
     call, machine = server.call, server.machine
     records.want_stop(machine, call.resource)
-    held, busy = _lock(call, machine)
+    lock, busy = _lock(call, machine)
     try:
         group = _stop_group(server)
         if busy:
-            # A start that has not given way may have launched something since: nothing is proven
-            # while it lives.
-            held = records.take(machine, call.resource, min(SECOND_LOCK_TIMEOUT, call.left() / 2))
+            # A start that has not aborted may have launched more services. Wait until it has
+            # finished, then stop again.
+            lock = records.take(machine, call.resource, min(SECOND_LOCK_TIMEOUT, call.left() / 2))
             group = _stop_group(server)
         try:
             disk_hang.silence(call, machine).end()
             server.tidy_up(group)
         except Exception as error:
-            # It has been proven that nothing lives, so nothing may make a failure of this stop any
-            # more: not even a lack of memory.
-            call.log.warning(f"everything has stopped, but not everything is tidy: {error}")
+            # No process runs any more, so no error may fail this stop, not even MemoryError.
+            call.log.warning(f"all services have stopped, but the cleanup failed: {error}")
     finally:
         records.forget_stop(machine, call.resource)
-        if held is not None:
-            held.release()
+        if lock is not None:
+            lock.release()
 
 
 def _lock(call: Call, machine: Machine) -> tuple[FileLock | None, bool]:
-    """Return the lock, None where there is none to be had, and whether another action holds it.
+    """Return the lock or None, and True if another action holds it.
 
-    Without it the stop goes on all the same: mail must stop when Pacemaker says so.
+    The stop continues without the lock, because mail must stop when Pacemaker requests it.
     """
     try:
         return records.take(machine, call.resource, call.left() * SHARE_OF_LOCK), False
     except errors.MailhaError as error:
-        call.log.warning(f"{error}; stopping all the same")
+        call.log.warning(f"{error}; stopping anyway")
         return None, isinstance(error, records.Busy)
 
 
 def _stop_group(server: MailServer) -> Group:
-    """Stop what runs of the group, prove it, and return the group."""
+    """Stop the running services, verify that they have stopped, and return the group."""
     call, machine = server.call, server.machine
     record = None
     try:
@@ -104,186 +103,189 @@ def _stop_group(server: MailServer) -> Group:
     except errors.MailhaError as error:
         call.log.warning(str(error))
     group = _group_to_stop(server, record)
-    # Before anything is stopped, so that nothing can be started behind our back.
+    # Remove the record first, so that the guards block any start during the stop.
     records.remove_or_warn(call, machine)
     manager = manager_of(machine, group, dict)
     Stop(machine, group, manager, deadline=server.deadline, log=call.log,
-         must_go_on=server.must_go_on).run()
+         must_not_interrupt=server.must_go_on).run()
     return group
 
 
 def _group_to_stop(server: MailServer, record: Group | None) -> Group:
-    """Return all that start has recorded and all that the parameters name.
+    """Return the services that start recorded together with those that the parameters name.
 
-    They differ when the parameters were changed in between, or could not be read.
+    The two differ if the parameters have changed since the start, or could not be read.
     """
-    named = records.without_others(server.call, server.machine, server.group_to_stop())
+    configured = records.without_others(server.call, server.machine, server.group_to_stop())
     if record is None:
-        return named
+        return configured
     services = {service.name: service for service in record.services}
-    for service in named.services:
-        its = services.get(service.name, service)
-        # What is searched for depends on what is mounted now. This and how a service stops is not
-        # recorded.
-        services[service.name] = its._replace(
+    for service in configured.services:
+        recorded = services.get(service.name, service)
+        # These fields are not in the record: the stop settings, and the programs to search for,
+        # which depend on what is mounted now.
+        services[service.name] = recorded._replace(
             search=service.search, stop_timeout=service.stop_timeout, masters=service.masters,
             after=service.after, holds_up=service.holds_up)
-    # Without systemd there are processes only, whatever start has found.
-    manager = named.manager if not server.machine.systemd.running() else record.manager
+    # If systemd is not running now, the recorded manager cannot be used.
+    manager = configured.manager if not server.machine.systemd.running() else record.manager
     return record._replace(manager=manager, services=list(services.values()))
 
 
 class Stop:
     """One stop of a group.
 
-    manager: who gives the orders. deadline: of machine.clock, when the stop has to have an answer.
-    must_go_on: returns whether a service may use all of that time, although it usually may not.
+    manager: stops the units.
+    deadline: when the stop must return, by machine.clock.
+    must_not_interrupt: returns True if a service may exceed its stop timeout, up to the deadline.
     """
 
     def __init__(self, machine: Machine, group: Group, manager: Manager, *,
                  deadline: float, log: Output,
-                 must_go_on: Callable[[Health], bool] = lambda state: False) -> None:
+                 must_not_interrupt: Callable[[Health], bool] = lambda state: False) -> None:
         self._machine = machine
         self._group = group
         self._manager = manager
         self._deadline = deadline
         self._log = log
-        self._must_go_on = must_go_on
+        self._must_not_interrupt = must_not_interrupt
         self._signalled = _Signalled(machine, group.resource)
-        self._ordered: dict[str, float] = {}
-        self._ending_since: dict[str, float] = {}
+        self._requested: dict[str, float] = {}
+        self._stopping_since: dict[str, float] = {}
         self._alone_since: dict[str, float] = {}
         self._killed: dict[str, float] = {}
-        self._systemd_is_silent = False
+        self._systemd_unresponsive = False
         self._disks = disk_hang.DiskWatch(machine)
         self._begin = machine.clock.monotonic()
-        self._next_look_at_disks = self._begin + DISK_PAUSE
+        self._next_disk_check = self._begin + DISK_PAUSE
         self._hanging: set[str] = set()
 
     def run(self) -> None:
-        """Stop every service and return when no process of the group lives any more.
+        """Stop every service, and return when no process of the group is left.
 
-        Raises errors.Failed if one lives on at the deadline.
+        Raises errors.Failed if a process is still running at the deadline.
         """
         now = self._machine.clock.monotonic()
         reserve = max(KILL_LEAST, min(KILL_MOST, (self._deadline - now) * KILL_SHARE))
-        time_to_end = self._deadline - reserve
+        kill_deadline = self._deadline - reserve
         waves = list(reversed(self._group.waves()))
-        self._wake_and_unqueue()
+        self._resume_and_unqueue()
         for number, wave in enumerate(waves):
             now = self._machine.clock.monotonic()
             more = number + 1 < len(waves)
-            # Leaves that hang must leave the server its time: half of what is left, each wave.
-            end = now + max(0.0, time_to_end - now) * (0.5 if more else 1.0)
-            self._end_wave(wave, end, end + reserve / 2 if more else self._deadline)
-        self._prove()
+            # Each wave gets half of the remaining time, so that hung clients leave time for the
+            # server.
+            end = now + max(0.0, kill_deadline - now) * (0.5 if more else 1.0)
+            self._stop_wave(wave, end, end + reserve / 2 if more else self._deadline)
+        self._verify_stopped()
         self._signalled.forget()
 
-    def _wake_and_unqueue(self) -> None:
-        """Wake what is stopped by a signal, and stop units that have no process and are not down.
+    def _resume_and_unqueue(self) -> None:
+        """Resume stopped processes, and stop units that have no process but are not inactive.
 
-        The latter takes orders to start, which a start that was killed has left, out of systemd's
-        queue; the guard would not let them come to anything, but it may be taken off by then.
+        Stopping such a unit removes a start job that a killed start has left in systemd's queue.
+        The guard would block that job, but the guard may have been removed when the job runs.
         """
-        for state in self._look_everywhere(list(self._group.services)):
-            self._wake(state)
+        for state in self._read_health_with_strays(list(self._group.services)):
+            self._resume(state)
             if state.empty or state.unit is not None and not state.processes \
                     and state.unit.job in ("start", "restart"):
-                self._order(state.service)
+                self._stop_unit(state.service)
 
-    def _end_wave(self, wave: list[Service], end: float, give_up: float) -> None:
-        """Let the services of one wave end, and kill each whose time is over.
+    def _stop_wave(self, wave: list[Service], end: float, give_up: float) -> None:
+        """Stop the services of one wave, and kill each one that exceeds its timeout.
 
-        end: when it is over for all of them. give_up: when not even the killed are waited for.
+        end: when all remaining services are killed. give_up: when to stop waiting for killed
+        processes.
         """
         begin = self._machine.clock.monotonic()
         has_waited = False
         while True:
-            left = self._living(wave)
+            running = self._running(wave)
             now = self._machine.clock.monotonic()
-            if not left or has_waited and now >= give_up:
+            if not running or has_waited and now >= give_up:
                 return
-            if now >= self._next_look_at_disks:
-                self._end_what_hangs()
-            for state in left:
-                if state.service.name in self._ending_since \
+            if now >= self._next_disk_check:
+                self._kill_hung()
+            for state in running:
+                if state.service.name in self._stopping_since \
                         and now >= self._kill_time(state, end, now):
                     self._kill(state)
                 else:
-                    self._ending_since.setdefault(state.service.name, now)
-                    self._request_end(state)
-            # Not beyond the end of the wave, and not long once everything has been killed.
+                    self._stopping_since.setdefault(state.service.name, now)
+                    self._request_stop(state)
+            # Do not sleep past the end of the wave, and sleep only briefly after SIGKILL.
             self._machine.clock.sleep(min(evidence.pause(now - begin),
                                           max(0.05, end - now) if now < end else 0.25))
             has_waited = True
 
-    def _end_what_hangs(self) -> None:
+    def _kill_hung(self) -> None:
         """Kill services that hang on a dead disk. Raises errors.Failed if that has not helped."""
-        left = self._living(list(self._group.services))
-        killed, self._hanging = self._hanging, self._disks.hanging(left)
-        self._next_look_at_disks = self._machine.clock.monotonic() + DISK_PAUSE
-        stuck = [state for state in left if state.service.name in self._hanging]
+        running = self._running(list(self._group.services))
+        killed, self._hanging = self._hanging, self._disks.hanging(running)
+        self._next_disk_check = self._machine.clock.monotonic() + DISK_PAUSE
+        stuck = [state for state in running if state.service.name in self._hanging]
         if any(state.service.name in killed for state in stuck):
             raise _still_alive(stuck, hangs=True)
         for state in stuck:
             self._kill(state)
 
     def _kill_time(self, state: Health, end: float, now: float) -> float:
-        """Return when a service that was ordered to end is killed.
+        """Return when to kill a service that was requested to stop.
 
-        That is at the end of its wave (see run()), or before that when its own time is over, or
-        when it has nothing left to do: a master without workers. Of Kopano, with 600 s for a stop,
-        the spooler after 75 s, the server 65 s after the beginning of the stop or 10 s after the
-        spooler, and after 525 s while it upgrades its database.
+        This is the end of its wave (see run()). It is earlier if the service's own timeout expires,
+        or if only its master is left. Example: Kopano with a stop timeout of 600 s. The spooler is
+        killed after 75 s. The server is killed 65 s after the stop began, or 10 s after the
+        spooler. During a database upgrade the server is killed after 525 s.
         """
         service = state.service
-        own = service.time_to_end()
+        limit = service.time_to_end()
         if self._disks.is_given_up:
-            own = min(own, LEAST_TIME)
-        if own and not self._must_go_on(state):
-            told = self._ending_since[service.name]
-            end = min(end, max(self._begin + own, told + LEAST_TIME) if service.holds_up
-                      else told + own)
+            limit = min(limit, LEAST_TIME)
+        if limit and not self._must_not_interrupt(state):
+            signalled_at = self._stopping_since[service.name]
+            end = min(end, max(self._begin + limit, signalled_at + LEAST_TIME) if service.holds_up
+                      else signalled_at + limit)
         programs = [process.executable.rpartition("/")[2] for process in state.processes]
         if len(programs) == 1 and programs[0] in service.masters:
             return min(end, self._alone_since.setdefault(service.name, now) + MASTER_TIMEOUT)
         self._alone_since.pop(service.name, None)
         return end
 
-    def _request_end(self, state: Health) -> None:
-        """Order a service to end, once."""
+    def _request_stop(self, state: Health) -> None:
+        """Request that a service stops. Repeated calls send no second request."""
         service, now = state.service, self._machine.clock.monotonic()
         if state.phase != DOWN:
-            if service.name not in self._ordered:
-                self._ordered[service.name] = now
+            if service.name not in self._requested:
+                self._requested[service.name] = now
                 self._log.info(f"stopping {service.name}")
-                self._order(service)
-            elif self._is_queued(state) and now >= self._ordered[service.name] + QUEUE_TIMEOUT:
+                self._stop_unit(service)
+            elif self._is_queued(state) and now >= self._requested[service.name] + QUEUE_TIMEOUT:
                 for process in state.processes:
                     self._terminate(process)
         for process in self._outside(state):
             self._terminate(process)
-        self._wake(state)
+        self._resume(state)
 
-    def _wake(self, state: Health) -> None:
-        """Let the processes go on that a signal has stopped."""
+    def _resume(self, state: Health) -> None:
+        """Send SIGCONT to the processes that a signal has stopped."""
         for process in state.processes:
             if process.stopped:
                 self._signal(process, CONT)
 
-    def _order(self, service: Service) -> None:
-        """Order systemd to stop the unit; where that fails, send SIGTERM to its processes."""
+    def _stop_unit(self, service: Service) -> None:
+        """Queue the stop of the unit. If that fails, send SIGTERM to its processes."""
         try:
             self._manager.stop(service, self._systemd_timeout())
         except errors.MailhaError as error:
-            self._log.warning(f"systemd does not stop {service.unit}: {error.reason}; its "
-                              "processes are told directly")
-            for state in self._look([service]):
+            self._log.warning(f"systemd cannot stop {service.unit}: {error.reason}; sending "
+                              "SIGTERM to its processes")
+            for state in self._read_health([service]):
                 for process in state.processes:
                     self._terminate(process)
 
     def _is_queued(self, state: Health) -> bool:
-        """Return whether systemd has not begun to stop the unit."""
+        """Return True if systemd has not begun to stop the unit."""
         if state.phase == STOPPING:
             return False
         try:
@@ -292,10 +294,10 @@ class Stop:
             return False
 
     def _outside(self, state: Health) -> Sequence[Process]:
-        """Return the processes that no order to systemd reaches.
+        """Return the processes that systemd will not stop.
 
-        Directly managed ones; those outside of their unit; and those that a unit with
-        KillMode=process leaves behind.
+        These are directly managed processes, processes outside their unit, and processes that a
+        unit with KillMode=process leaves behind.
         """
         if self._group.manager == DIRECT:
             return state.processes
@@ -304,12 +306,12 @@ class Stop:
                 if left_behind or not self._is_in_unit(process, state)]
 
     def _is_in_unit(self, process: Process, state: Health) -> bool:
-        """Return whether a process belongs to the control group of the service's unit."""
+        """Return True if the process is in the cgroup of the service's unit."""
         unit = state.service.unit if state.unit is None else state.unit.name
         return unit in process.cgroup().split("/")
 
     def _terminate(self, process: Process) -> None:
-        """Send SIGTERM unless the process has had it in this boot."""
+        """Send SIGTERM unless the process has already received it."""
         if self._signalled.has(process):
             return
         self._signalled.add(process)
@@ -322,14 +324,14 @@ class Stop:
             self._log.warning(error.reason)
 
     def _kill(self, state: Health) -> None:
-        """Kill what lives of a service.
+        """Kill the remaining processes of a service.
 
-        Nothing but the services' own units and programs: never the database.
+        Only the service's own unit and programs are killed, never the database that it uses.
         """
         if state.service.name not in self._killed:
             self._killed[state.service.name] = self._machine.clock.monotonic()
-            self._log.warning(f"{state.service.name} has not ended in time and is killed: "
-                              f"{_names(state.processes) or state.reason}")
+            self._log.warning(f"{state.service.name} did not stop in time; sending SIGKILL: "
+                              f"{_format_processes(state.processes) or state.reason}")
         if state.phase != DOWN:
             try:
                 self._manager.kill(state.service, self._systemd_timeout())
@@ -338,47 +340,48 @@ class Stop:
         for process in state.processes:
             self._signal(process, KILL)
 
-    def _prove(self) -> None:
-        """Raise errors.Failed unless nothing of the whole group lives."""
-        left = self._living(list(self._group.services))
-        if left:
-            raise _still_alive(left, hangs=any(process.state == "D" for state in left
-                                               for process in state.processes))
-        for state in self._look(list(self._group.services)):
+    def _verify_stopped(self) -> None:
+        """Raise errors.Failed if any process of the group is still running."""
+        running = self._running(list(self._group.services))
+        if running:
+            raise _still_alive(running, hangs=any(process.state == "D" for state in running
+                                                  for process in state.processes))
+        for state in self._read_health(list(self._group.services)):
             if state.unit is not None and state.unit.active == "failed":
                 self._manager.forget_failure(state.service, self._systemd_timeout())
 
-    def _living(self, services: list[Service]) -> list[Health]:
-        """Return what is found of all services that are not down."""
-        return [state for state in self._look_everywhere(services)
+    def _running(self, services: list[Service]) -> list[Health]:
+        """Return the states of the services that are not down."""
+        return [state for state in self._read_health_with_strays(services)
                 if state.processes or state.phase in (STARTING, STOPPING)]
 
-    def _look_everywhere(self, services: list[Service]) -> list[Health]:
-        """Return what is found of services, with their processes outside their units."""
-        seen = self._look(services)
+    def _read_health_with_strays(self, services: list[Service]) -> list[Health]:
+        """Return the states of the services, including their processes outside their units."""
+        states = self._read_health(services)
         outside = evidence.find_processes(self._machine, services, tools=True)
-        for number, state in enumerate(seen):
-            known = {process.pid for process in state.processes}
-            seen[number] = state._replace(processes=[*state.processes, *(
-                each for each in outside[state.service.name] if each.pid not in known)])
-        return seen
+        for number, state in enumerate(states):
+            unit_pids = {process.pid for process in state.processes}
+            states[number] = state._replace(processes=[*state.processes, *(
+                process
+                for process in outside[state.service.name] if process.pid not in unit_pids)])
+        return states
 
-    def _look(self, services: list[Service]) -> list[Health]:
-        """Return what is found of services in their units, or of directly managed ones."""
+    def _read_health(self, services: list[Service]) -> list[Health]:
+        """Return the states of the services, without processes outside their units."""
         part = self._group._replace(services=services, processes=self._manager.processes())
-        seen = evidence.look(self._machine, part, timeout=self._systemd_timeout(), sockets=False)
-        self._systemd_is_silent = all(state.unit is None for state in seen)
-        return seen
+        states = evidence.look(self._machine, part, timeout=self._systemd_timeout(), sockets=False)
+        self._systemd_unresponsive = all(state.unit is None for state in states)
+        return states
 
     def _systemd_timeout(self) -> float:
-        """Return how many seconds systemd may take for one answer."""
+        """Return the timeout for one query to systemd, in seconds."""
         left = self._deadline - self._machine.clock.monotonic()
-        longest = SILENT_TIMEOUT if self._systemd_is_silent else SYSTEMD_TIMEOUT
+        longest = SILENT_TIMEOUT if self._systemd_unresponsive else SYSTEMD_TIMEOUT
         return max(0.5, min(longest, left / 5))
 
 
 class _Signalled:
-    """Which processes have had their SIGTERM in this boot, also from an agent that was killed."""
+    """The processes that have received SIGTERM, also from an earlier agent that was killed."""
 
     def __init__(self, machine: Machine, resource: str) -> None:
         self._files = machine.files
@@ -388,15 +391,15 @@ class _Signalled:
             lines = unpack(self._files.read(self._path), end=False)
             self._processes = {(int(pid), int(start)) for pid, start in map(str.split, lines)}
         except (OSError, ValueError, errors.MailhaError):
-            # Without the record a process might get two; a stop must not fail for that.
+            # Without the file a process might get a second SIGTERM, but the stop must not fail.
             pass
 
     def has(self, process: Process) -> bool:
-        """Return whether the process has had its SIGTERM."""
+        """Return True if the process has received SIGTERM."""
         return (process.pid, process.start_time) in self._processes
 
     def add(self, process: Process) -> None:
-        """Write down that the process gets its SIGTERM now."""
+        """Record that the process is about to receive SIGTERM."""
         self._processes.add((process.pid, process.start_time))
         lines = [f"{pid} {start}" for pid, start in self._processes]
         try:
@@ -406,23 +409,24 @@ class _Signalled:
             pass
 
     def forget(self) -> None:
-        """Remove the record: all of them are dead."""
+        """Remove the file, because all processes have exited."""
         try:
             self._files.remove(self._path)
         except errors.MailhaError:
             pass
 
 
-def _still_alive(left: list[Health], *, hangs: bool) -> errors.Failed:
-    """Return the failure of a stop. hangs: whether a process waits in the kernel."""
+def _still_alive(running: list[Health], *, hangs: bool) -> errors.Failed:
+    """Return the error for a failed stop. hangs: True if a process is in state D."""
     return errors.Failed(
-        "still alive: " + "; ".join(f"{state.service.name}: "
-                                    f"{_names(state.processes) or state.reason}" for state in left),
-        remedy="it hangs in the kernel (state D), usually on a dead disk; the node has to be fenced"
-        if hangs else "see its log; the node has to be fenced")
+        "still running: " + "; ".join(
+            f"{state.service.name}: {_format_processes(state.processes) or state.reason}"
+            for state in running),
+        remedy="it hangs in the kernel (state D), usually on a dead disk; the node must be fenced"
+        if hangs else "see its log; the node must be fenced")
 
 
-def _names(processes: Sequence[Process]) -> str:
-    """Return the processes for a message."""
+def _format_processes(processes: Sequence[Process]) -> str:
+    """Format the processes for a message."""
     return ", ".join(f"{process.executable or process.command} ({process.pid}, state "
                      f"{process.state})" for process in processes[:6])

@@ -1,13 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Whether services are missing because the package manager is at work on them.
+"""Tolerate services that are down because the package manager is updating them.
 
-An update of packages on the active node stops services, and starts them when it has configured
-them. A recovery in between works against it, and a failover then meets a node with the old version.
-So for a while that is "degraded". Only for a while: an update may hang at a question that nobody
-answers.
+A package update on the active node stops services, and starts them again after configuring them. A
+recovery would interfere with the update, and a failover would go to a node with the old version. So
+this state is "degraded", but only for a limited time, because an update may hang at a prompt.
 
-`mailha update` announces its work by a file, and starts the services again itself. Until then no
-monitor judges them, because a library's update may restart any of them.
+`mailha update` announces its work in a file, and restarts the services itself. Until then no
+monitor checks them, because the update of a library may restart any of them.
 """
 
 from __future__ import annotations
@@ -24,10 +23,10 @@ from mailha.services import records
 DIRECTORY = "/run/mailha/updating"
 LOCKS = ("/var/lib/dpkg/lock", "/var/lib/dpkg/lock-frontend", "/var/lib/rpm/.rpm.lock",
          "/usr/lib/sysimage/rpm/.rpm.lock")
-"""Files that dpkg, apt and rpm lock (fcntl) for as long as they change something."""
+"""The files that dpkg, apt and rpm lock (fcntl) while they change packages."""
 
 ANNOUNCEMENT = "/run/mailha/update/in-place"
-"""`mailha update` installs packages on the active node until this file's time of modification."""
+"""Written by `mailha update` on the active node. The announcement expires at the file's mtime."""
 
 FORGOTTEN_AFTER = 600.0
 """Seconds without an update after which the next one counts as new."""
@@ -63,10 +62,12 @@ def _is_announced(call: Call, machine: Machine) -> bool:
 
 def excuse(machine: Machine, resource: str, packages: Sequence[str], *, longest: float,
            timeout: float) -> str:
-    """Return what is being updated, if that excuses missing services; "" if nothing does.
+    """Describe the running package update, or return "" if there is none or it takes too long.
 
-    packages: patterns of those that the resource runs. longest: seconds for which one update is an
-    excuse (the parameter update_timeout). timeout: seconds for asking the databases of packages.
+    packages: patterns of the packages that the resource runs.
+    longest: seconds for which one update is tolerated (the parameter update_timeout).
+    timeout: seconds for the queries to the package databases.
+
     Never raises errors.MailhaError.
     """
     try:
@@ -75,30 +76,29 @@ def excuse(machine: Machine, resource: str, packages: Sequence[str], *, longest:
         names = half_done(machine, packages, timeout)
         if not names:
             return ""
-        since = _since(machine, resource)
+        since = _update_start_time(machine, resource)
     except errors.MailhaError:
         return ""
-    passed = max(0.0, machine.clock.wall() - since)
-    if passed > longest:
+    elapsed = max(0.0, machine.clock.wall() - since)
+    if elapsed > longest:
         return ""
-    return (f"the package manager is at work on {', '.join(names[:4])}"
-            f"{'...' if len(names) > 4 else ''} (since {passed:.0f} s, an excuse for "
-            f"{longest:.0f} s)")
+    return (f"the package manager is updating {', '.join(names[:4])}"
+            f"{'...' if len(names) > 4 else ''} (for {elapsed:.0f} s, limit {longest:.0f} s)")
 
 
 def half_done(machine: Machine, packages: Sequence[str], timeout: float) -> list[str]:
-    """Return the packages that are neither in place as a whole nor gone.
+    """Return the packages that are neither fully installed nor fully removed.
 
-    rpm has no state for it: in the middle of an update it knows both versions of a package.
+    rpm has no such state, but it lists both versions of a package during an update.
     """
-    found: list[str] = []
-    # Exit code 1 means that one of the patterns fits nothing.
+    incomplete: list[str] = []
+    # Exit code 1 means that one of the patterns matches no package.
     for line in _lines(machine, (*_DPKG, *packages), timeout / 2):
         state, _, name = line.partition(" ")
         if name and state not in _COMPLETE:
-            found.append(name)
+            incomplete.append(name)
     names = _lines(machine, (*_RPM, *packages), timeout / 2)
-    return found + sorted({name for name in names if names.count(name) > 1})
+    return incomplete + sorted({name for name in names if names.count(name) > 1})
 
 
 def _lines(machine: Machine, command: tuple[str, ...], timeout: float) -> list[str]:
@@ -110,8 +110,8 @@ def _lines(machine: Machine, command: tuple[str, ...], timeout: float) -> list[s
     return finished.stdout.decode("utf-8", "replace").splitlines()
 
 
-def _since(machine: Machine, resource: str) -> float:
-    """Return since when this update has been an excuse, and write down that it still is."""
+def _update_start_time(machine: Machine, resource: str) -> float:
+    """Return when this update was first seen, and record that it is still running."""
     path = of_resource(DIRECTORY, resource)
     now = machine.clock.wall()
     begin = now

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Whether this node is fit to run a group: software, units, configuration, addresses, data.
+"""Validate that this node can run a group: software, units, configuration, addresses and data.
 
-start takes the first finding as its end, validate-all wants them all.
+start fails at the first finding. validate-all reports all of them.
 """
 
 from __future__ import annotations
@@ -24,11 +24,13 @@ from mailha.services.service import SYSTEMD, Group, Listening, Service
 
 
 class Examination:
-    """One examination of this node. Each product derives its own.
+    """One validation of this node. Each product has a subclass.
 
-    names: the services that the group has; optional ones that cannot run here are taken out, with a
-    warning. manager: what runs them. units: what systemd says of the unit of each, by service.
-    mount_points: where its data's disks are mounted, as far as that has been looked for.
+    names: the services of the group. Optional services that cannot run here are removed with a
+    warning.
+    manager: SYSTEMD or DIRECT.
+    units: the unit of each service, as systemd reports it.
+    mount_points: the mount points of the data that have been found so far.
 
     Reads the parameters optional_services, data_dir and require_mount.
     """
@@ -43,14 +45,14 @@ class Examination:
         self.units: dict[str, Unit] = {}
         self.mount_points: list[str] = []
 
-    # What a product overrides
+    # Methods that a product overrides
 
     def service(self, name: str) -> Service:
         """Return a service as profile and configuration describe it."""
         raise NotImplementedError
 
     def package(self, name: str) -> str:
-        """Return what has to be installed for a service."""
+        """Return the package to install for a service."""
         raise NotImplementedError
 
     def data_directory(self) -> str:
@@ -58,26 +60,26 @@ class Examination:
         return str(self._call.parameters["data_dir"])
 
     def configuration(self) -> Iterator[errors.MailhaError]:
-        """Yield what is wrong with the version and the configuration of the product."""
+        """Yield the problems with the product's version and configuration."""
         return iter(())
 
     def source(self, name: str) -> str:
-        """Return the file that says on which addresses a service listens."""
+        """Return the file that sets the listen addresses of a service."""
         return self.service(name).configuration
 
     def directories(self) -> Iterator[str]:
-        """Yield the directories that have to be there, and not merely their mount points."""
+        """Yield the directories that must exist. Their mount points alone are not enough."""
         yield self.data_directory()
 
     def data_paths(self) -> Iterator[tuple[str, str]]:
-        """Yield where data lies beside data_dir, each with the file that says so."""
+        """Yield the data paths in addition to data_dir, each with the file that sets it."""
         return iter(())
 
     def without_units(self) -> str:
-        """Return the remedy for a unit that is not there, beside the installation; "" for none."""
+        """Return an alternative to installing a missing unit, for the remedy, or ""."""
         return ""
 
-    # What is the same for all products
+    # Methods that all products share
 
     def group(self) -> Group:
         """Return the group of the services that can run here."""
@@ -96,7 +98,7 @@ class Examination:
         return self.group()
 
     def findings(self) -> Iterator[errors.MailhaError]:
-        """Yield what keeps the group from running here, the gravest first."""
+        """Yield the problems that keep the group from running here, the most serious first."""
         yield from self.software()
         yield from self.configuration()
         yield from self.sharing()
@@ -104,71 +106,72 @@ class Examination:
         yield from self.data()
 
     def software(self) -> Iterator[errors.MailhaError]:
-        """Yield units that are missing, or programs where units are not used."""
+        """Yield an error for each missing unit, or each missing program if units are not used."""
         if self.manager == SYSTEMD and not self._machine.systemd.running():
             direct = self.without_units()
             yield errors.NotInstalled(
-                "systemd does not run on this node, and its units need it",
+                "systemd is not running on this node, but the units need it",
                 remedy=f"{direct}, or boot the node with systemd" if direct
                 else "boot the node with systemd")
             return
         if self.manager != SYSTEMD:
             for name in list(self.names):
-                yield from self.unless_optional(name, self._program(name))
+                yield from self.unless_optional(name, self._check_program(name))
             return
-        wanted = {name: self.service(name).unit for name in self.names}
-        seen = self._machine.systemd.units(list(wanted.values()), timeout=disk_timeout(self._call))
-        for name, unit in wanted.items():
-            yield from self.unless_optional(name, self._unit(name, unit, seen[unit]))
+        unit_names = {name: self.service(name).unit for name in self.names}
+        units = self._machine.systemd.units(list(unit_names.values()),
+                                            timeout=disk_timeout(self._call))
+        for name, unit in unit_names.items():
+            yield from self.unless_optional(name, self._check_unit(name, unit, units[unit]))
 
     def sharing(self) -> Iterator[errors.MailhaError]:
-        """Yield the finding that another resource runs one of the services here."""
+        """Yield an error if another resource runs one of the services on this node."""
         try:
             records.refuse_sharing(self._machine, self.group())
         except errors.MailhaError as error:
             yield error
 
     def addresses(self) -> Iterator[errors.MailhaError]:
-        """Yield addresses that services shall listen on and that are not on this node.
+        """Yield an error for each service with a listen address that is not on this node.
 
-        kopano-server up to 8.7 ends its whole process group when it cannot bind, and kopano-dagent
-        ends with success.
+        Services handle this badly. For example, kopano-server up to 8.7 kills its whole process
+        group when it cannot bind, and kopano-dagent exits with 0.
         """
-        here = self._machine.sockets.local_addresses()
+        addresses = self._machine.sockets.local_addresses()
         for name in list(self.names):
             for listening in self.found(name).listens:
-                if not is_local(listening.host, here):
-                    yield from self.unless_optional(name, self._absent(name, listening))
+                if not is_local(listening.host, addresses):
+                    yield from self.unless_optional(name, self._missing_address(name, listening))
                     break
 
     def data(self) -> Iterator[errors.MailhaError]:
-        """Yield data that is not mounted, where one of the services works on it."""
+        """Yield an error if a service accesses the data and the data is not mounted."""
         if not any(self.service(name).touches_data for name in self.names) \
                 or not self._call.parameters["require_mount"]:
             return
         directory = self.data_directory()
         self.mount_points = []
         try:
-            for each in self.directories():
-                self.mount_points += [place for place in self.mounts_of(each)
-                                      if place not in self.mount_points]
+            for required in self.directories():
+                self.mount_points += [mount_point for mount_point in self.mounts_of(required)
+                                      if mount_point not in self.mount_points]
             for path, source in self.data_paths():
                 self._refuse_own_disk(source, path, directory)
         except errors.MailhaError as error:
             yield error
 
     def mounts_of(self, directory: str) -> list[str]:
-        """Return where the disk of a directory is mounted. Raises as data.require() does."""
+        """Return the mount points of the disks that hold a directory. Raises as data.require()."""
         return [require(self._machine, directory, timeout=disk_timeout(self._call))]
 
     def unless_optional(self, name: str, finding: errors.MailhaError | None
                         ) -> Iterator[errors.MailhaError]:
-        """Yield the finding, or leave out the service with a warning where it is optional."""
+        """Yield the finding. If the service is optional, skip it with a warning instead."""
         if finding is None or name not in self.names:
             return
         if name in optional_services(self._call):
             self.names.remove(name)
-            self._call.log.warning(f"optional service {name} is left out: {finding}")
+            self._call.log.warning(f"optional service {name} is skipped: {finding}")
         else:
             yield finding
 
@@ -178,80 +181,80 @@ class Examination:
         if name in self.units:
             service = service.run_by(self.units[name])
             path = self.command(name)[0]
-            # The unit knows best where the program is; behind a shell or a wrapper it is not shown.
-            if path and _base(path) == _base(service.program):
+            # Prefer the program's path in the unit, unless a shell or a wrapper hides it.
+            if path and _basename(path) == _basename(service.program):
                 service = service._replace(program=os.path.realpath(path))
         return service
 
     def command(self, name: str) -> Sequence[str]:
-        """Return the argument list of what the unit of a service executes, [""] if it has none."""
+        """Return the command line of the service's unit, or [""] if it has none."""
         unit = self.units.get(name)
         return unit.commands[0] if unit is not None and unit.commands else [""]
 
     def wrong_file(self, name: str) -> errors.MailhaError | None:
-        """Return the finding that a unit reads another file than the one that we read, if so."""
+        """Return an error if the unit uses a different configuration file than the agent."""
         command = self.command(name)
         service = self.service(name)
-        # The "-c" of a shell names no file.
-        if not service.configuration or _base(command[0]) != _base(service.program):
+        # The "-c" of a shell does not name a configuration file.
+        if not service.configuration or _basename(command[0]) != _basename(service.program):
             return None
-        own = configuration_of(command, service.default_configuration)
-        if own == service.configuration:
+        actual = configuration_of(command, service.default_configuration)
+        if actual == service.configuration:
             return None
         return errors.NotAllowedHere(
-            f"{service.unit} reads {own}, but config_dir says {service.configuration}",
+            f"{service.unit} reads {actual}, but config_dir points to {service.configuration}",
             remedy="set config_dir, or change ExecStart= with 'systemctl edit'")
 
-    def _unit(self, name: str, unit: str, seen: Unit) -> errors.MailhaError | None:
-        """Return what is wrong with the unit of a service, None if nothing is."""
-        if seen.load == "masked":
+    def _check_unit(self, name: str, unit: str, status: Unit) -> errors.MailhaError | None:
+        """Return the problem with the unit of a service, or None."""
+        if status.load == "masked":
             return errors.NotAllowedHere(f"the unit {unit} of service {name} is masked",
                                          remedy=f"systemctl unmask {shlex.quote(unit)}")
-        if seen.load == "not-found":
+        if status.load == "not-found":
             direct = self.without_units()
             return errors.NotInstalled(
-                f"there is no unit {unit} for service {name} on this node",
+                f"the unit {unit} of service {name} does not exist on this node",
                 remedy=f"install {self.package(name)}, " + (
-                    f"take {name} out of services, or {direct}" if direct
-                    else f"or take {name} out of services"))
-        if seen.load != "loaded":
-            return errors.NotAllowedHere(f"systemd cannot load {unit} ({seen.load})",
+                    f"remove {name} from the parameter services, or {direct}" if direct
+                    else f"or remove {name} from the parameter services"))
+        if status.load != "loaded":
+            return errors.NotAllowedHere(f"systemd cannot load {unit} ({status.load})",
                                          remedy=f"see 'systemctl status {shlex.quote(unit)}'")
-        self.units[name] = seen
+        self.units[name] = status
         path = self.command(name)[0]
-        # A name without a directory, as Debian 13's Postfix has it, systemd looks for by itself.
+        # systemd itself searches for a program without a directory, as in Debian 13's Postfix unit.
         if path.startswith("/") and not self._machine.files.exists(path):
             return errors.NotInstalled(f"{unit} runs {path}, which does not exist",
-                                       remedy=f"install {self.package(name)} again")
+                                       remedy=f"reinstall {self.package(name)}")
         return None
 
-    def _program(self, name: str) -> errors.MailhaError | None:
-        """Return the finding that the program of a service is missing, None if it is there."""
+    def _check_program(self, name: str) -> errors.MailhaError | None:
+        """Return an error if the program of a service does not exist."""
         path = self.found(name).program
         if self._machine.files.exists(path):
             return None
-        return errors.NotInstalled(f"there is no {path} for service {name} on this node",
+        return errors.NotInstalled(f"{path} of service {name} does not exist on this node",
                                    remedy=f"install {self.package(name)}, or set binary_dir")
 
-    def _absent(self, name: str, listening: Listening) -> errors.MailhaError:
-        """Return the finding about an address that is not here."""
+    def _missing_address(self, name: str, listening: Listening) -> errors.MailhaError:
+        """Return the error for a listen address that is not on this node."""
         return errors.Failed(
-            f"{name} is to listen on {listening.host} port {listening.port} ("
-            f"{listening.protocol}, in {self.source(name)}), which is no address of this node",
-            remedy="let the cluster bring up the address first (ocf:heartbeat:IPaddr2, earlier in "
+            f"{name} must listen on {listening.host} port {listening.port} ({listening.protocol}, "
+            f"in {self.source(name)}), which is not an address of this node",
+            remedy="let the cluster add the address first (ocf:heartbeat:IPaddr2, earlier in "
                    "the group), or correct the file")
 
     def _refuse_own_disk(self, source: str, path: str, directory: str) -> None:
-        """Raise NotMounted for a path outside of data_dir on the node's own root file system."""
+        """Raise NotMounted if a path outside data_dir is on the node's root file system."""
         if mounts.is_at_or_below(path, directory):
             return
         if mounts.mount_of(self._machine, path.rstrip("/") or "/").mount_point == "/":
             raise NotMounted(
                 f"{source} keeps data in {path}, which is not below data_dir "
-                f"({directory}) and lies on the node's own root file system",
+                f"({directory}) and is on the node's root file system",
                 remedy="move it below data_dir, or mount a disk of the cluster there")
 
 
-def _base(path: str) -> str:
+def _basename(path: str) -> str:
     """Return the last part of a path."""
     return path.rpartition("/")[2]
