@@ -95,13 +95,13 @@ def test_where_it_cannot_be_done_mail_starts_all_the_same(unsynced: Node, troubl
         unsynced.machine.children.answer(["find"], code=1, stderr=b"find: 'chattr': No such file\n")
     answer = unsynced.start()
     assert answer.code == 0 and answer.seconds < 60
-    assert answer.log.count("a power loss can empty the latest letters") == 1
+    assert answer.log.count("a power loss can empty recent messages") == 1
     assert "mount it with the option 'sync'" in answer.log
 
 
 def test_validate_all_only_reports(unsynced: Node) -> None:
     answer = unsynced.call("validate-all", level=10)
-    assert answer.code == 0 and "a power loss can empty the latest letters" in answer.log
+    assert answer.code == 0 and "a power loss can empty recent messages" in answer.log
     assert not walks(unsynced)
     unsynced.machine.children.answer(["lsattr"], stdout=SYNCED)
     assert "power loss" not in unsynced.call("validate-all", level=10).log

@@ -84,7 +84,7 @@ def test_lmtp_says_421_and_the_database_answers(running: Node) -> None:
     assert answer.code == 1
     assert "421 internal error: GetSession failed" in answer.reason
     assert "dagent at 192.0.2.100:2003" in answer.reason
-    assert "the database answers" in answer.reason
+    assert "the database responds" in answer.reason
     assert answer.seconds >= 4.0, "it was asked again before the verdict"
 
 
@@ -113,7 +113,7 @@ def test_mail_stayed_down_after_the_database_had_refused_connections_for_5_s(run
     running.machine.clock.sleep(120.0)
     answer = running.monitor(level)
     assert answer.code == 1 and "cannot use database 'kopano'" in answer.reason
-    assert "a restart of Kopano cures it" in answer.reason
+    assert "Pacemaker restarts Kopano" in answer.reason
 
 
 def test_a_database_that_is_just_coming_back_gets_its_time_each_time(running: Node) -> None:
@@ -158,7 +158,7 @@ def test_lmtp_says_421_because_the_database_is_away(running: Node) -> None:
     running.lose_database()
     answer = running.monitor(10)
     assert answer.code == 190
-    for word in ("database 'kopano' at 192.0.2.101:3306", "serves again by itself"):
+    for word in ("database 'kopano' at 192.0.2.101:3306", "recovers by itself"):
         assert word in answer.reason
 
 
@@ -171,7 +171,7 @@ def test_lmtp_says_421_once(running: Node) -> None:
     assert answer.code == 0 and answer.seconds < 4.0
 
 
-@pytest.mark.parametrize("lost, code, word", [(False, 1, "the database answers"),
+@pytest.mark.parametrize("lost, code, word", [(False, 1, "the database responds"),
                                               (True, 190, "192.0.2.101:3306")])
 def test_mute_lmtp(running: Node, lost: bool, code: int, word: str) -> None:
     """A server that hangs makes the dagent mute; so does a database that hangs."""
@@ -180,7 +180,7 @@ def test_mute_lmtp(running: Node, lost: bool, code: int, word: str) -> None:
     running.script("dagent", LMTP).mood = "mute"
     answer = running.monitor(10)
     assert answer.code == code and word in answer.reason
-    assert lost or "says nothing" in answer.reason
+    assert lost or "sends no banner" in answer.reason
 
 
 def test_a_database_that_takes_connections_and_is_mute_is_away(running: Node) -> None:
@@ -207,7 +207,7 @@ def test_a_configuration_that_does_not_tell_the_database_blames_nobody(running: 
     running.write("server", "server_bind = 192.0.2.100\n")
     answer = running.monitor(10)
     assert answer.code == 1 and "421" in answer.reason and not asked_database(running)
-    assert "the database answers" not in answer.reason
+    assert "the database responds" not in answer.reason
 
 
 def test_everything_is_mute_at_once_and_the_monitor_still_answers(running: Node) -> None:
@@ -231,9 +231,9 @@ def test_everything_is_mute_at_once_and_the_monitor_still_answers(running: Node)
     ("gateway", IMAP, Script(greeting=b"+OK POP3 gateway ready\r\n"), ["+OK", "* OK"]),
     ("gateway", POP3, Script(mood="closes"), ["gateway at 192.0.2.100:110"]),
     ("gateway", POP3, Script(mood="resets"), ["192.0.2.100:110", "reset"]),
-    ("ical", CALDAV, Script(mood="mute"), ["ical at 192.0.2.100:8080", "says nothing"]),
+    ("ical", CALDAV, Script(mood="mute"), ["ical at 192.0.2.100:8080", "sends no banner"]),
     ("ical", CALDAV, Script(answers={b"OPTIONS": b"\x16\x03\x01\x02\x00 TLS\r\n"}), ["ical"]),
-    ("server", HTTP, Script(mood="mute"), ["server at 192.0.2.100:236", "says nothing"])])
+    ("server", HTTP, Script(mood="mute"), ["server at 192.0.2.100:236", "sends no banner"])])
 def test_a_wrong_greeting_fails_and_is_quoted(running: Node, name: str, endpoint: object,
                                               script: Script, words: List[str]) -> None:
     its = unit(running.machine, name).program
@@ -320,7 +320,7 @@ def test_a_server_that_hangs_only_at_its_socket(make_node: Callable[..., Node], 
         node.database.program.listens[DATABASE].mood = "mute"
     answer = node.monitor(20)
     assert answer.code == code
-    assert ("192.0.2.101:3306" if away else "does not answer logon") in answer.reason
+    assert ("192.0.2.101:3306" if away else "does not reply to logon") in answer.reason
 
 
 def test_every_monitor_restarted_kopano_11_over_a_logon_that_it_refused(running: Node) -> None:

@@ -199,7 +199,7 @@ def lose_address(node: Node) -> None:
 
 GROUND = [(unmount, ["no mount point", "Filesystem"]),
           (mount_read_only, ["read-only", "/dev/drbd1"]),
-          (lose_address, [ADDRESS, "no address of this node", "IPaddr2"])]
+          (lose_address, [ADDRESS, "not an address of this node", "IPaddr2"])]
 
 
 @pytest.mark.parametrize("spoil, words", GROUND)
@@ -271,7 +271,7 @@ def test_all_down_is_not_running(node: Node) -> None:
     node.started()
     node.lose(*NAMES)
     answer = node.monitor()
-    assert answer.code == 7 and "nothing of it runs" in answer.reason
+    assert answer.code == 7 and "no service is running" in answer.reason
 
 
 # The database cannot be reached

@@ -82,7 +82,7 @@ def test_a_service_that_is_known_by_its_unit_alone_must_live_for_a_moment(
     assert program is not None
     program.exit_after = 0.5
     answer = full.start()
-    assert answer.code == 1 and f"{name} ended right after its start" in answer.reason
+    assert answer.code == 1 and f"{name} exited right after its start" in answer.reason
 
 
 def test_a_script_of_python_is_found_outside_of_its_unit_too(full: Node) -> None:

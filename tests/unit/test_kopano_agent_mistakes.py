@@ -74,7 +74,7 @@ def test_attachments_on_the_nodes_own_disk_where_only_the_database_knows_of_them
     node.refuses(1, "/srv/kopano/attachments")
     node.write("server", text.replace("storage = files", "storage = auto"))
     answer = node.start()
-    assert answer.code == 0 and "attachments stay behind when Kopano moves" in answer.log
+    assert answer.code == 0 and "attachments are missing after a failover" in answer.log
 
 
 def test_a_leftover_that_cannot_be_removed_keeps_no_mail_away(node: Node) -> None:

@@ -130,7 +130,7 @@ def test_a_service_that_dies_at_once_ends_the_start_with_its_last_words(
     node.machine.children.answer(["journalctl"], stdout=b"[error  ] Unable to bind port\n")
     answer = node.start()
     assert answer.code == 1 and answer.seconds < 5
-    assert f"{name} ended right after its start" in answer.reason
+    assert f"{name} exited right after its start" in answer.reason
     assert "Unable to bind port" in answer.reason
     assert node.stop().code == 0 and node.alive() == [] and not node.is_marked()
 
@@ -141,7 +141,7 @@ def test_a_journal_that_hangs_does_not_eat_the_reason(node: Node) -> None:
     its.exit_after, its.listen_after = 0.3, 60.0
     node.machine.children.answer(["journalctl"], takes=10_000)
     answer = node.start()
-    assert answer.code == 1 and "gateway ended right after its start" in answer.reason
+    assert answer.code == 1 and "gateway exited right after its start" in answer.reason
 
 
 def test_an_optional_service_that_dies_at_once_is_a_warning(node: Node) -> None:
@@ -162,7 +162,7 @@ def test_an_optional_service_that_cannot_run_here_is_left_out_and_missed(
     spoil(node)
     answer = node.start(optional_services="ical")
     assert answer.code == 0
-    assert "WARNING: optional service ical is left out" in answer.log and word in answer.log
+    assert "WARNING: optional service ical is skipped" in answer.log and word in answer.log
     assert "ical" not in node.launched()
     missed = node.monitor(optional_services="ical")
     assert missed.code == 190 and "ical" in missed.reason
@@ -181,7 +181,7 @@ def test_a_stop_does_not_wait_for_ever_for_a_start_that_hangs(node: Node) -> Non
     node.started()
     node.machine.files.locked_by_others.add(f"{records.LOCK_DIRECTORY}/{RESOURCE}")
     answer = node.stop()
-    assert node.alive() == [] and "stopping all the same" in answer.log
+    assert node.alive() == [] and "stopping anyway" in answer.log
     # Nobody knows what that start will do next, so this is no success.
     assert answer.code == 1 and "another start or stop" in answer.reason
 
@@ -192,7 +192,7 @@ def test_a_start_that_waits_for_its_database_gives_way_to_a_stop(node: Node) -> 
     wanted = f"{records.WANTED_DIRECTORY}/{RESOURCE}"
     node.machine.clock.after(20.0, lambda: node.machine.files.put(wanted, b""))
     answer = node.start()
-    assert answer.code == 1 and "a stop of 'kopano_services' was ordered" in answer.reason
+    assert answer.code == 1 and "aborted because a stop was requested" in answer.reason
     assert answer.seconds < 22.0 and node.launched() == []
     # What a stop that was killed has left holds up nobody.
     node.regain_database()
@@ -370,12 +370,12 @@ def restart_always(node: Node) -> None:
 
 
 @pytest.mark.parametrize("spoil, word", [(weaken_condition, "does not see its condition"),
-                                         (restart_always, "Restart=always is in force")])
+                                         (restart_always, "Restart=always is in effect")])
 def test_another_drop_in_cannot_weaken_the_guard_unseen(node: Node, spoil: Any, word: str) -> None:
     spoil(node)
     answer = node.start()
     assert answer.code == 1
-    assert "zz-mailha.conf is not in force" in answer.reason and word in answer.reason
+    assert "zz-mailha.conf is not in effect" in answer.reason and word in answer.reason
     assert "systemctl cat kopano-" in answer.reason
     assert node.launched() == [] and not node.is_marked()
 
@@ -403,7 +403,7 @@ def test_a_server_that_dies_while_the_others_come_up_is_noticed(node: Node) -> N
     assert its is not None
     its.exit_after = 10.0
     answer = node.start()
-    assert answer.code == 1 and "server ended right after its start" in answer.reason
+    assert answer.code == 1 and "server exited right after its start" in answer.reason
     assert node.stop().code == 0 and node.alive() == []
 
 

@@ -197,7 +197,7 @@ def test_a_damaged_record_waits_for_approval(node: Node, damage: bytes) -> None:
     answer = node.start()
     assert answer.code == 5 and node.launched() == []
     assert answer.reason.startswith(
-        f"it needs 'mailha accept-version {RESOURCE}': the record of the")
+        f"the start needs 'mailha accept-version {RESOURCE}': the record of the")
     assert (node.data / release.NAME).read_bytes() == damage
     accept(node, VERSION)
     answer = node.start()

@@ -125,7 +125,7 @@ def test_an_option_that_kopano_ends_over_is_refused(service: str, text: str, ver
 
 def test_an_option_that_no_release_is_known_to_have_is_a_warning() -> None:
     warning, = load("server", "cache_cell_size = 1G\nnew_in_12 = yes\n").warnings
-    assert "known to have an option 'new_in_12'" in warning
+    assert "'new_in_12' is not a known option" in warning
     assert load("server", "new_in_12 = yes\n", "12.0.0").warnings == ()
 
 
@@ -199,12 +199,12 @@ def test_lmtp_over_a_unix_socket() -> None:
 
 
 @pytest.mark.parametrize("text, part", [
-    ("mail.example.com:143", "is no numeric address"),
+    ("mail.example.com:143", "is not a numeric address"),
     ("192.0.2.1", "has no port"), ("192.0.2.1:imap", "has no port"), ("192.0.2.1:0", "has no port"),
     ("192.0.2.1:65536", "has no port"), ("192.0.2.1:", "has no port"),
     ("192.0.2.1:٣", "has no port"), ("::1:143", "without brackets"),
     ("[::1:143", "closing bracket"), ("[::1]143", "has no port"),
-    ("unix:lmtp.sock", "no absolute path"), ("192.0.2.256:143", "is no numeric address"),
+    ("unix:lmtp.sock", "no absolute path"), ("192.0.2.256:143", "is not a numeric address"),
     ("$ADDRESS", "service's environment")])
 def test_addresses_that_cannot_be_used(text: str, part: str) -> None:
     reason = refusal("gateway", f"\nimap_listen = 127.0.0.1:143 {text}\n" if text[0] != "$"
@@ -225,7 +225,7 @@ def test_a_name_is_never_looked_up_but_localhost_is_known() -> None:
         assert "write 127.0.0.1 instead of localhost" in refusal(service, text)
     assert load("server", "server_listen = localhost:236\n", "8.6.9").endpoints == (
         ("http", "localhost", 236),)
-    assert "is no numeric address" in refusal("ical", "server_bind = mail\n", "8.4.0")
+    assert "is not a numeric address" in refusal("ical", "server_bind = mail\n", "8.4.0")
     assert "more than one address" in refusal("ical", "server_bind = 192.0.2.1 ::1\n", "8.4.0")
 
 
@@ -262,16 +262,18 @@ def test_a_comment_after_blanks_is_an_unknown_option_to_kopano() -> None:
 def test_a_line_without_equals_is_skipped_by_kopano_so_it_is_a_warning() -> None:
     found = load("server", "server_listen 192.0.2.1:236\nlog_level = 5\n")
     assert found.endpoints == (("http", "*", 236),)
-    assert found.warnings == ("/etc/kopano/server.cfg line 1: there is no '=', so Kopano skips it",)
+    assert found.warnings == (
+        "/etc/kopano/server.cfg line 1: the line has no '=', so Kopano skips it",)
 
 
 def test_a_file_without_a_single_assignment_is_garbage() -> None:
-    assert "is no configuration file" in refusal("server", "Dear diary,\ntoday I forgot it all.\n")
+    assert "is not a configuration file" in refusal("server",
+                                                    "Dear diary,\ntoday I forgot it all.\n")
 
 
 @pytest.mark.parametrize("text", ["", "\n", "# from an old Mac\rmysql_host = 192.0.2.2\r"])
 def test_an_empty_server_cfg_means_roots_database(text: str) -> None:
-    assert "would take root's database on this node" in refusal("server", text)
+    assert "would log in as root to the default database" in refusal("server", text)
     assert load("gateway", text).endpoints == (("imap", "*", 143), ("pop3", "*", 110))
 
 
@@ -287,7 +289,7 @@ def test_a_control_character_in_a_comment_is_nobodys_business() -> None:
 @pytest.mark.parametrize("content", ["a = b\nx\0y = 1\n", "a = b\n\x7fELF\x02\n", "a=b\n\x01\n"])
 def test_binary_content_is_no_text(content: str) -> None:
     reason = refusal("server", content)
-    assert "/etc/kopano/server.cfg line 2: no text (byte 0x" in reason
+    assert "/etc/kopano/server.cfg line 2: not a text file (byte 0x" in reason
     assert "restore" in reason
 
 

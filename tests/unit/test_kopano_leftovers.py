@@ -171,7 +171,7 @@ def test_the_run_directory_is_made_as_the_init_scripts_do() -> None:
 def test_a_run_directory_that_cannot_be_made() -> None:
     machine: Any = FakeMachine()
     machine.children.answer(["install"], code=1, stderr=b"install: invalid user: 'kopano'\n")
-    with pytest.raises(errors.Failed, match="cannot make /run/kopano.*invalid user"):
+    with pytest.raises(errors.Failed, match="cannot create /run/kopano.*invalid user"):
         files.make_run_directory(machine)
     machine.children.answer(["install"], takes=1000)
     with pytest.raises(errors.Failed, match="did not end"):

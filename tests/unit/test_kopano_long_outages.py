@@ -42,7 +42,7 @@ def test_a_postfix_that_empties_its_queue_does_not_restart_kopano(full: Node) ->
 
 def test_a_dagent_is_not_busy_with_fewer_sessions_than_it_has_threads(full: Node) -> None:
     full.write("dagent", f"lmtp_listen = {LMTP[0]}:2003\nlmtp_max_threads = 21\n")
-    assert "hangs and is killed" in full.monitor(10).log
+    assert "hangs; killing it" in full.monitor(10).log
 
 
 def test_a_dagent_none_of_whose_sessions_ends_for_ten_minutes_hangs(full: Node) -> None:
@@ -50,7 +50,7 @@ def test_a_dagent_none_of_whose_sessions_ends_for_ten_minutes_hangs(full: Node) 
     assert full.monitor(10).code == 190
     full.machine.clock.sleep(620.0)
     answer = full.monitor(10)
-    assert "dagent hangs and is killed" in answer.log and full.main("server").pid == before
+    assert "dagent hangs; killing it" in answer.log and full.main("server").pid == before
 
 
 @pytest.mark.parametrize("setting, sessions", [
@@ -94,7 +94,7 @@ def leaked(node: Node) -> Node:
 def test_a_dagent_without_threads_stayed_mute_until_the_deep_monitor(leaked: Node) -> None:
     server, dagent = leaked.main("server").pid, leaked.main("dagent").pid
     answer = leaked.monitor()
-    assert answer.code == 0 and "dagent hangs and is killed" in answer.log
+    assert answer.code == 0 and "dagent hangs; killing it" in answer.log
     assert leaked.main("server").pid == server and leaked.main("dagent").pid != dagent
 
 
@@ -262,4 +262,4 @@ def test_a_server_whose_database_hangs_is_killed_after_a_minute(node: Node) -> N
     node.main("server").program.ignores_term = True
     answer = node.stop()
     assert answer.code == 0 and 60.0 < answer.seconds < 75.0
-    assert "server has not ended in time and is killed" in answer.log
+    assert "server did not stop in time; sending SIGKILL" in answer.log

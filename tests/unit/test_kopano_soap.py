@@ -112,7 +112,7 @@ def test_an_upgrading_or_stopped_server_takes_connections_and_is_mute() -> None:
     machine = machine_that_answers()
     process = next(iter(machine.processes.table.values()))
     process.state = "T"
-    with pytest.raises(soap.ServerMute, match="does not answer logon"):
+    with pytest.raises(soap.ServerMute, match="does not reply to logon"):
         log_on(machine)
     assert machine.clock.slept <= 10.5
 
@@ -121,7 +121,7 @@ def test_a_server_that_hangs_in_the_store_still_ends_in_time() -> None:
     machine = machine_that_answers()
     script = next(iter(machine.processes.table.values())).program.listens[PIPE]
     del script.answers[b"<ns:getStore>"]
-    with pytest.raises(soap.ServerMute, match="does not answer getStore"):
+    with pytest.raises(soap.ServerMute, match="does not reply to getStore"):
         log_on(machine)
     assert machine.clock.slept <= 10.5
 
@@ -184,7 +184,7 @@ def test_an_answer_without_length_ends_with_the_connection() -> None:
     (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nfffffff\r\n" + b"x" * 300000,
      "too long or malformed"),
     (b"HTTP/1.1 200 OK\r\n" + b"A: b\r\n" * 200, "too long or malformed"),
-    (b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", "not understood")],
+    (b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", "unrecognised response")],
     ids=lambda value: repr(value[-30:]))
 def test_whoever_answers_otherwise_is_not_kopano(data: bytes, part: str) -> None:
     with pytest.raises(errors.Failed, match=part):
@@ -194,7 +194,7 @@ def test_whoever_answers_otherwise_is_not_kopano(data: bytes, part: str) -> None
 def test_an_answer_that_is_cut() -> None:
     machine = machine_that_answers({"logon": answer("logon", LOGON)[:-20]})
     next(iter(machine.processes.table.values())).program.listens[PIPE].mood = "closes"
-    with pytest.raises(errors.Failed, match="breaks off at logon"):
+    with pytest.raises(errors.Failed, match="failed at logon"):
         log_on(machine)
 
 

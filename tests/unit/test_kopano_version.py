@@ -78,7 +78,7 @@ def test_kopano_is_not_installed() -> None:
 
 def test_a_program_that_says_something_else() -> None:
     for printed in (b"", b"Segmentation fault\x1b[0m\n", b"\xff", b"kopano-server unknown"):
-        with pytest.raises(errors.Failed, match="does not tell its version") as caught:
+        with pytest.raises(errors.Failed, match="instead of a version") as caught:
             installed.installed_version(machine_with(printed), 10)
         assert str(caught.value).isprintable()
 

@@ -21,19 +21,19 @@ PARAMETERS = (
     Parameter("services", Words(allowed=tuple(SERVICES)), default=" ".join(USUAL),
               short="services that this resource runs",
               long=f"""\
-The services that this resource runs, separated by blanks, in any order: {' '.join(SERVICES)}.
-Several resources may share the work, for example one for the server and one with critical=false
-for gateway and ical, but two resources must not name the same service."""),
+The services that this resource runs, separated by spaces, in any order: {' '.join(SERVICES)}.
+You can split them over several resources, for example one for the server and one with
+critical=false for gateway and ical. Two resources must not name the same service."""),
     Parameter("optional_services", Words(allowed=tuple(SERVICES)), default="", reloadable=True,
-              short="services whose failure only degrades",
+              short="services whose failure only degrades the resource",
               long="""\
-Those of services without which mail goes on. While one of them is down, monitor reports "degraded",
-and never restarts the others for it; a start does not fail because of it."""),
+The services that mail can work without. While one of them is down, monitor reports "degraded" and
+the other services are not restarted. A start does not fail because of such a service."""),
     Parameter("data_dir", Path(), default=DATA_DIRECTORY,
               short="directory of Kopano's data",
               long="""\
-The directory with Kopano's data: attachments, search index. The version that last ran is recorded
-here, too. Kopano would silently make an empty one in place of one that is not mounted."""),
+The directory with Kopano's attachments and search index. The version that last ran is also recorded
+here. If it were not mounted, Kopano would silently create an empty one."""),
     REQUIRE_MOUNT,
     Parameter("config_dir", Path(), default=CONFIGURATION_DIRECTORY,
               short="directory of Kopano's configuration files",
@@ -42,31 +42,30 @@ here, too. Kopano would silently make an empty one in place of one that is not m
               short="directory of Kopano's programs",
               long="The directory with kopano-server, kopano-gateway and the others."),
     Parameter("manager", Choice("systemd", "direct"), default="systemd",
-              short="who runs the services",
+              short="what runs the services",
               long="""\
-systemd runs the units kopano-SERVICE.service and is right wherever Kopano brought units. direct
-lets the agent run the programs itself, for a Kopano without units."""),
-    require_stonith("Kopano has no protection of\nits own: two servers on the same data destroy "
-                    "it."),
+systemd runs the units kopano-SERVICE.service. Use it if your Kopano has units. With direct, the
+agent runs the programs itself. Use that for a Kopano without units."""),
+    require_stonith("Kopano does not protect\nitself: two servers on the same data destroy it."),
     MANUAL_NODE,
 )
 
 
 def contradictions(parameters: Mapping[str, Any]) -> Iterable[str]:
     """Yield a sentence for each contradiction between parameters."""
-    others = [name for name in parameters["optional_services"]
-              if name not in parameters["services"]]
-    if others:
-        yield (f"optional_services names {', '.join(others)}, which services does not; name "
-               "there only what the resource runs")
+    unknown = [name for name in parameters["optional_services"]
+               if name not in parameters["services"]]
+    if unknown:
+        yield (f"optional_services contains {', '.join(unknown)}, but services does not; list "
+               "only services that the resource runs")
     if set(parameters["services"]) == set(parameters["optional_services"]):
-        yield ("optional_services names all services of the resource, so that nothing would ever "
-               "be recovered; leave out at least one")
+        yield ("optional_services contains all services of the resource, so nothing would ever "
+               "be recovered; remove at least one")
     if parameters["manager"] == "direct":
         unit_only = [name for name in parameters["services"] if not SERVICES[name].program]
         if unit_only:
             yield (f"{', '.join(unit_only)} can only be run by systemd; use manager=systemd, or "
-                   "leave it out of services")
+                   "remove it from the parameter services")
 
 
 AGENT = Agent(
@@ -74,28 +73,28 @@ AGENT = Agent(
     short="Runs the services of a Kopano groupware server",
     long="""\
 Runs the services of Kopano Core 8.x to 11.x (server, spooler, dagent, monitor, gateway, ical and
-others) as one resource. Put it last into a group, after ocf:mailha:fencing-guard, the Filesystem
-with /var/lib/kopano and the IPaddr2 with Kopano's address. An order constraint starts the database
+others) as one resource. Put it last in a group, after ocf:mailha:fencing-guard, the Filesystem with
+/var/lib/kopano and the IPaddr2 with Kopano's address. Use an order constraint to start the database
 first.
 
-start returns when every service serves. It refuses to start without working STONITH, without its
-mounted disk or its address, with configuration keys of another release of Kopano, and with software
-that is older than the data. A newer release waits for 'mailha accept-version RESOURCE', because
-Kopano then upgrades its database, and there is no way back.
+start returns when every service is ready. It refuses to start if STONITH does not work, if the disk
+or the address is missing, if the configuration has keys of another Kopano release, or if the
+software is older than the data. A newer release needs 'mailha accept-version RESOURCE', because
+Kopano then upgrades its database irreversibly.
 
 monitor checks units, processes and listening sockets (depth 0), the banner of every service and the
 database connections of the server's threads (depth 10), and the user plugin (depth 20). If the
-database cannot be reached, Kopano is "degraded" and does not fail over. It serves again when the
+database cannot be reached, Kopano is "degraded" and does not fail over. It works again when the
 database is back. If a server thread still cannot use the database a minute later, Kopano is
 restarted.
 
-If a service dies or hangs, systemd restarts only that one, within seconds. All other sessions
-continue. Pacemaker restarts the whole resource if the server dies, which all others need, or if
-another service has died five times within ten minutes.
+If a service dies or hangs, systemd restarts only that service, within seconds. All other sessions
+continue. Pacemaker restarts the whole resource if the server dies, because all other services need
+it, or if another service has died five times within ten minutes.
 
-stop succeeds when no process is left. It sends one SIGTERM to each service, and kills what does not
-end within 3 to 90 s. A server that upgrades its database is killed only at the end of the timeout.
-The timeouts of start and stop are long, because nothing may interrupt that upgrade.
+stop succeeds when no process is left. It sends one SIGTERM to each service, and kills a service
+that does not exit within 3 to 90 s. A server that is upgrading its database is killed only at the
+end of the timeout. The timeouts of start and stop are long, so that an upgrade is not interrupted.
 
 A guard in each unit lets only the cluster start it. Disable the units to avoid a warning.""",
     parameters=PARAMETERS,

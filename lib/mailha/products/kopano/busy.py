@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Whether kopano-dagent is mute because all of its threads are busy, or because it has lost them.
+"""Find out whether an unresponsive kopano-dagent is busy, or has leaked its threads.
 
-It serves lmtp_max_threads sessions, and a Postfix that empties its queue opens as many and keeps
-them. Whoever comes next gets no greeting until one of them ends. A restart in the middle of that
-would refuse all letters, and make the next burst larger.
+The dagent serves lmtp_max_threads sessions. A Postfix that flushes its queue opens that many and
+keeps them open, so the next client gets no banner until a session ends. A restart at that moment
+would refuse all mail, and make the next burst larger.
 
-With process_model = thread, the default since 9.0, a thread that has answered 421 counts as busy
-for ever (HandlerLMTP in DAgent.cpp; measured on 8.7.25). Then clients wait although fewer sessions
-are open, and only a restart of the dagent helps.
+With process_model = thread, the default since 9.0, a thread that has replied 421 counts as busy for
+ever (HandlerLMTP in DAgent.cpp; measured on 8.7.25). Clients then wait although fewer sessions are
+open, and only a restart of the dagent helps.
 """
 
 from __future__ import annotations
@@ -25,35 +25,36 @@ from mailha.services.service import Service
 
 DAGENT = "dagent"
 MAX_THREADS = 20
-"""What lmtp_max_threads is where dagent.cfg does not set it, or sets 0."""
+"""The value of lmtp_max_threads if dagent.cfg does not set it, or sets 0."""
 
 DIRECTORY = "/run/mailha/kopano-busy"
-"""Holds a file for each resource whose dagent is busy: since when, and its sessions."""
+"""Holds a file for each resource with a busy dagent: the time when that began, and its sessions."""
 
-# Promise: where not one session has ended in these seconds, the dagent hangs.
+# Promise: a busy dagent counts as hung if no session has ended for this many seconds.
 LONGEST = 600.0
 
 _TABLES = ("/proc/net/tcp", "/proc/net/tcp6")
 _LARGEST_TABLE = 1 << 26
-# Established, and closed by the client alone (tcp_states.h).
+# The states ESTABLISHED and CLOSE_WAIT (tcp_states.h).
 _OPEN = ("01", "08")
 # The inode of every connection that still waits in the kernel's accept queue.
 _WAITING = "0"
 
 
 def complaint(call: Call, machine: Machine, bad: BadGreetings) -> str:
-    """Return that the dagent is busy if that is why it does not greet, "" if it is not.
+    """Return a message if the dagent sends no banner because it is busy, otherwise "".
 
-    bad: the services that do not greet.
+    bad: the services that failed the banner check.
     """
     dagent = next((service for service, error in bad
                    if service.name == DAGENT and error.cause == "timeout"), None)
     if dagent is None:
         return ""
-    with _warning_of_errors(call):
-        threads = _threads(call, machine)
+    with _log_errors(call):
+        threads = _max_threads(call, machine)
         sessions = _connections(machine, dagent) - {_WAITING}
-        if len(sessions) >= threads and _unchanged(call, machine, sessions, threads) < LONGEST:
+        if len(sessions) >= threads and _seconds_without_progress(call, machine, sessions,
+                                                                  threads) < LONGEST:
             return (f"dagent is busy: {len(sessions)} LMTP sessions are open, and it serves "
                     f"{threads} at a time (lmtp_max_threads)")
     return ""
@@ -61,33 +62,33 @@ def complaint(call: Call, machine: Machine, bad: BadGreetings) -> str:
 
 def sessions_if_stalled(call: Call, machine: Machine, dagent: Service) -> set[str] | None:
     """Return the open sessions if clients wait although threads should be free, else None."""
-    with _warning_of_errors(call):
+    with _log_errors(call):
         ports = {listening.port for listening in dagent.listens}
         if any(listener.waiting and listener.port in ports
                for listener in machine.sockets.listeners()):
             sessions = _connections(machine, dagent) - {_WAITING}
-            if len(sessions) < _threads(call, machine):
+            if len(sessions) < _max_threads(call, machine):
                 return sessions
     return None
 
 
 def has_accepted(call: Call, machine: Machine, dagent: Service, before: set[str]) -> bool:
-    """Return whether the dagent has a session that it did not have before; True in doubt."""
-    with _warning_of_errors(call):
+    """Return True if the dagent has accepted a new session, or if that is unknown."""
+    with _log_errors(call):
         return bool(_connections(machine, dagent) - {_WAITING} - before)
     return True
 
 
 @contextmanager
-def _warning_of_errors(call: Call) -> Iterator[None]:
+def _log_errors(call: Call) -> Iterator[None]:
     """Log an error of the block as a warning, and continue after the block."""
     try:
         yield
     except (errors.MailhaError, OSError, ValueError) as error:
-        call.log.warning(f"cannot see whether the dagent is busy: {error}")
+        call.log.warning(f"cannot check whether the dagent is busy: {error}")
 
 
-def _threads(call: Call, machine: Machine) -> int:
+def _max_threads(call: Call, machine: Machine) -> int:
     """Return how many sessions the dagent serves at a time. Raises MailhaError and ValueError."""
     settings = configuration_for_monitor(call, machine, DAGENT)
     if settings is None:
@@ -110,14 +111,15 @@ def _connections(machine: Machine, dagent: Service) -> set[str]:
     return inodes
 
 
-def _unchanged(call: Call, machine: Machine, sessions: set[str], threads: int) -> float:
-    """Return for how many seconds no thread has become free, as far as monitors have seen it."""
+def _seconds_without_progress(call: Call, machine: Machine, sessions: set[str],
+                              threads: int) -> float:
+    """Return for how many seconds the monitors have seen no thread become free."""
     path, now = of_resource(DIRECTORY, call.resource), machine.clock.monotonic()
     try:
         since, before = unpack(machine.files.read(path))
-        lasted = now - float(since)
-        if lasted >= 0 and len(sessions.intersection(before.split())) >= threads:
-            return lasted
+        duration = now - float(since)
+        if duration >= 0 and len(sessions.intersection(before.split())) >= threads:
+            return duration
     except (OSError, ValueError, errors.MailhaError):
         pass
     machine.files.make_directory(DIRECTORY)

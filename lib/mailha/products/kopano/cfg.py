@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Kopano's configuration files as text: which key has which value, and which address a value means.
+"""Parse Kopano's configuration files, and the listen addresses in them.
 
-What the services make of the values is in mailha.products.kopano.configuration.
+mailha.products.kopano.configuration interprets the values.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
 
 LARGEST = 1 << 20
-"""Bytes of a file; the longest one that Kopano ships has 30,000."""
+"""The maximum file size in bytes. The largest file that Kopano ships has 30,000."""
 _INCLUDE_TIMEOUT = 5.0
 _MAX_FILES = 64
 _BLANKS = " \t\r\n"
@@ -36,8 +36,9 @@ class Assignment(NamedTuple):
 class CfgSettings:
     """The content of a configuration file and of the files that it includes.
 
-    assigned: the effective assignment of each key. skipped: lines (file, number) without "=", which
-    Kopano skips. unnamed: lines whose text before "=" cannot be the name of an option.
+    assigned: the effective assignment of each key.
+    skipped: the lines (file, number) without "=", which Kopano skips.
+    unnamed: the lines whose text before "=" is not a valid option name.
     """
 
     def __init__(self) -> None:
@@ -53,15 +54,16 @@ class CfgSettings:
 def read(machine: Machine, path: str, *, indented_comments: bool = False) -> CfgSettings:
     """Return the settings in a file and in the files that it includes.
 
-    The rules are those of Kopano's own reader (ECConfigImpl.cpp): a line is "key = value", and the
-    last assignment of a key wins. Blanks around both are cut, quotes are part of the value. A line
-    that starts with "#" is a comment, but one with blanks before the "#" is not. "!include FILE"
-    reads another file in its place, relative to the file in which it stands (followed through
-    links), each file once. Other directives and lines without "=" are skipped.
+    The rules are those of Kopano's parser (ECConfigImpl.cpp). A line is "key = value", and the last
+    assignment of a key wins. Whitespace around key and value is removed, but quotes are part of the
+    value. A comment must have its "#" in the first column. "!include FILE" reads another file at
+    that point, relative to the including file with links resolved. Each file is read only once.
+    Other directives and lines without "=" are skipped.
 
-    indented_comments: "#" may have blanks before it, as the services written in Python allow.
-    Raises FileNotFoundError if the file itself is missing, and errors.NotAllowedHere, which names
-    file and line, for what cannot be read or is not text.
+    indented_comments: allow whitespace before "#", as the services written in Python do.
+
+    Raises FileNotFoundError if the file itself is missing. Raises errors.NotAllowedHere, with file
+    and line, if a file is unreadable or is not text.
     """
     settings = CfgSettings()
     _add_file(machine, path, settings, indented_comments, {path})
@@ -69,21 +71,21 @@ def read(machine: Machine, path: str, *, indented_comments: bool = False) -> Cfg
 
 
 def _add_file(machine: Machine, path: str, settings: CfgSettings, indented_comments: bool,
-              seen: set[str], include: str = "") -> None:
-    """Add the content of one file to settings. include: file and line that include it, or ""."""
+              included: set[str], include: str = "") -> None:
+    """Add the content of one file to settings. include: the location of its !include, or ""."""
     for number, line in _lines(_read_file(machine, path, include), path, indented_comments):
         if line.startswith("!"):
             directive, _, argument = line[1:].replace("\t", " ").partition(" ")
             if directive == "include":
                 target = _included_path(machine, path, argument.strip(_BLANKS),
                                         f"{path} line {number}")
-                if target not in seen:
-                    seen.add(target)
-                    if len(seen) > _MAX_FILES:
+                if target not in included:
+                    included.add(target)
+                    if len(included) > _MAX_FILES:
                         raise errors.NotAllowedHere(
                             f"{path} line {number}: more than {_MAX_FILES} files are included",
-                            remedy="look whether files include each other under other names")
-                    _add_file(machine, target, settings, indented_comments, seen,
+                            remedy="check whether files include each other under different names")
+                    _add_file(machine, target, settings, indented_comments, included,
                               f"{path} line {number}")
             continue
         key, separator, value = line.partition("=")
@@ -109,10 +111,10 @@ def _lines(content: bytes, path: str, indented_comments: bool) -> Iterator[tuple
             line = line.lstrip(_BLANKS.encode())
         if line.startswith(b"#"):
             continue
-        found = re.search(_CONTROL_CHARACTER, line)
-        if found:
+        match = re.search(_CONTROL_CHARACTER, line)
+        if match:
             raise errors.NotAllowedHere(
-                f"{path} line {number}: no text (byte 0x{found.group()[0]:02x})",
+                f"{path} line {number}: not a text file (byte 0x{match.group()[0]:02x})",
                 remedy="restore the file from a backup or from the other node")
         yield number, line.decode("utf-8", "surrogateescape")
 
@@ -120,7 +122,7 @@ def _lines(content: bytes, path: str, indented_comments: bool) -> Iterator[tuple
 def _read_file(machine: Machine, path: str, include: str) -> bytes:
     """Return the content of a file.
 
-    An included one is read in a child process with a timeout, as it may be on any disk.
+    An included file is read in a child process with a timeout, because it may be on any disk.
     """
     try:
         if not include:
@@ -147,7 +149,7 @@ def _read_file(machine: Machine, path: str, include: str) -> bytes:
 def _included_path(machine: Machine, path: str, argument: str, where: str) -> str:
     """Return the absolute path of an included file.
 
-    A relative one starts at the directory of the including file, with links resolved.
+    A relative path starts at the directory of the including file, with links resolved.
     """
     if argument.startswith("/"):
         return argument
@@ -161,7 +163,7 @@ def _included_path(machine: Machine, path: str, argument: str, where: str) -> st
                                                          timeout=_INCLUDE_TIMEOUT))
     except ChildFailed as error:
         raise errors.NotAllowedHere(f"{where}: cannot follow the links to {path}: {error.reason}",
-                                    remedy="look at it with 'namei -l'") from None
+                                    remedy="check the path with 'namei -l'") from None
     return os.path.join(directory or "/", argument)
 
 
@@ -170,9 +172,10 @@ def _included_path(machine: Machine, path: str, argument: str, where: str) -> st
 class Listener(NamedTuple):
     """One address on which a service listens.
 
-    host: "*", a numeric address or "localhost". path: that of a unix socket, else "". reachable:
-    whether this node itself can connect, which it cannot where the address is bound to an interface
-    other than lo.
+    host: "*", a numeric address or "localhost".
+    path: the path of a unix socket, otherwise "".
+    reachable: False if the address is bound to an interface other than lo, so that this node cannot
+    connect to it.
     """
 
     host: str
@@ -182,9 +185,9 @@ class Listener(NamedTuple):
 
 
 def parse_listeners(text: str, usual_port: int) -> list[Listener]:
-    """Return the addresses in a listen key, which are separated by blanks (ECChannel.cpp).
+    """Return the addresses in a listen key, which are separated by spaces (ECChannel.cpp).
 
-    usual_port: the port of an address without one, 0 if it must have one. Raises Invalid.
+    usual_port: the default port, or 0 if every address must have a port. Raises Invalid.
     """
     return [_parse_listener(word, usual_port) for word in text.split()]
 
@@ -224,7 +227,8 @@ def parse_bind_address(text: str) -> str:
     if not text:
         return "*"
     if len(text.split()) > 1:
-        raise Invalid(f"'{text}' is more than one address; write one address, or nothing for all")
+        raise Invalid(f"'{text}' is more than one address; write one address, or leave it empty "
+                      "for all addresses")
     return _parse_host(text.strip("[]"), text)
 
 
@@ -238,9 +242,9 @@ def _parse_host(host: str, word: str) -> str:
         return "*"
     if host == "localhost" or canonical(host):
         return host
-    # To resolve a name one would ask servers that may be dead. Kopano itself refuses names since
+    # Names are not resolved, because the DNS servers may be down. Kopano itself refuses names since
     # 8.x (AI_NUMERICHOST).
-    raise Invalid(f"'{word}' is no numeric address; write the address instead of the name")
+    raise Invalid(f"'{word}' is not a numeric address; write the address instead of the name")
 
 
 def _parse_port(rest: str, word: str, usual_port: int) -> int:

@@ -1,10 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the services of Kopano do with their configuration files: where they listen, what they write
-and where their data is.
+"""Interpret the configuration files of Kopano's services: listen addresses, files and data paths.
 
-load() reads the file of one service as the installed version of Kopano reads it. It raises only for
-what would keep the service from starting or from working, or make it use other data than the
-administrator meant. Everything else that is unusual becomes a warning.
+load() reads the file of one service in the same way as the installed version of Kopano. It raises
+an error only if the service would not start, would not work, or would use the wrong data.
+Everything else that is unusual causes a warning.
 """
 
 from __future__ import annotations
@@ -25,8 +24,8 @@ _SOCKETS = {"statsd": ("statsd_listen", f"unix:{options.RUN}/statsd.sock")}
 _INDEX_PATH = f"{DATA_DIRECTORY}/search/"
 _ATTACHMENT_PATH = f"{DATA_DIRECTORY}/attachments"
 _SERVER_URL = r"(https?)://(\[[0-9A-Fa-f:.]+\]|[^:/\[]+)(?::([0-9]{1,5}))?(?:/|$)"
-_DEFAULT_DATABASE = ("kopano-server would take root's database on this node, and create it if "
-                     "there is none")
+_DEFAULT_DATABASE = ("kopano-server would log in as root to the default database on this node, and "
+                     "create it if it does not exist")
 
 Endpoint = tuple[str, str, int]
 """Protocol, host ("*", a numeric address without brackets, or "localhost") and port."""
@@ -35,14 +34,19 @@ Endpoint = tuple[str, str, int]
 class ServiceConfiguration:
     """The configuration of one service.
 
-    service: its name without "kopano-". path: its configuration file. version: the version of
-    Kopano that reads it. values: the values in the file except secrets; a key that is missing has
-    Kopano's built-in value. endpoints: the TCP addresses on which the service listens. pipes: the
-    paths of its unix sockets. pid_file: "" where this version writes none. run_as_user,
-    run_as_group: "" for root. log_file: "" if it does not log to a file of its own. data_paths: the
-    directories with mail or an index of it. database: that of the server, None for other services.
-    read_as_user: the files that the service also reads as run_as_user. warnings: sentences for the
-    log.
+    service: its name without "kopano-".
+    path: its configuration file.
+    version: the version of Kopano that reads the file.
+    values: the values in the file, except secrets. A missing key has Kopano's built-in value.
+    endpoints: the TCP addresses on which the service listens.
+    pipes: the paths of its unix sockets.
+    pid_file: "" if this version writes none.
+    run_as_user, run_as_group: "" for root.
+    log_file: "" if it does not log to a file.
+    data_paths: the directories with mail or with the search index.
+    database: the server's database, None for other services.
+    read_as_user: the files that the service also reads as run_as_user.
+    warnings: messages for the log.
     """
 
     def __init__(self, service: str, path: str, settings: CfgSettings, version: Version) -> None:
@@ -56,9 +60,10 @@ class ServiceConfiguration:
         self.warnings: tuple[str, ...] = ()
         listeners = self._listeners()
         self.endpoints: tuple[Endpoint, ...] = tuple(dict.fromkeys(
-            (protocol, each.host, each.port) for protocol, each in listeners if not each.path))
+            (protocol, listener.host, listener.port)
+            for protocol, listener in listeners if not listener.path))
         self.pipes: tuple[str, ...] = tuple(dict.fromkeys(
-            [each.path for _, each in listeners if each.path] + self._pipes()))
+            [listener.path for _, listener in listeners if listener.path] + self._pipes()))
         self.pid_file = self.value("pid_file", f"{options.RUN}/{service}.pid") \
             if options.has_pid_files(version) else ""
         self.run_as_user = self.value("run_as_user", "kopano")
@@ -67,7 +72,8 @@ class ServiceConfiguration:
         self.data_paths = self._data_paths()
         self.database = self._database() if service == "server" else None
         self.read_as_user = tuple(dict.fromkeys(
-            [*(each.path for each in settings.assigned.values()), *self._certificates()])) \
+            [*(assignment.path for assignment in settings.assigned.values()),
+             *self._certificates()])) \
             if options.rereads_as_user(service, version) else ()
 
     def value(self, key: str, built_in: str) -> str:
@@ -77,62 +83,63 @@ class ServiceConfiguration:
         """
         value = self._assigned.get(key, built_in)
         if value.startswith("$"):
-            raise self.wrong(key, f"'{value}' is taken from the service's environment, which "
-                             "nothing else can know", "write the value itself")
+            raise self.wrong(key, f"'{value}' comes from the service's environment, which the "
+                             "agent cannot read", "write the value itself")
         return value
 
-    def wrong(self, key: str, what: str, remedy: str) -> errors.NotAllowedHere:
-        """Return the error that names a key with its file and line."""
+    def wrong(self, key: str, problem: str, remedy: str) -> errors.NotAllowedHere:
+        """Return an error that names a key with its file and line."""
         assignment = self._settings.assigned.get(key)
         where = f"{assignment.path} line {assignment.line}" if assignment else self.path
-        return errors.NotAllowedHere(f"{where}: {key}: {what}", remedy=remedy)
+        return errors.NotAllowedHere(f"{where}: {key}: {problem}", remedy=remedy)
 
     def _listeners(self) -> list[tuple[str, Listener]]:
-        found: list[tuple[str, Listener]] = []
+        listeners: list[tuple[str, Listener]] = []
         for protocol in options.PROTOCOLS.get(self.service, ()):
-            for each in self._listeners_of(protocol):
-                # An address that this node cannot reach is "tcp": its socket is looked for, and no
-                # greeting is asked for.
-                found.append((protocol.name if each.reachable else "tcp", each))
+            for listener in self._listeners_of(protocol):
+                # An address that this node cannot reach gets the protocol "tcp", so that only its
+                # socket is checked, and not its banner.
+                listeners.append((protocol.name if listener.reachable else "tcp", listener))
         if self.service in _SOCKETS:
             key, built_in = _SOCKETS[self.service]
-            found += [("stats", each) for each in self._parsed(key, built_in, 0)]
+            listeners += [("stats", listener)
+                          for listener in self._parse_listeners(key, built_in, 0)]
         if self.service == "presence":
-            found.append(("http", Listener(
+            listeners.append(("http", Listener(
                 self._old_address("127.0.0.1"), self._old_port("server_port", "1234"), "")))
-        return found
+        return listeners
 
     def _listeners_of(self, protocol: options.Protocol) -> list[Listener]:
         """Return the addresses of one protocol, from the keys that this version reads."""
         reads_new = options.has_listen(self.service, self.version)
         reads_old = options.has_bind(self.version)
-        found = []
+        listeners = []
         if reads_new:
-            # The server of 8.5 and 8.6 reads both styles, the old one only where it is enabled, and
-            # listens on no TCP port by default (ECServer.cpp).
+            # The server of 8.5 and 8.6 reads both styles of keys, the old ones only if they are
+            # enabled. By default it listens on no TCP port (ECServer.cpp).
             built_in = f"*:{protocol.usual}" if protocol.on and not reads_old else ""
             # Only the server has a default for a port that is not given.
             usual = protocol.usual if self.service == "server" else 0
-            found += self._parsed(protocol.listen, built_in, usual)
+            listeners += self._parse_listeners(protocol.listen, built_in, usual)
         if reads_old and (self._assigned.get(protocol.enable) == "yes" if reads_new
                           else options.is_enabled(protocol, self._assigned)):
-            found.append(Listener(
+            listeners.append(Listener(
                 self._old_address(""), self._old_port(protocol.port, str(protocol.usual)), ""))
-        return found
+        return listeners
 
-    def _parsed(self, key: str, built_in: str, usual_port: int) -> list[Listener]:
+    def _parse_listeners(self, key: str, built_in: str, usual_port: int) -> list[Listener]:
         try:
-            found = cfg.parse_listeners(self.value(key, built_in), usual_port)
+            listeners = cfg.parse_listeners(self.value(key, built_in), usual_port)
         except Invalid as error:
-            raise self._unusable(key, error) from None
-        self._require_address(key, found)
-        return found
+            raise self._invalid_value(key, error) from None
+        self._require_address(key, listeners)
+        return listeners
 
     def _old_address(self, built_in: str) -> str:
         try:
             host = cfg.parse_bind_address(self.value("server_bind", built_in))
         except Invalid as error:
-            raise self._unusable("server_bind", error) from None
+            raise self._invalid_value("server_bind", error) from None
         self._require_address("server_bind", [Listener(host, 0, "")])
         return host
 
@@ -140,22 +147,20 @@ class ServiceConfiguration:
         try:
             return cfg.parse_old_port(self.value(key, built_in))
         except Invalid as error:
-            raise self._unusable(key, error) from None
+            raise self._invalid_value(key, error) from None
 
-    def _unusable(self, key: str, error: Invalid) -> errors.NotAllowedHere:
-        what, _, remedy = str(error).partition("; ")
-        return self.wrong(key, what, remedy)
+    def _invalid_value(self, key: str, error: Invalid) -> errors.NotAllowedHere:
+        problem, _, remedy = str(error).partition("; ")
+        return self.wrong(key, problem, remedy)
 
-    def _require_address(self, key: str, found: list[Listener]) -> None:
-        """Raise for "localhost", which only old servers and services in Python resolve.
-
-        Old servers are those before 8.7.
-        """
-        if any(each.host == "localhost" for each in found) \
+    def _require_address(self, key: str, listeners: list[Listener]) -> None:
+        """Reject "localhost", which only servers before 8.7 and the Python services resolve."""
+        if any(listener.host == "localhost" for listener in listeners) \
                 and self.service not in options.IN_PYTHON \
                 and not (self.service == "server" and options.has_bind(self.version)):
-            raise self.wrong(key, f"kopano-{self.service} {self.version} takes addresses only and "
-                             "would not start", "write 127.0.0.1 instead of localhost")
+            raise self.wrong(key, f"kopano-{self.service} {self.version} accepts only numeric "
+                             "addresses and would not start",
+                             "write 127.0.0.1 instead of localhost")
 
     def warn(self, text: str) -> None:
         """Add a warning, once."""
@@ -175,13 +180,13 @@ class ServiceConfiguration:
         return [path for path in paths if path.startswith("/")]
 
     def warn_unless_served(self, server: ServiceConfiguration) -> None:
-        """Add a warning if server_socket names this node's server and it does not listen there.
+        """Add a warning if server_socket points to this node, but the server does not listen there.
 
-        Another address belongs to another server or to a proxy, and is not checked.
+        Any other address belongs to another server or to a proxy, and is not checked.
         """
         built_in = "http://localhost:236/" if self.service in ("gateway", "ical") else "default:"
-        said = self.values.get("server_socket") or built_in
-        url = f"file://{options.RUN}/server.sock" if said == "default:" else said
+        configured = self.values.get("server_socket") or built_in
+        url = f"file://{options.RUN}/server.sock" if configured == "default:" else configured
         if url.startswith("file://"):
             served = run_path(url[len("file://"):]) in map(run_path, server.pipes)
         else:
@@ -191,20 +196,21 @@ class ServiceConfiguration:
             scheme, host = match[1], match[2].strip("[]")
             port = int(match[3] or (236 if scheme == "http" else 237))
             loopback = host in ("localhost", "127.0.0.1", "::1")
-            if not loopback and host not in [each for _, each, _ in server.endpoints]:
+            if not loopback and host not in [address for _, address, _ in server.endpoints]:
                 return
-            served = any(port == its and (each in ("*", "0.0.0.0", "::", host)
-                                          or host == "localhost" and each in ("127.0.0.1", "::1"))
-                         for protocol, each, its in server.endpoints
+            served = any(port == listen_port
+                         and (address in ("*", "0.0.0.0", "::", host)
+                              or host == "localhost" and address in ("127.0.0.1", "::1"))
+                         for protocol, address, listen_port in server.endpoints
                          if protocol in (scheme, "tcp"))
         if not served:
             self.warn(str(self.wrong(
-                "server_socket", f"kopano-server does not listen at {said}, so that "
-                f"kopano-{self.service} cannot work", f"write one that {server.path} names")))
+                "server_socket", f"kopano-server does not listen at {configured}, so "
+                f"kopano-{self.service} cannot work", f"use an address from {server.path}")))
 
     def _pipes(self) -> list[str]:
         if self.service == "server":
-            # Kopano opens the socket for priority clients whatever server_pipe_enabled says.
+            # Kopano opens the socket for priority clients regardless of server_pipe_enabled.
             text = self.value("server_pipe_priority", f"{options.RUN}/prio.sock")
             if self.value("server_pipe_enabled", "yes").lower() in ("yes", "true", "1"):
                 name = "unix_socket" if "unix_socket" in self._assigned else "server_pipe_name"
@@ -231,7 +237,7 @@ class ServiceConfiguration:
         return ()
 
     def _database(self) -> Database:
-        # To MySQL's client library 0 and an empty value mean the default port.
+        # MySQL's client library treats 0 and an empty value as the default port.
         port = self._old_port("mysql_port", "3306") \
             if self.value("mysql_port", "").strip("0") else 3306
         return Database(self.value("mysql_host", "localhost") or "localhost", port,
@@ -243,36 +249,34 @@ def load(machine: Machine, service: str, config_dir: str, version: Version) -> S
     """Return the configuration of a service as the installed version reads it.
 
     service: its name without "kopano-". config_dir: the directory of SERVICE.cfg. Raises
-    errors.NotAllowedHere, which names file, line and key, for what would keep the service from
-    starting or from serving.
+    errors.NotAllowedHere, with file, line and key, if the service would not start or not work.
     """
     path = f"{config_dir.rstrip('/')}/{service}.cfg"
     try:
-        found = cfg.read(machine, path, indented_comments=service in options.IN_PYTHON)
+        settings = cfg.read(machine, path, indented_comments=service in options.IN_PYTHON)
     except FileNotFoundError:
         return _without_file(service, path, version)
-    warnings = [f"{file} line {number}: there is no '=', so Kopano skips it"
-                for file, number in found.skipped]
-    if found.skipped and not found.assigned:
+    warnings = [f"{file} line {number}: the line has no '=', so Kopano skips it"
+                for file, number in settings.skipped]
+    if settings.skipped and not settings.assigned:
         raise errors.NotAllowedHere(
-            f"{path} is no configuration file: nothing in it is 'key = value'",
+            f"{path} is not a configuration file: it has no line 'key = value'",
             remedy="restore it from a backup or from the other node")
-    for file, number in found.unnamed:
-        what = f"{file} line {number}: what stands before '=' can be no option of Kopano"
+    for file, number in settings.unnamed:
+        problem = f"{file} line {number}: the text before '=' is not a valid option name"
         if service not in options.IGNORING_UNKNOWN:
             raise errors.NotAllowedHere(
-                f"{what}, and kopano-{service} does not start over one that it does not know",
+                f"{problem}, and kopano-{service} does not start with an unknown option",
                 remedy="correct the line; a comment must begin with '#' in the first column")
-        warnings.append(what)
-    if service == "server" and not found.assigned:
-        # An editor leaves such a file on a full disk; one with the line ends of an old Mac is read
-        # so, too.
+        warnings.append(problem)
+    if service == "server" and not settings.assigned:
+        # An editor leaves an empty file on a full disk. A file with CR line ends looks empty too.
         raise errors.NotAllowedHere(
             f"{path} sets nothing: {_DEFAULT_DATABASE}",
-            remedy="restore it from the other node, or write 'mysql_host = localhost' if that is "
-                   "meant")
-    warnings += _unknown_keys(service, found, version)
-    configuration = ServiceConfiguration(service, path, found, version)
+            remedy="restore it from the other node, or write 'mysql_host = localhost' if you want "
+                   "that database")
+    warnings += _unknown_keys(service, settings, version)
+    configuration = ServiceConfiguration(service, path, settings, version)
     for text in warnings:
         configuration.warn(text)
     return configuration
@@ -281,7 +285,7 @@ def load(machine: Machine, service: str, config_dir: str, version: Version) -> S
 def _without_file(service: str, path: str, version: Version) -> ServiceConfiguration:
     """Return the built-in configuration of a service without a file.
 
-    Raises errors.NotAllowedHere where the service would not start, or would use a wrong database.
+    Raises errors.NotAllowedHere if the service would not start, or would use a wrong database.
     """
     if service == "server":
         raise errors.NotAllowedHere(
@@ -299,37 +303,37 @@ def _without_file(service: str, path: str, version: Version) -> ServiceConfigura
 def _unknown_keys(service: str, settings: CfgSettings, version: Version) -> list[str]:
     """Return warnings for keys that this version does not have.
 
-    Raises errors.NotAllowedHere if the service does not start over them. It names all of them, so
-    that they can be corrected at once.
+    Raises errors.NotAllowedHere if they keep the service from starting. The error names all of
+    them, so that they can be corrected together.
     """
     name = f"kopano-{service} {version}"
     unknown = {key: options.why_no_such_address_key(service, key, version)
                or options.why_missing(service, key, version) for key in settings.assigned}
-    nowhere = [f"{assignment.path} line {assignment.line}: no {name} is known to have an option "
-               f"'{key}'; it does not start over one that it does not know"
-               for key, assignment in settings.assigned.items()
-               if not unknown[key] and options.is_in_no_release(service, key, version)]
+    unlisted = [f"{assignment.path} line {assignment.line}: '{key}' is not a known option of "
+                f"{name}, which does not start with an unknown option"
+                for key, assignment in settings.assigned.items()
+                if not unknown[key] and options.is_in_no_release(service, key, version)]
     unknown = {key: reason for key, reason in unknown.items() if reason}
     if not unknown:
-        return nowhere if service not in options.IGNORING_UNKNOWN else []
+        return unlisted if service not in options.IGNORING_UNKNOWN else []
     first = settings.assigned[next(iter(unknown))]
     values = settings.values()
     lines = dict.fromkeys(line for key, reason in unknown.items()
                           for line in ([options.similar(service, key, version)]
                                        if reason == options.NO_OPTION
                                        else options.replacement(service, key, values, version)))
-    remedy = f"write {_enumerated([repr(line) for line in lines])} instead" if lines \
+    remedy = f"write {_join_with_and([repr(line) for line in lines])} instead" if lines \
         else "remove it" if len(unknown) == 1 else "remove them"
-    where = f"{first.path} line {first.line}: {_enumerated(list(unknown))}"
+    where = f"{first.path} line {first.line}: {_join_with_and(list(unknown))}"
     reason = next(iter(unknown.values()))
     if service not in options.IGNORING_UNKNOWN:
         raise errors.NotAllowedHere(f"{where}: {reason}, so {name} would not start", remedy=remedy)
     listens = "lmtp_listen" if options.has_listen(service, version) else "server_bind"
     everywhere = "" if listens in settings.assigned else " and listens on every address"
-    return [f"{where}: {reason}, so {name} silently ignores that{everywhere}; {remedy}"]
+    return [f"{where}: {reason}, so {name} silently ignores it{everywhere}; {remedy}"]
 
 
-def _enumerated(words: list[str]) -> str:
+def _join_with_and(words: list[str]) -> str:
     return " and ".join(filter(None, [", ".join(words[:-1]), words[-1]]))
 
 

@@ -1,7 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The files of Kopano outside its configuration: what a dead service leaves behind, and what a new
-one expects to find.
-"""
+"""Remove the stale files of Kopano's services, and prepare their directory and environment."""
 
 from __future__ import annotations
 
@@ -19,11 +17,12 @@ from mailha.services.service import Service
 RUN_DIRECTORY = "/run/kopano"
 UPGRADE_LOCK = "/tmp/kopano-upgrade-lock"
 _DEFAULTS_FILES = ("/etc/default/kopano", "/etc/sysconfig/kopano")
-"""The file of defaults on Debian, and on Red Hat and SUSE."""
+"""The defaults file on Debian, and on Red Hat and SUSE."""
 
 ATTACHMENT_LEVELS = 2
-"""Of directories below attachment_path: "files" makes 1/2/FILE, "files_v2" makes 1f/2e/NEW/FILE
-(ECAttachmentStorage.cpp)."""
+"""The directory levels below attachment_path: "files" creates 1/2/FILE, and "files_v2" creates
+1f/2e/NEW/FILE (ECAttachmentStorage.cpp).
+"""
 
 _TIMEOUT = 10.0
 _LONGEST_PID = 32
@@ -35,24 +34,23 @@ def clear(machine: Machine, services: Iterable[Service], *, timeout: float = _TI
           ) -> list[str]:
     """Remove the pid files, sockets and upgrade lock of dead services, and return their paths.
 
-    Kopano never removes its pid files and sockets, neither at a clean end nor after kill -9
-    (measured). A stale pid file keeps spooler and monitor from starting if its pid is that of a
-    zombie or of a kernel thread, and a stale upgrade lock made the init scripts refuse every stop.
+    Kopano never removes its pid files and sockets, not even after a clean stop (measured). A stale
+    pid file keeps spooler and monitor from starting if the pid now belongs to a zombie or a kernel
+    thread. A stale upgrade lock makes the init scripts refuse every stop.
 
-    The files of a living process stay, and so does a file that is not of the type that the
-    configuration says. timeout: seconds for all files that are not in /run. Raises errors.Failed
-    for a file that cannot be removed.
+    The files of a running process are kept, and so is a file that does not have the expected type.
+    timeout: seconds for all files outside /run. Raises errors.Failed if a file cannot be removed.
     """
     deadline = machine.clock.monotonic() + timeout
-    wanted = [service for service in services if service.program]
-    running = machine.processes.find_each({service.program for service in wanted})
+    with_program = [service for service in services if service.program]
+    running = machine.processes.find_each({service.program for service in with_program})
     sockets = {run_path(path) for path in machine.sockets.unix_listeners()}
     removed = []
-    for service in wanted:
-        living = [process for process in running[service.program] if service.claims(process)]
-        if service.pid_file and _is_stale(machine, service, living, deadline):
+    for service in with_program:
+        processes = [process for process in running[service.program] if service.claims(process)]
+        if service.pid_file and _is_stale(machine, service, processes, deadline):
             removed.append(service.pid_file)
-        if living:
+        if processes:
             continue
         removed += [path for path in service.pipes
                     if run_path(path) not in sockets and _is_socket(machine, path, deadline)]
@@ -69,22 +67,22 @@ def make_run_directory(machine: Machine) -> None:
     """
     if machine.files.exists(RUN_DIRECTORY):
         return
-    # In a child, because looking up the user may ask a directory service that is dead.
+    # This runs in a child process, because the user lookup may hang on a dead directory service.
     try:
         machine.children.run(["install", "-d", "-m", "0775", "-o", "kopano", "-g", "kopano",
                               RUN_DIRECTORY], timeout=_TIMEOUT)
     except ChildFailed as error:
-        raise errors.Failed(f"cannot make {RUN_DIRECTORY} for user kopano: {error.reason}",
-                            remedy="see whether /run can be written and the user exists") from None
+        raise errors.Failed(f"cannot create {RUN_DIRECTORY} for user kopano: {error.reason}",
+                            remedy="check that /run is writable and the user exists") from None
 
 
 def environment(machine: Machine) -> dict[str, str]:
     """Return the environment that Kopano's init scripts give to the services.
 
-    KOPANO_LOCALE and KOPANO_USERSCRIPT_LOCALE come from the distribution's file of defaults, and
-    are "C" where that says nothing. For services that systemd does not start.
+    It is used for services that run without systemd. KOPANO_LOCALE and KOPANO_USERSCRIPT_LOCALE
+    come from the distribution's defaults file, and default to "C".
     """
-    found: dict[str, str] = {}
+    locales: dict[str, str] = {}
     for path in _DEFAULTS_FILES:
         try:
             content = machine.files.read(path)
@@ -93,19 +91,20 @@ def environment(machine: Machine) -> dict[str, str]:
         for line in content.decode("utf-8", "replace").splitlines():
             match = re.match(_SETTING, line)
             if match and re.fullmatch(_LOCALE, match.group(2).strip("\"'")):
-                found[match.group(1)] = match.group(2).strip("\"'")
-    locale = found.get("KOPANO_LOCALE", "C")
+                locales[match.group(1)] = match.group(2).strip("\"'")
+    locale = locales.get("KOPANO_LOCALE", "C")
     return {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
             "LC_ALL": locale, "LANG": locale,
-            "KOPANO_USERSCRIPT_LOCALE": found.get("KOPANO_USERSCRIPT_LOCALE", "C")}
+            "KOPANO_USERSCRIPT_LOCALE": locales.get("KOPANO_USERSCRIPT_LOCALE", "C")}
 
 
-def _is_stale(machine: Machine, service: Service, living: list[Process],
+def _is_stale(machine: Machine, service: Service, processes: list[Process],
               deadline: float) -> bool:
-    """Tell whether a service's pid file names no living process of it.
+    """Return True if the pid file of a service does not name one of its running processes.
 
-    Kopano itself compares the command line. That is empty for a zombie and for a kernel thread, and
-    Kopano takes these for its own process (measured with pid 2). Here the program is compared.
+    Kopano itself compares the command line. That is empty for a zombie or a kernel thread, and
+    Kopano then treats the process as its own (measured with pid 2). This function compares the
+    program.
     """
     content = _read_small_file(machine, service.pid_file, _LONGEST_PID, deadline)
     if content is None:
@@ -113,22 +112,22 @@ def _is_stale(machine: Machine, service: Service, living: list[Process],
     text = content.strip(b" \t\r\n\0")
     if text and not text.isdigit():
         return False
-    return int(text or 0) not in [process.pid for process in living]
+    return int(text or 0) not in [process.pid for process in processes]
 
 
 def _is_socket(machine: Machine, path: str, deadline: float) -> bool:
-    """Tell whether a path is a socket: it cannot be opened as a file."""
+    """Return True if the path is a socket, which open() reports with ENXIO."""
     return _read_small_file(machine, path, 0, deadline) == b""
 
 
 def _read_small_file(machine: Machine, path: str, limit: int, deadline: float) -> bytes | None:
-    """Return a small file's content, b"" for a socket, None for what is large, no file, or absent.
+    """Return the content of a small file, b"" for a socket, and None in every other case.
 
-    It is read in a child process with a timeout unless it is in /run: the configuration may name
-    any path, also one on the shared disk.
+    A path outside /run is read in a child process with a timeout, because the configuration may
+    name a path on the shared disk.
     """
     def read_leftover() -> bytes:
-        # "pid_file = /dev/null" is a way to have none, and reads like an empty one.
+        # "pid_file = /dev/null" disables the pid file, and would look like an empty one.
         if machine.files.is_device(path):
             return b"-"
         try:
@@ -139,11 +138,11 @@ def _read_small_file(machine: Machine, path: str, limit: int, deadline: float) -
             return b"-"
 
     if path.startswith(("/run/", "/var/run/")):
-        found = read_leftover()
+        result = read_leftover()
     else:
         try:
             left = deadline - machine.clock.monotonic()
-            found = machine.children.bounded(read_leftover, timeout=max(0.1, left))
+            result = machine.children.bounded(read_leftover, timeout=max(0.1, left))
         except ChildFailed:
             return None
-    return found[1:] if found[:1] == b"+" else None
+    return result[1:] if result[:1] == b"+" else None

@@ -1,7 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The services of Kopano that a resource runs, as its parameters and Kopano's configuration files
-define them.
-"""
+"""Build the Kopano services of a resource from its parameters and Kopano's configuration files."""
 
 from __future__ import annotations
 
@@ -21,7 +19,7 @@ from mailha.services.service import DIRECT, SYSTEMD, Listening, Service
 def installed_version(call: Call, machine: Machine, timeout: float) -> Version:
     """Return the version of the programs that the resource would run.
 
-    It is that of the server, or of the first service if the resource does not run the server.
+    This is the version of the server, or of the first service if the resource has no server.
     Raises errors.NotInstalled and errors.Failed.
     """
     names = [name for name in call.parameters["services"] if profile.SERVICES[name].program]
@@ -34,18 +32,18 @@ def configurations(call: Call, machine: Machine, version: Version, names: Iterab
                    ) -> tuple[dict[str, ServiceConfiguration], dict[str, errors.MailhaError]]:
     """Return the configurations of services, and the errors of those that could not be read.
 
-    A service without a configuration file of its own is in neither.
+    A service that has no configuration file is in neither result.
     """
-    found: dict[str, ServiceConfiguration] = {}
-    wrong: dict[str, errors.MailhaError] = {}
+    loaded: dict[str, ServiceConfiguration] = {}
+    failures: dict[str, errors.MailhaError] = {}
     for name in names:
         if not profile.SERVICES[name].configuration:
             continue
         try:
-            found[name] = configuration.load(machine, name, call.parameters["config_dir"], version)
+            loaded[name] = configuration.load(machine, name, call.parameters["config_dir"], version)
         except errors.MailhaError as error:
-            wrong[name] = error
-    return found, wrong
+            failures[name] = error
+    return loaded, failures
 
 
 def configuration_for_monitor(call: Call, machine: Machine, name: str
@@ -56,37 +54,38 @@ def configuration_for_monitor(call: Call, machine: Machine, name: str
     except errors.MailhaError as error:
         call.log.warning(str(error))
         return None
-    found, _ = configurations(call, machine, version, [name])
-    return found.get(name)
+    loaded, _ = configurations(call, machine, version, [name])
+    return loaded.get(name)
 
 
 def manager(call: Call, machine: Machine) -> str:
-    """Return what runs the services; DIRECT also where systemd does not run."""
+    """Return the manager of the services. This is always DIRECT if systemd is not running."""
     return SYSTEMD if call.parameters["manager"] == SYSTEMD and machine.systemd.running() \
         else DIRECT
 
 
-def service(call: Call, machine: Machine, name: str, found: ServiceConfiguration | None = None
+def service(call: Call, machine: Machine, name: str, config: ServiceConfiguration | None = None
             ) -> Service:
-    """Return one service. found: its configuration, None where it was not read."""
-    its = profile.SERVICES[name]
-    if its.program:
+    """Return one service. config: its configuration, or None if that was not read."""
+    result = profile.SERVICES[name]
+    if result.program:
         file = f"{call.parameters['config_dir']}/{name}.cfg"
-        its = its._replace(
+        result = result._replace(
             program=f"{_program_directory(call, machine)}/kopano-{name}", configuration=file,
-            arguments=its.arguments if file == its.default_configuration
-            else (*its.arguments, "-c", file))
-    if found is not None:
-        its = its._replace(listens=[_listening(name, *each) for each in found.endpoints],
-                           pipes=found.pipes, pid_file=found.pid_file)
-    return its
+            arguments=result.arguments if file == result.default_configuration
+            else (*result.arguments, "-c", file))
+    if config is not None:
+        result = result._replace(listens=[_listening(name, *endpoint)
+                                          for endpoint in config.endpoints],
+                                 pipes=config.pipes, pid_file=config.pid_file)
+    return result
 
 
 def _program_directory(call: Call, machine: Machine) -> str:
-    """Return binary_dir, with links resolved where the agent runs the programs itself.
+    """Return binary_dir, with links resolved if the agent runs the programs itself.
 
-    With two releases side by side /opt/kopano is a link, such as to kopano-8.7.25, and the kernel
-    reports a process with the resolved path.
+    With two releases installed, /opt/kopano is a link such as to kopano-8.7.25, and the kernel
+    reports the resolved path for a process.
     """
     directory = str(call.parameters["binary_dir"])
     if call.parameters["manager"] != DIRECT:
@@ -99,5 +98,5 @@ def _program_directory(call: Call, machine: Machine) -> str:
 
 
 def _listening(name: str, protocol: str, host: str, port: int) -> Listening:
-    """Return one address; kopano-ical has no HEAD, so it is asked with OPTIONS, as CalDAV."""
+    """Return one address. kopano-ical does not support HEAD, so it gets the CalDAV check."""
     return Listening("caldav" if name == "ical" and protocol == "http" else protocol, host, port)

@@ -14,55 +14,55 @@ from mailha.products.kopano.profile import PROGRAM_DIRECTORY
 
 SERVER = f"{PROGRAM_DIRECTORY}/kopano-server"
 
-# "kopano-server 8.7.25" is what 8.x to 11.x print; "Product version: 8,0,0,1" some before.
-_PRINTED = (r"[Pp]roduct version:\s*v?([0-9][0-9A-Za-z.,+~^_-]*)",
-            r"kopano-[a-z]+\s+v?([0-9][0-9A-Za-z.,+~^_-]*)")
+# 8.x to 11.x print "kopano-server 8.7.25". Some earlier builds print "Product version: 8,0,0,1".
+_VERSION_PATTERNS = (r"[Pp]roduct version:\s*v?([0-9][0-9A-Za-z.,+~^_-]*)",
+                     r"kopano-[a-z]+\s+v?([0-9][0-9A-Za-z.,+~^_-]*)")
 
 
 def installed_version(machine: Machine, timeout: float, path: str = SERVER) -> Version:
     """Return the version of Kopano on this node.
 
-    The package database comes first, because it also has the build; a Kopano that is not a package
-    is run with -V. timeout: seconds for all of it. path: one of Kopano's programs. Raises
+    The package database is queried first, because it also has the build number. Without a package
+    the program is run with -V. timeout: seconds for both. path: one of Kopano's programs. Raises
     errors.NotInstalled, and errors.Failed if the program does not print a version.
     """
     deadline = machine.clock.monotonic() + timeout
     package = path.rpartition("/")[2]
-    found = None
+    version = None
     if path == f"{PROGRAM_DIRECTORY}/{package}":
         try:
-            found = packages.version(machine, package, _timeout(machine, deadline, 3) * 2)
+            version = packages.version(machine, package, _timeout(machine, deadline, 3) * 2)
         except packages.PackagesSilent:
             pass
-    if found is not None:
-        return found
+    if version is not None:
+        return version
     if not machine.files.exists(path):
         raise errors.NotInstalled(
-            f"Kopano is not installed here: neither a package {package} nor {path}",
+            f"Kopano is not installed here: neither the package {package} nor {path} exists",
             remedy="install the version that the other node has, or set binary_dir")
     try:
-        # Some builds end with a code other than 0 after -V; what counts is what they print.
-        printed = machine.children.run([path, "-V"], timeout=_timeout(machine, deadline, 1),
-                                       accept=range(256)).stdout
+        # Some builds exit with a non-zero code after -V, so only the output counts.
+        output = machine.children.run([path, "-V"], timeout=_timeout(machine, deadline, 1),
+                                      accept=range(256)).stdout
     except ChildFailed as error:
-        raise errors.Failed(f"'{path} -V' does not tell its version: {error.reason}",
+        raise errors.Failed(f"cannot get the version from '{path} -V': {error.reason}",
                             remedy="run it by hand; libraries may be missing") from None
-    return _parse(printed.decode("utf-8", "replace"), path)
+    return _parse(output.decode("utf-8", "replace"), path)
 
 
 def _parse(text: str, path: str) -> Version:
     """Return the version in the output of a program."""
-    for pattern in _PRINTED:
+    for pattern in _VERSION_PATTERNS:
         match = re.search(pattern, text)
         if match:
             try:
                 return Version(match.group(1).rstrip(".,").replace(",", "."))
             except errors.MailhaError:
                 break
-    raise errors.Failed(f"'{path} -V' does not tell its version but '{errors.plain(text[:80])}'",
-                        remedy="look whether that is really Kopano")
+    raise errors.Failed(f"'{path} -V' prints '{errors.plain(text[:80])}' instead of a version",
+                        remedy="check that this program is really Kopano")
 
 
 def _timeout(machine: Machine, deadline: float, queries: int) -> float:
-    """Return the timeout of the next of several queries that have to end by the deadline."""
+    """Return the timeout for the next of several queries that share one deadline."""
     return max(0.1, (deadline - machine.clock.monotonic()) / queries)

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The last log messages of a service, which give the reason of a failed start.
+"""Find the log message that explains why a service failed to start.
 
-The exit code does not (measured: 0 for most faults).
+The exit code does not help, because it is 0 for most faults (measured).
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from mailha.services import managers
 from mailha.services.service import Service
 
 NEWER_DATA = "is newer than the server version"
-"""What kopano-server logs over a database of a later version; it refuses to start over it."""
+"""kopano-server logs this when it refuses a database of a later version."""
 
 _TAIL = 64 << 10
 _TIMEOUT = 5.0
@@ -27,12 +27,12 @@ _LINE = (
     r"|(?P<c>[A-Z][a-z]{2} [A-Z][a-z]{2} [ \d]\d \d\d:\d\d:\d\d \d{4}):?\s*)?"
     r"(?:\[(?P<level>[a-z]+) *\]\s*|\[=*\]\s*)?(?P<text>.*)")
 _SERIOUS = ("crit", "fatal", "error", "warning")
-# Lines that say only that there was an error, or give the advice to run over newer data. The one
-# about MySQL follows ten lines that name the reason.
+# Lines that only report that there was an error, or that advise forcing a start on newer data. The
+# line about MySQL comes after ten lines that give the reason.
 _UNINFORMATIVE = ("Server shutdown complete", "An error occurred", "You can force the server",
                   "Please check logfile", "Please wait", "MYSQL not initialized")
-# Messages of the server about a user plugin that is missing or of another release
-# (ECPluginFactory.cpp), and about one that fails for now.
+# The server's messages for a user plugin that is missing or from another release
+# (ECPluginFactory.cpp), and for a plugin that fails temporarily.
 _PLUGIN_MISSING = (r'Failed to load "|Failed to load \w+ from plugin|Plugin version|'
                    r"Version of the plugin|No user plugin was declared|"
                    r"User plugin is unavailable")
@@ -41,52 +41,53 @@ _PLUGIN_FAILING = "Cannot instantiate user plugin"
 
 def last_message(machine: Machine, service: Service, *, since: float, log_file: str = "",
                  output: str = "") -> str:
-    """Return the last log message that says why a service died, "" if there is none.
+    """Return the last log message that explains why a service died, or "".
 
     since: seconds since 1970; older messages are ignored. log_file: the log of the service. output:
     the file with its standard output, "" for the journal. Only the end of each file is read, with a
     timeout, so that a log of any size on any disk costs at most a few seconds.
     """
-    # The log first: where both are serious, it says more than standard error.
+    # The log comes first and wins a tie, because it has more detail than standard error.
     return max((choose(lines, since) for lines in _sources(machine, service, since, log_file,
                                                            output)),
-               key=lambda found: found[0])[1]
+               key=lambda ranked: ranked[0])[1]
 
 
 def user_plugin_message(machine: Machine, service: Service, *, since: float, log_file: str = "",
                         output: str = "") -> str:
-    """Return the last log message that says why the server has no user plugin, "" if there is none.
+    """Return the last log message that explains why the server has no user plugin, or "".
 
     The parameters are those of last_message().
     """
     return next((text for lines in _sources(machine, service, since, log_file, output)
-                 for _, text in reversed(list(_current(lines, since)))
+                 for _, text in reversed(list(_lines_since(lines, since)))
                  if plugin_missing(text) or text.startswith(_PLUGIN_FAILING)), "")
 
 
 def plugin_missing(message: str) -> bool:
-    """Tell whether a message about the user plugin means that it is not on this node."""
+    """Return True if the message reports that the user plugin is not installed."""
     return re.search(_PLUGIN_MISSING, message) is not None
 
 
 def newer_data(message: str) -> bool:
-    """Tell whether a message is that of a server over data of a later version."""
+    """Return True if the message reports that the data is from a later version."""
     return NEWER_DATA in message
 
 
 def wrong_configuration(message: str) -> bool:
-    """Tell whether a message is that of a service that refuses its configuration file."""
+    """Return True if the message reports an error in the configuration file."""
     return message.startswith("Config error")
 
 
 def choose(lines: list[str], since: float) -> tuple[int, str]:
     """Return the rank of the most informative line, and that line without time and level.
 
-    Rank 3: it is about newer data; 2: the last serious one; 1: the last one; 0: there is none.
-    Lines from before since are ignored; a line without a time has that of the line above it.
+    The ranks are 3 for a line about newer data, 2 for the last error or warning, 1 for the last
+    line, and 0 for no line. Lines older than `since` are ignored. A line without a timestamp has
+    the time of the line above it.
     """
     best = (0, "")
-    for level, text in _current(lines, since):
+    for level, text in _lines_since(lines, since):
         if any(part in text for part in _UNINFORMATIVE):
             continue
         serious = level in _SERIOUS or text.startswith(("Config error", "Fatal"))
@@ -96,17 +97,17 @@ def choose(lines: list[str], since: float) -> tuple[int, str]:
     return best
 
 
-def _current(lines: list[str], since: float) -> Iterator[tuple[str, str]]:
-    """Yield level and text of the lines that are not from before since."""
-    current = True
+def _lines_since(lines: list[str], since: float) -> Iterator[tuple[str, str]]:
+    """Yield the level and text of each line that is not older than `since`."""
+    is_recent = True
     for line in lines:
         match = re.fullmatch(_LINE, line.strip(), re.DOTALL)
-        assert match is not None, "the pattern fits every text"
-        moment = _moment(match)
-        if moment is not None:
-            current = moment >= int(since)
+        assert match is not None, "the pattern matches every text"
+        timestamp = _parse_time(match)
+        if timestamp is not None:
+            is_recent = timestamp >= int(since)
         text = managers.plain(match["text"])
-        if current and text:
+        if is_recent and text:
             yield match["level"] or "", text
 
 
@@ -118,20 +119,21 @@ def _sources(machine: Machine, service: Service, since: float, log_file: str, ou
             else managers.lines(machine, service.unit, since) if service.unit else []]
 
 
-def _moment(match: re.Match[str]) -> float | None:
+def _parse_time(match: re.Match[str]) -> float | None:
     """Return the time of a line, which Kopano writes in local time; None if it has none."""
-    text, form = (match["iso"], "%Y-%m-%dT%H:%M:%S") if match["iso"] \
+    text, time_format = (match["iso"], "%Y-%m-%dT%H:%M:%S") if match["iso"] \
         else (match["c"], "%a %b %d %H:%M:%S %Y")
     if not text:
         return None
     try:
-        return time.mktime(time.strptime(text.replace(" ", "T", 1) if match["iso"] else text, form))
+        return time.mktime(time.strptime(text.replace(" ", "T", 1) if match["iso"] else text,
+                                         time_format))
     except (ValueError, OverflowError):
         return None
 
 
 def _tail(machine: Machine, path: str, since: float) -> list[str]:
-    """Return the last lines of a file that has changed since then, none if it cannot be read."""
+    """Return the last lines of a file, or [] if it is unreadable or older than `since`."""
     if not path:
         return []
     real = machine.root + path

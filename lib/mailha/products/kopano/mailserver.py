@@ -1,7 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What is particular about Kopano among the mail servers: its services, what its start needs, and
-what tells why that failed.
-"""
+"""The MailServer of Kopano: its services, the preparation of a start, and why a start failed."""
 
 from __future__ import annotations
 
@@ -23,13 +21,13 @@ from mailha.services.parameters import disk_timeout
 from mailha.services.release import VersionCheck
 from mailha.services.service import DIRECT, Group, Service
 
-# Seconds between two connections to a database that does not answer. It blocks a host that has made
-# too many failed connections (max_connect_errors).
+# Seconds between two connections to an unreachable database. MySQL blocks a host after too many
+# failed connections (max_connect_errors).
 FIRST_PAUSE, LONGEST_PAUSE = 1.0, 5.0
-# Seconds that one connection needs; with less than that left there is no further one.
+# Seconds that one connection needs. No further attempt is made if less time is left.
 LEAST_FOR_DATABASE = 1.0
-# The part of the time left for the flags of the attachments' directories. "files" has 211 of them,
-# "files_v2" up to 65,793, of which 25,857 took 7 s on a busy machine.
+# The fraction of the remaining time for setting the flags of the attachment directories. "files"
+# has 211 directories, and "files_v2" up to 65,793. 25,857 took 7 s on a busy machine.
 SHARE_OF_ATTACHMENTS = 0.1
 
 
@@ -41,18 +39,18 @@ class Kopano(MailServer):
         self._configurations: dict[str, ServiceConfiguration] = {}
         self._attachments_pending = False
 
-    # Its services
+    # Services
 
     def bare_group(self) -> Group:
         """Return the group as parameters and profile define it."""
         return self._group({})
 
     def unrecorded_group(self) -> Group:
-        """Return the group on a passive node, or where the record is lost.
+        """Return the group on the standby, or when the record is lost.
 
-        A probe needs only the programs. A recurring monitor also checks the addresses; where the
-        configuration files do not yield them it checks only the processes, because a broken file is
-        no reason to restart a service that works.
+        A probe needs only the programs. A recurring monitor also checks the addresses. If it cannot
+        read them from the configuration files, it checks only the processes, because a broken file
+        is not a reason to restart a working service.
         """
         call, machine = self.call, self.machine
         if call.is_probe:
@@ -62,35 +60,35 @@ class Kopano(MailServer):
         except errors.MailhaError as error:
             call.log.warning(str(error))
             return self.bare_group()
-        found, wrong = configurations(call, machine, version, call.parameters["services"])
-        for finding in wrong.values():
+        loaded, failures = configurations(call, machine, version, call.parameters["services"])
+        for finding in failures.values():
             call.log.warning(str(finding))
-        return self._group(found)
+        return self._group(loaded)
 
-    def _group(self, found: Mapping[str, ServiceConfiguration]) -> Group:
-        """Return the group with what those configurations say that were read."""
+    def _group(self, loaded: Mapping[str, ServiceConfiguration]) -> Group:
+        """Return the group, completed from the configurations that could be read."""
         call, machine = self.call, self.machine
         return Group(call.resource, manager(call, machine),
-                     [service(call, machine, name, found.get(name))
+                     [service(call, machine, name, loaded.get(name))
                       for name in call.parameters["services"]],
                      call.parameters["optional_services"])
 
     def examine(self) -> Group:
         """Return the group as this node would run it, and keep its configuration."""
-        examination = KopanoExamination(self.call, self.machine)
-        group = examination.examine()
-        self._configurations = examination.configurations
+        validation = KopanoExamination(self.call, self.machine)
+        group = validation.examine()
+        self._configurations = validation.configurations
         return group
 
     def release(self, group: Group) -> VersionCheck | None:
-        """Return the release to check, None without the server, which upgrades the database."""
+        """Return the version check, or None without the server. Only it upgrades the database."""
         version = installed_version(self.call, self.machine, disk_timeout(self.call))
         if not _runs_server(group):
             return None
         return VersionCheck(self.call, self.machine, version, product="Kopano",
                             software=profile.SOFTWARE)
 
-    # Its start
+    # Start
 
     def environment(self) -> Mapping[str, str]:
         """Return the environment variables that Kopano's init scripts set."""
@@ -101,7 +99,7 @@ class Kopano(MailServer):
         try:
             files.clear(self.machine, group.services)
         except errors.Failed as error:
-            # Most do no harm, and a service that does not start over one logs it.
+            # Most stale files are harmless. If one blocks a service, the service logs that.
             self.call.log.warning(str(error))
         files.make_run_directory(self.machine)
 
@@ -110,12 +108,12 @@ class Kopano(MailServer):
         self._attachments_pending = not self._make_attachments_synchronous()
 
     def end(self, group: Group) -> None:
-        """Do the same for a directory that the server has created at its first start."""
+        """Make attachments synchronous if the server created their directory in this start."""
         if self._attachments_pending:
             self._make_attachments_synchronous()
 
     def _make_attachments_synchronous(self) -> bool:
-        """Return False if the server has yet to create its directory of attachments."""
+        """Return False if the server has not created its attachment directory yet."""
         if "server" not in self._configurations:
             return True
         try:
@@ -127,26 +125,25 @@ class Kopano(MailServer):
             return True
 
     def wait(self, group: Group) -> bool:
-        """Wait until the server's database answers, and tell whether that took time.
+        """Wait until the server's database responds. Return True if a retry was needed.
 
-        A server that is started without its database gives up after 90 s. While it waits it has
-        open ports and no pid file, and a SIGTERM ends it without a log message.
+        A server that starts without its database gives up after 90 s. While it waits it has open
+        ports and no pid file, and SIGTERM ends it without a log message.
 
-        Raises errors.BudgetSpent at the deadline, and errors.Failed when a stop is ordered
-        meanwhile.
+        Raises errors.BudgetSpent at the deadline, and errors.Failed if a stop is requested.
         """
         if not _runs_server(group):
             return False
         call, machine = self.call, self.machine
-        where = self._configurations["server"].database
-        if where is None:
+        address = self._configurations["server"].database
+        if address is None:
             return False
         begin = machine.clock.monotonic()
         pause = FIRST_PAUSE
         while True:
             left = self.deadline - machine.clock.monotonic()
             try:
-                database.reach(machine, where, max(LEAST_FOR_DATABASE, min(10.0, left)))
+                database.reach(machine, address, max(LEAST_FOR_DATABASE, min(10.0, left)))
                 return pause > FIRST_PAUSE
             except database.DatabaseUnreachable as error:
                 if machine.clock.monotonic() + pause + LEAST_FOR_DATABASE >= self.deadline:
@@ -162,10 +159,10 @@ class Kopano(MailServer):
             pause = min(pause * 1.5, LONGEST_PAUSE)
 
     def ask(self, service: Service, timeout: float) -> None:
-        """Raise errors.Failed as long as the service does not serve.
+        """Raise errors.Failed if the service is not ready yet.
 
-        A server without its user plugin runs, and lets mail for everybody bounce. So the dagent
-        must not start before it has it.
+        A server without its user plugin runs, but bounces the mail of all users. So the dagent must
+        not start before the plugin is loaded.
         """
         super().ask(service, timeout)
         if service.name != "server" or not service.pipes:
@@ -182,11 +179,11 @@ class Kopano(MailServer):
             if message:
                 raise errors.Failed(f"{error.reason}: {message}", remedy=error.remedy) from None
         except errors.Failed:
-            # The server has sent its greeting, which is enough; that of the dagent proves more.
+            # The server has sent its banner, which is enough. The dagent's banner proves more.
             pass
 
     def _log_arguments(self, service: Service) -> dict[str, Any]:
-        """Return the arguments of logs.last_message for a service: its logs since this start."""
+        """Return the arguments for logs.last_message() that select the logs of this start."""
         configuration = self._configurations.get(service.name)
         return {"since": self.begin,
                 "log_file": "" if configuration is None else configuration.log_file,
@@ -194,36 +191,36 @@ class Kopano(MailServer):
                 if self.call.parameters["manager"] == DIRECT else ""}
 
     def explain(self, service: Service, release: VersionCheck | None) -> str:
-        """Return the last log message of a dead service; raise the error behind it if known."""
+        """Return the last log message of a dead service, or raise a more specific error."""
         configuration = self._configurations.get(service.name)
         message = logs.last_message(self.machine, service, **self._log_arguments(service))
         if logs.newer_data(message):
-            # Its exit code is 0 when it runs in the background, so only its log shows that.
+            # In the background the server exits with 0, so only its log shows this error.
             if release is not None:
                 release.retract()
             raise errors.NotAllowedHere(
                 f"{service.name} refuses data of a newer version: {message}",
-                remedy="update Kopano on this node to the version of the other one")
+                remedy="update Kopano on this node to the version of the other node")
         if logs.wrong_configuration(message) and configuration is not None:
             raise errors.NotAllowedHere(
                 f"{service.name} refuses its configuration {configuration.path}: {message}",
-                remedy="correct it there, on every node")
+                remedy="correct the file on every node")
         return message
 
-    # Its monitor and its stop
+    # Monitor and stop
 
-    def check_state(self, group: Group, seen: list[Health]) -> errors.Degraded | None:
-        """At depth 0, follow up signs of a fault that cannot wait for the next deep monitor."""
+    def check_state(self, group: Group, states: list[Health]) -> errors.Degraded | None:
+        """At depth 0, check the signs of a fault that cannot wait for the next deep monitor."""
         if self.call.check_level < 10:
-            monitor.shallow_check(self.call, self.machine, group, seen)
+            monitor.shallow_check(self.call, self.machine, group, states)
         return None
 
-    def check_answers(self, group: Group, seen: list[Health]) -> None:
+    def check_answers(self, group: Group, states: list[Health]) -> None:
         """Read banners, sample the server's threads, and at depth 20 check its user plugin."""
-        monitor.deep_check(self.call, self.machine, group, seen)
+        monitor.deep_check(self.call, self.machine, group, states)
 
     def must_go_on(self, state: Health) -> bool:
-        """Return whether the server upgrades its database."""
+        """Return True while the server is upgrading its database."""
         return state.service.name == "server" and any(
             self.machine.files.exists(f"/proc/{process.pid}/root{files.UPGRADE_LOCK}")
             for process in state.processes)
@@ -235,5 +232,5 @@ class Kopano(MailServer):
 
 
 def _runs_server(group: Group) -> bool:
-    """Tell whether the server is in the group."""
+    """Return True if the server is in the group."""
     return any(service.name == "server" for service in group.services)

@@ -1,14 +1,14 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The monitor of ocf:mailha:kopano: banners, the server's threads, and at depth 20 its users.
 
-The dagent says "220" only after it has opened a session with the server, which asks the database.
-The banners of IMAP, POP3 and CalDAV prove their own service and nothing behind it. But each server
-thread has its own database connection, and one good answer proves only one of them. So the
-server is judged by a sample of calls.
+The dagent sends "220" only after it has opened a session with the server, which queries the
+database. The banners of IMAP, POP3 and CalDAV prove only that their own service works. Each server
+thread has its own database connection, so one good reply proves only one connection. The server is
+therefore checked with a sample of calls.
 
-The cause decides what the cluster does. While the database cannot be reached a restart of Kopano
-would fail, and then keep Kopano from this node, so that state is "degraded". Only if the database
-answers and Kopano still cannot use it, Kopano has failed.
+The result depends on the cause. While the database is unreachable, a restart of Kopano would fail
+and ban it from this node, so that state is "degraded". Kopano has failed only if the database
+responds and Kopano still cannot use it.
 """
 
 from __future__ import annotations
@@ -33,41 +33,41 @@ from mailha.services.service import Group, Service
 # Calls in one sample of the server's threads. A random sample misses one dead thread of eight in
 # 2 % of the cases, so it takes two clean samples to end the state "database unusable".
 SAMPLE_SIZE = 30
-# Seconds for one sample, at most; and what the monitor must have left to take one.
+# The timeout of one sample, and the time that the monitor must have left to take one, in seconds.
 SAMPLE_TIMEOUT, LEAST_FOR_SAMPLE = 5.0, 3.0
-# Services that do not answer, or refuse, when the database is down.
+# Services that do not respond, or refuse clients, when the database is down.
 BEHIND_DATABASE = ("server", "dagent")
-# Files that hold since when the server cannot use a database that answers, one for each resource.
-# A file older than FORGOTTEN_AFTER is ignored: monitors pause while a resource is in maintenance
-# mode.
+# Holds a file for each resource whose server cannot use a responding database, with the time when
+# that began. A file older than FORGOTTEN_AFTER is ignored, because monitors pause while a resource
+# is in maintenance mode.
 UNUSABLE_DIRECTORY = "/run/mailha/kopano-database"
-# Promise: Kopano is restarted over such a database after UNUSABLE_FOR seconds, not earlier.
+# Promise: in that state Kopano is restarted after UNUSABLE_FOR seconds, and not earlier.
 UNUSABLE_FOR, FORGOTTEN_AFTER = 60.0, 3600.0
 
 
-def deep_check(call: Call, machine: Machine, group: Group, seen: list[Health]) -> None:
-    """Return if every running service answers as it should.
+def deep_check(call: Call, machine: Machine, group: Group, states: list[Health]) -> None:
+    """Return if every running service responds correctly.
 
-    Raises errors.Degraded when the database cannot be reached, or only optional services do not
-    answer, and errors.Failed when Kopano itself is at fault.
+    Raises errors.Degraded if the database is unreachable or only optional services do not respond,
+    and errors.Failed if Kopano itself is at fault.
     """
-    services = [state.service for state in seen if state.serves]
-    with _judging_database(call, machine):
+    services = [state.service for state in states if state.serves]
+    with _handle_unusable_database(call, machine):
         _check_services(call, machine, group, services)
         if call.check_level >= 20:
             _open_store(call, machine, services)
 
 
-def shallow_check(call: Call, machine: Machine, group: Group, seen: list[Health]) -> None:
+def shallow_check(call: Call, machine: Machine, group: Group, states: list[Health]) -> None:
     """At depth 0, connect to Kopano only if there is a sign of a fault. Raises as deep_check().
 
     The signs: an earlier monitor has found the database unusable, or clients wait for a dagent
     that should have free threads.
     """
-    services = [state.service for state in seen if state.serves]
+    services = [state.service for state in states if state.serves]
     dagent = next((service for service in services if service.name == DAGENT), None)
     sessions = None if dagent is None else busy.sessions_if_stalled(call, machine, dagent)
-    with _judging_database(call, machine):
+    with _handle_unusable_database(call, machine):
         if sessions is not None or unusable_state(call, machine).is_known():
             _sample_server(call, machine, services)
     if dagent is not None and sessions is not None:
@@ -75,11 +75,11 @@ def shallow_check(call: Call, machine: Machine, group: Group, seen: list[Health]
 
 
 def _check_services(call: Call, machine: Machine, group: Group, services: list[Service]) -> None:
-    """Return if all banners are right, and no server thread is without its database."""
+    """Return if all banners are valid and every sampled server thread can use the database."""
     bad = banners.greet(call, machine, services)
-    # Before any service is asked again: each 421 may cost the dagent a thread.
+    # Sample before any banner is retried, because each 421 may leak a thread of the dagent.
     _sample_server(call, machine, services)
-    database_answers = _needs_database(bad) and _ask_database(call, machine)
+    database_responds = _needs_database(bad) and _check_database(call, machine)
     overload = busy.complaint(call, machine, bad)
     bad = banners.ask_again(call, machine, _without_dagent(bad) if overload else bad)
     # The first count may have fallen between two sessions.
@@ -87,19 +87,19 @@ def _check_services(call: Call, machine: Machine, group: Group, services: list[S
     bad = restarts.greet_again(call, machine, group, _without_dagent(bad) if overload else bad)
 
     def explain(text: str) -> str:
-        if database_answers and _needs_database(bad):
+        if database_responds and _needs_database(bad):
             _sample_server(call, machine, services)
-            text += "; the database answers"
+            text += "; the database responds"
         return text
 
     banners.judge(group, bad, explain)
     if overload:
-        raise errors.Degraded(overload, remedy="others wait; a Postfix leaves room for them with "
-                              "'lmtp_destination_concurrency_limit = 8'")
+        raise errors.Degraded(overload, remedy="other clients must wait; to keep sessions free, "
+                              "set 'lmtp_destination_concurrency_limit = 8' in Postfix")
 
 
 def _needs_database(bad: BadGreetings) -> bool:
-    """Return whether a missing database could explain one of the bad banners."""
+    """Return True if an unreachable database could explain one of the bad banners."""
     return any(service.name in BEHIND_DATABASE for service, _ in bad)
 
 
@@ -110,22 +110,23 @@ def _without_dagent(bad: BadGreetings) -> BadGreetings:
 
 def _check_stalled_dagent(call: Call, machine: Machine, group: Group, dagent: Service,
                           sessions: set[str]) -> None:
-    """Restart a dagent that stays mute and accepts no connection. sessions: those it had before.
+    """Restart a dagent that neither responds nor accepts connections.
 
-    A dagent that accepts connections may be waiting for the server; depth 10 judges that.
+    sessions: its sessions before this check. A dagent that accepts connections may be waiting for
+    the server, which depth 10 checks.
     """
     bad = banners.greet(call, machine, [dagent])
     if not bad or bad[0][1].cause != "timeout":
         return
     bad = banners.ask_again(call, machine, bad)
     if bad and not busy.has_accepted(call, machine, dagent, sessions):
-        # Without the database a new dagent would lose its threads, too.
-        _ask_database(call, machine)
+        # Without the database a new dagent would leak its threads too.
+        _check_database(call, machine)
         banners.judge(group, restarts.greet_again(call, machine, group, bad))
 
 
 def _sample_server(call: Call, machine: Machine, services: list[Service]) -> None:
-    """Raise soap.DatabaseUnusable if a server thread reports that; end the state if none does.
+    """Raise soap.DatabaseUnusable if a server thread reports it. Otherwise reset the timer.
 
     A timeout or another error proves nothing and changes nothing: the server may only be busy.
     """
@@ -139,7 +140,7 @@ def _sample_server(call: Call, machine: Machine, services: list[Service]) -> Non
     except soap.DatabaseUnusable:
         raise
     except soap.LogonRefused as error:
-        # The administrator has configured that (local_admin_users): no reason to restart mail.
+        # The administrator has configured this (local_admin_users), so do not restart mail.
         call.log.warning(str(error))
     except errors.Failed as error:
         call.log.debug(f"the sample of the server's threads is incomplete: {error.reason}")
@@ -148,40 +149,41 @@ def _sample_server(call: Call, machine: Machine, services: list[Service]) -> Non
 
 
 @contextmanager
-def _judging_database(call: Call, machine: Machine) -> Iterator[None]:
+def _handle_unusable_database(call: Call, machine: Machine) -> Iterator[None]:
     """Turn soap.DatabaseUnusable into errors.Degraded, and after a minute into errors.Failed.
 
-    A server thread makes a new connection after one that was lost. After any other refusal, such as
-    "Too many connections", it never tries again, and Kopano has to be restarted (measured on
-    8.7.25); before 8.7.13, 9.0.7 and 10.0.5 also after every time that the database was down. But
-    the database may just be coming back, so it must have answered for the whole minute.
+    A server thread reconnects after a lost connection. After any other error, such as "Too many
+    connections", it never tries again, and Kopano must be restarted (measured on 8.7.25). Before
+    8.7.13, 9.0.7 and 10.0.5 this happens after every database outage. The database may just be
+    coming back, so it must have responded for the whole minute.
     """
     try:
         yield
     except soap.DatabaseUnusable as error:
         address = _database(call, machine)
         if address is None:
-            raise errors.Degraded(error.reason, remedy="see the logs of both") from None
+            raise errors.Degraded(error.reason,
+                                  remedy="see the logs of Kopano and the database") from None
         _reach(call, machine, address)
-        reason = f"kopano-server answers, but cannot use {database.name_of(address)}"
+        reason = f"kopano-server responds, but cannot use {database.name_of(address)}"
         state = unusable_state(call, machine)
-        lasted = state.seconds()
-        if lasted < UNUSABLE_FOR:
+        duration = state.seconds()
+        if duration < UNUSABLE_FOR:
             raise errors.Degraded(
-                f"{reason}, which answers; if that lasts Kopano is restarted") from None
+                f"{reason}, which is reachable; Kopano is restarted if this continues") from None
         state.end()
         raise errors.Failed(
-            f"{reason}, which has been answering for {lasted:.0f} s",
-            remedy="a restart of Kopano cures it, and Pacemaker does that") from None
+            f"{reason}, which has been reachable for {duration:.0f} s",
+            remedy="Pacemaker restarts Kopano, which fixes this") from None
 
 
 def unusable_state(call: Call, machine: Machine) -> Lasting:
-    """Return the state in which the server cannot use a database that answers."""
+    """Return the timer for the state in which the server cannot use a responding database."""
     return Lasting(call, machine, UNUSABLE_DIRECTORY, call.resource, FORGOTTEN_AFTER)
 
 
-def _ask_database(call: Call, machine: Machine) -> bool:
-    """Return True if the database answers, False if the configuration does not name it.
+def _check_database(call: Call, machine: Machine) -> bool:
+    """Return True if the database responds, False if the configuration does not name it.
 
     Raises as _reach().
     """
@@ -192,7 +194,7 @@ def _ask_database(call: Call, machine: Machine) -> bool:
 
 
 def _reach(call: Call, machine: Machine, address: Database) -> None:
-    """Raise errors.Degraded if the database cannot be reached; its minute then begins again.
+    """Raise errors.Degraded, and reset the timer, if the database is unreachable.
 
     Each call leaves a line in the database's log.
     """
@@ -200,26 +202,26 @@ def _reach(call: Call, machine: Machine, address: Database) -> None:
         database.reach(machine, address, min(10.0, max(1.0, call.left() / 4)))
     except database.DatabaseUnreachable as error:
         unusable_state(call, machine).end()
-        raise errors.Degraded(f"{error.reason}; Kopano serves again by itself when it is back",
+        raise errors.Degraded(f"{error.reason}; Kopano recovers by itself when it is back",
                               remedy=error.remedy) from None
 
 
 def _open_store(call: Call, machine: Machine, services: list[Service]) -> None:
-    """Log on at the server and open a store; raise errors.Degraded or errors.Failed if it fails."""
+    """Log on to the server and open a store. Raises errors.Degraded or errors.Failed."""
     pipe = _pipe(services)
     if pipe is None:
         return
     try:
         soap.log_on(machine, pipe, min(15.0, max(1.0, call.left() / 2)))
     except (soap.UsersUnknown, soap.ErrorAnswered) as error:
-        # The server answers. A directory server that is down is so for the other node, too, and an
-        # unknown error may come from this request.
+        # The server responds. A directory server that is down is down for the other node too, and
+        # an unknown error may be caused by this request.
         raise errors.Degraded(error.reason, remedy=error.remedy) from None
     except soap.LogonRefused:
         pass        # the sample has logged it
     except soap.ServerMute:
-        # A database host that drops every packet silences the server, too.
-        _ask_database(call, machine)
+        # The server also stops responding if the database host drops every packet.
+        _check_database(call, machine)
         raise
 
 

@@ -1,10 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Which options the configuration files of Kopano have in which release, as the sources of 8.0.0 to
-11.0.2 define them.
+"""The configuration options of each Kopano release, from the sources of 8.0.0 to 11.0.2.
 
-Most services end at once over an option that they do not know (measured: server, gateway and ical
-of 8.7.25 over server_bind). So a file of another release, or a typing error, shows first when the
-other node has to take over.
+Most services exit at once on an unknown option (measured: server, gateway and ical of 8.7.25 with
+server_bind). Without this check, a file from another release or a typo would be noticed only when
+the other node must take over.
 """
 
 from __future__ import annotations
@@ -16,13 +15,14 @@ from mailha.node.packages import Version
 
 RUN = "/var/run/kopano"
 IN_PYTHON = frozenset(("search", "presence", "spamd"))
-"""Services written in Python, which have a configuration reader of their own."""
+"""Services written in Python, which use a different configuration parser."""
 IGNORING_UNKNOWN = frozenset(("dagent",)) | IN_PYTHON
-"""Services that start in spite of an unknown key. dagent does unless its file was named with -c,
-and then listens on every address at port 2003 (measured)."""
+"""Services that start despite an unknown key. The dagent does so unless it got its file with -c,
+and then listens on port 2003 of every address (measured).
+"""
 FIRST_UNLISTED = Version("11.1")
 """The first release whose options are not listed here."""
-NO_OPTION = "no option of Kopano"
+NO_OPTION = "unknown option"
 
 _SERVER_LISTEN_SINCE = Version("8.4.91")
 _LISTEN_SINCE = Version("8.6.81")
@@ -171,9 +171,11 @@ OPTIONS = {
 class Protocol(NamedTuple):
     """One protocol of a service, and the keys that configure its addresses.
 
-    listen: the key of the new style, a list of "address:port". port, enable: the keys of the old
-    style beside server_bind; enable is "" where the protocol cannot be disabled. usual: the default
-    port. on: whether the protocol is enabled by default.
+    listen: the new-style key, a list of "address:port".
+    port, enable: the old-style keys that go with server_bind. enable is "" if the protocol cannot
+    be disabled.
+    usual: the default port.
+    on: True if the protocol is enabled by default.
     """
 
     name: str
@@ -203,39 +205,39 @@ PROTOCOLS: Mapping[str, Sequence[Protocol]] = {
 }
 
 
-# What a release reads
+# Differences between releases
 
 def has_listen(service: str, version: Version) -> bool:
-    """Tell whether the service knows the *_listen keys (RELNOTES: 8.5.0, others 8.6.81)."""
+    """Return True if the service has the *_listen keys (RELNOTES: 8.5.0, others 8.6.81)."""
     since = _SERVER_LISTEN_SINCE if service == "server" else _LISTEN_SINCE
     return not version.older(since)
 
 
 def has_bind(version: Version) -> bool:
-    """Tell whether server_bind and the keys beside it are still read; 8.6.82 removed them."""
+    """Return True if server_bind and its related keys are still read. 8.6.82 removed them."""
     return version.older(_BIND_UNTIL)
 
 
 def rereads_as_user(service: str, version: Version) -> bool:
-    """Tell whether a service reads its files again after changing to its user (ec_reexec)."""
+    """Return True if the service rereads its files after changing to its user (ec_reexec)."""
     return service not in IN_PYTHON and not has_bind(version)
 
 
 def has_pid_files(version: Version) -> bool:
-    """Tell whether pid_file means anything; since 10.0 it is read and ignored."""
+    """Return True if pid_file has an effect. Since 10.0 it is ignored."""
     return version.older(_NO_PID_FILE_SINCE)
 
 
 def runs_without_file(version: Version) -> bool:
-    """Tell whether a missing file means built-in settings; up to 8.4 it ends the start.
+    """Return True if a service starts without its file. Up to 8.4 the start fails.
 
-    Since 8.5 packages leave /etc/kopano empty, so that a missing file is normal there.
+    Since 8.5 the packages leave /etc/kopano empty, so a missing file is normal.
     """
     return not version.older(_FILES_OPTIONAL_SINCE)
 
 
 def is_enabled(protocol: Protocol, values: Mapping[str, str]) -> bool:
-    """Tell whether a protocol is enabled by the keys of the old style."""
+    """Return True if the old-style keys enable the protocol."""
     if not protocol.enable:
         return True
     value = values.get(protocol.enable)
@@ -247,7 +249,7 @@ def is_enabled(protocol: Protocol, values: Mapping[str, str]) -> bool:
 def why_no_such_address_key(service: str, key: str, version: Version) -> str:
     """Return why this version lacks a key for addresses, such as "unknown to Kopano since 8.7".
 
-    "" for a key that it has, and for every key that is not about addresses.
+    Return "" if it has the key, or if the key is not about addresses.
     """
     if key in _listen_keys(service) and not has_listen(service, version):
         return f"unknown to Kopano before {'8.5' if service == 'server' else '8.7'}"
@@ -268,17 +270,18 @@ def why_missing(service: str, key: str, version: Version) -> str:
 
 
 def is_in_no_release(service: str, key: str, version: Version) -> bool:
-    """Tell whether no listed release has such an option, and this version is one of them."""
+    """Return True if this version is a listed release, and no listed release has the option."""
     return service in OPTIONS and version.older(FIRST_UNLISTED) \
         and not any(key in names.split() for _, _, names in OPTIONS[service])
 
 
 def similar(service: str, key: str, version: Version) -> str:
     """Return the option of this version that is spelt most like an unknown one, "" if none is."""
-    here = [name for since, until, names in OPTIONS.get(service, ())
-            if not (since and version.older(Version(since)))
-            and not (until and not version.older(Version(until))) for name in names.split()]
-    return "" if key in here else "".join(difflib.get_close_matches(key.lower(), here, 1, 0.9))
+    available = [name for since, until, names in OPTIONS.get(service, ())
+                 if not (since and version.older(Version(since)))
+                 and not (until and not version.older(Version(until))) for name in names.split()]
+    return "" if key in available \
+        else "".join(difflib.get_close_matches(key.lower(), available, 1, 0.9))
 
 
 def replacement(service: str, key: str, values: Mapping[str, str], version: Version) -> list[str]:
@@ -302,13 +305,13 @@ def replacement(service: str, key: str, values: Mapping[str, str], version: Vers
 
 
 def _canonical(service: str, key: str) -> str:
-    """Return the name under which Kopano keeps a key that has two."""
+    """Return the main name of a key that has an alias."""
     return _ALIASES.get(key, key) if service == "server" else key
 
 
 def _in_old_keys(service: str, key: str, values: Mapping[str, str]) -> list[str]:
-    """Return the lines of the old style that replace a listen key."""
-    protocol = next(each for each in PROTOCOLS[service] if each.listen == key)
+    """Return the old-style lines that replace a listen key."""
+    protocol = next(protocol for protocol in PROTOCOLS[service] if protocol.listen == key)
     first = (values.get(key, "").split() or [""])[0]
     if first.startswith("unix:"):
         return []

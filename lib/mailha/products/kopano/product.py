@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the administrator's commands know of Kopano."""
+"""The description of Kopano for the mailha commands."""
 
 from __future__ import annotations
 
@@ -19,19 +19,19 @@ SERVER_CFG = f"{CONFIGURATION_DIRECTORY}/server.cfg"
 
 LOCAL = ("", "localhost", "127.0.0.1", "::1")
 
-QUESTION = 2.0
-"""Seconds for Postfix to name a setting."""
+POSTCONF_TIMEOUT = 2.0
+"""The timeout of postconf in seconds."""
 
 
 class KopanoProduct(Product):
-    """Kopano with its MariaDB on the same node, where neither has to know an address."""
+    """Kopano with its MariaDB on the same node, so that neither needs to know an address."""
 
     def installed_version(self, machine: Machine, timeout: float) -> Version:
         """Return the version of Kopano's server."""
         return installed.installed_version(machine, timeout)
 
     def runs_unit(self, unit: str) -> bool:
-        """Return whether the agent knows a unit; others of Kopano are services like any other."""
+        """Return True if the agent runs the unit. Other Kopano units are ordinary services."""
         return any(unit == service.unit for service in SERVICES.values())
 
     def journals_data(self, directories: Collection[str]) -> bool:
@@ -39,28 +39,29 @@ class KopanoProduct(Product):
         return False
 
     def databases(self, machine: Machine) -> list[str]:
-        """Return none of its own. Raises errors.Failed unless the database is on this machine."""
+        """Return no directories. Raises errors.Failed unless the database is on this machine."""
         try:
             settings = cfg.read(machine, SERVER_CFG).values()
         except FileNotFoundError:
-            raise errors.Failed(f"there is no {SERVER_CFG}",
+            raise errors.Failed(f"{SERVER_CFG} does not exist",
                                 remedy="install Kopano's server") from None
         database = settings.get("mysql_host", "")
         if database not in LOCAL:
             raise errors.Failed(
-                f"{SERVER_CFG} has its database at {database}",
-                remedy="write 'mysql_host = localhost' if that is the same machine; else see "
+                f"{SERVER_CFG} uses a database at {database}",
+                remedy="write 'mysql_host = localhost' if that is this machine; otherwise see "
                        "/usr/share/doc/mailha/examples/kopano-shared-storage")
         return []
 
     def resources(self, machine: Machine, volumes: Sequence[Volume], units: Collection[str]
                   ) -> list[Primitive]:
         """Return the resource with the services that started at boot."""
-        names = [name for name, each in SERVICES.items() if name in USUAL or each.unit in units]
+        names = [name
+                 for name, service in SERVICES.items() if name in USUAL or service.unit in units]
         return [self.primitive({} if set(names) == set(USUAL) else {"services": " ".join(names)})]
 
     def accounts(self, machine: Machine, timeout: float) -> Accounts:
-        """Tell whether its users are those of the system: it removes who is not there any more."""
+        """Report whether Kopano uses system accounts. It deletes users that no longer exist."""
         try:
             settings = cfg.read(machine, SERVER_CFG).values()
         except FileNotFoundError:
@@ -68,18 +69,19 @@ class KopanoProduct(Product):
         return Accounts(system=settings.get("user_plugin") == "unix")
 
     def dangers(self, machine: Machine, cib: Cib | None) -> Sequence[tuple[str, str, str]]:
-        """Return a Postfix that returns letters to their senders while Kopano is restarted."""
+        """Return a warning if Postfix would bounce mail during a restart of Kopano."""
         try:
-            said = machine.children.run(["postconf", "-h", "virtual_transport",
-                                         "lmtp_reply_filter"], timeout=QUESTION).stdout.decode()
+            output = machine.children.run(["postconf", "-h", "virtual_transport",
+                                           "lmtp_reply_filter"],
+                                          timeout=POSTCONF_TIMEOUT).stdout.decode()
         except errors.Failed:
             return []
-        transport, _, replies = said.partition("\n")
+        transport, _, replies = output.partition("\n")
         if not transport.startswith("lmtp:") or replies.strip():
             return []
-        return [("a Postfix without lmtp_reply_filter in front", "while its server restarts, it "
-                 "refuses users who exist, and Postfix returns letters that it has accepted",
-                 "take over the lines for that from /usr/share/doc/mailha/examples/"
+        return [("a Postfix without lmtp_reply_filter in front", "while kopano-server restarts, "
+                 "Kopano rejects existing users, and Postfix bounces mail that it has accepted",
+                 "copy the lines for lmtp_reply_filter from /usr/share/doc/mailha/examples/"
                  "kopano-shared-storage/nodes/main.cf")]
 
 

@@ -1,12 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The deep check of kopano-server: log on, open a store, log off, over its unix socket.
+"""The deep check of kopano-server: log on, open a store and log off, over its unix socket.
 
-The logon alone proves little: it succeeds from the cache when the database is down. Opening the
-store queries the database (measured: 0x80000007 without it). The third call asks for the groups of
-SYSTEM: the server knows them itself, but first loads the plugin that knows all other users
-(ECUserManagement.cpp); no directory server is queried. None of it needs a client library or a
-password: the server gets the user of the client from the kernel, and root is a local administrator
-unless server.cfg says otherwise.
+The logon alone proves little, because it succeeds from the cache when the database is down. Opening
+the store queries the database (measured: error 0x80000007 without it). The third call requests the
+groups of SYSTEM. The server has them built in, so it queries no directory server, but it first
+loads the plugin for all other users (ECUserManagement.cpp).
+
+The check needs no client library and no password. The server gets the client's uid from the kernel,
+and root is a local administrator unless server.cfg changes that.
 """
 
 from __future__ import annotations
@@ -26,9 +27,9 @@ NOT_FOUND = 0x80000002
 DATABASE_ERROR = 0x80000007
 LOGON_FAILED = 0x80000009
 
-# Of ECUserManagement.h.
+# The ID of the user SYSTEM (ECUserManagement.h).
 _SYSTEM = "2"
-# KOPANO_CAP_UNICODE: from 9.0.1 on a client without it is refused.
+# KOPANO_CAP_UNICODE. Since 9.0.1 the server refuses a client without it.
 _UNICODE = "512"
 # The version that this client claims. 8.0 to 11.0 refuse only clients before 6 (logon in cmd.cpp).
 _CLIENT_VERSION = "8,7,25,0"
@@ -48,7 +49,7 @@ class ServerDead(errors.Failed):
 
 
 class ServerMute(errors.Failed):
-    """The server accepts connections and does not answer: it hangs, waits, or upgrades."""
+    """The server accepts connections but does not respond: it is hung, waiting or upgrading."""
 
 
 class LogonRefused(errors.Failed):
@@ -56,23 +57,23 @@ class LogonRefused(errors.Failed):
 
 
 class DatabaseUnusable(errors.Failed):
-    """The server answers and says that it cannot use its database."""
+    """The server reports that it cannot use its database."""
 
 
 class ErrorAnswered(errors.Failed):
-    """The server answers with an error number that has no meaning for this check."""
+    """The server returns an error number that this check does not know."""
 
 
 class UsersUnknown(errors.Failed):
-    """The server cannot use the plugin that knows its users, so that it has none."""
+    """The server cannot use its user plugin, so it has no users."""
 
 
 def log_on(machine: Machine, pipe_path: str, timeout: float) -> None:
     """Return if the server can use its database and its users.
 
-    pipe_path: server_pipe_name. timeout: seconds for all calls. Raises ServerDead, ServerMute,
-    LogonRefused, DatabaseUnusable, UsersUnknown, ErrorAnswered, and errors.Failed for what is not
-    an answer of Kopano.
+    pipe_path: server_pipe_name. timeout: seconds for all calls. Raises ServerDead,
+    ServerUnresponsive, LogonRefused, DatabaseUnusable, UserPluginFailed, UnexpectedSoapError, and
+    errors.Failed for a reply that is not from Kopano.
     """
     with _session(machine, pipe_path, timeout) as (server, session):
         _check(pipe_path, "getStore", server.call("getStore", (("ulSessionId", session),)))
@@ -83,8 +84,8 @@ def sample_threads(machine: Machine, pipe_path: str, timeout: float, count: int)
     """Open a store count times, and raise as log_on() at the first call that fails.
 
     Each server thread has its own database connection, and idle threads take calls in turn
-    (ECThreadPool.cpp). So the calls share one session and follow each other directly: with the
-    four calls of log_on() in a loop, the same two of eight threads would open every store.
+    (ECThreadPool.cpp). So the calls share one session and follow each other directly. If the four
+    calls of log_on() ran in a loop, the same two of eight threads would open every store.
     """
     with _session(machine, pipe_path, timeout) as (server, session):
         for _ in range(count):
@@ -93,10 +94,10 @@ def sample_threads(machine: Machine, pipe_path: str, timeout: float, count: int)
 
 @contextmanager
 def _session(machine: Machine, pipe_path: str, timeout: float) -> Iterator[tuple[_Server, str]]:
-    """Log on as SYSTEM, yield the server and the session's number, and log off."""
+    """Log on as SYSTEM, yield the server and the session ID, and log off."""
     server = _Server(machine, pipe_path, machine.clock.monotonic() + timeout, timeout)
-    # All of them must be there and in this order (measured: without szImpersonateUser the answer
-    # is 0x80000009).
+    # All elements are required, in this order (measured: without szImpersonateUser the server
+    # returns 0x80000009).
     body = server.call("logon", (
         ("szUsername", "SYSTEM"), ("szPassword", ""), ("szImpersonateUser", ""),
         ("szVersion", _CLIENT_VERSION), ("ulCapabilities", _UNICODE), ("ulFlags", "0"),
@@ -105,7 +106,7 @@ def _session(machine: Machine, pipe_path: str, timeout: float) -> Iterator[tuple
     _check(pipe_path, "logon", body)
     session = element(body, "ulSessionId")
     if not session.isdigit():
-        raise errors.Failed(f"kopano-server at {pipe_path} gave no session at logon")
+        raise errors.Failed(f"kopano-server at {pipe_path} returned no session at logon")
     try:
         yield server, session
     finally:
@@ -115,7 +116,7 @@ def _session(machine: Machine, pipe_path: str, timeout: float) -> Iterator[tuple
 def element(body: bytes, name: str) -> str:
     """Return the text of the first element of that name, "" if there is none.
 
-    Only three plain values of the document are needed, so no XML parser is exposed to it.
+    Only three plain values are needed, so the reply is not passed to an XML parser.
     """
     match = re.search(rb"<(?:[\w.-]+:)?" + name.encode() + rb"(?:\s[^<>]*)?>([^<>]{0,4096})</",
                       body)
@@ -123,40 +124,40 @@ def element(body: bytes, name: str) -> str:
 
 
 def _check(pipe_path: str, call: str, body: bytes) -> None:
-    """Raise the error that the answer to a call reports, if any."""
+    """Raise the error in the reply to a call, if there is one."""
     number = _error_number(body)
     if number == NO_ERROR:
         return
     if number == DATABASE_ERROR:
-        raise DatabaseUnusable("kopano-server answers, but cannot use its database")
+        raise DatabaseUnusable("kopano-server responds, but cannot use its database")
     if number == LOGON_FAILED:
         raise LogonRefused(f"kopano-server at {pipe_path} refuses root (0x{number:08x} at {call})",
                            remedy="add root to local_admin_users in server.cfg")
     if number is not None:
-        raise ErrorAnswered(f"kopano-server at {pipe_path} answers {call} with error "
+        raise ErrorAnswered(f"kopano-server at {pipe_path} replies to {call} with error "
                             f"0x{number:08x}", remedy="see its log")
-    fault = element(body, "faultstring") or "something that is not understood"
-    raise errors.Failed(f"kopano-server at {pipe_path} answers {call} with "
+    fault = element(body, "faultstring") or "an unrecognised response"
+    raise errors.Failed(f"kopano-server at {pipe_path} replies to {call} with "
                         f"'{errors.plain(fault[:200])}'", remedy="see its log")
 
 
 def _require_users(server: _Server, session: str) -> None:
-    """Raise UsersUnknown unless the server has its user plugin."""
+    """Raise UserPluginFailed unless the server has loaded its user plugin."""
     try:
         body = server.call("getGroupListOfUser", (("ulSessionId", session), ("ulUserId", _SYSTEM)))
     except ServerMute:
-        # It has just opened the store, and loads the plugin now: that may ask a directory server.
+        # It has just opened the store, so it hangs in the plugin, perhaps on a directory server.
         body = b""
     except errors.Failed:
         return
     if not body or _error_number(body) == NOT_FOUND:
         raise UsersUnknown(
-            "kopano-server cannot use its user plugin: nobody can log in, and mail for everybody "
-            "bounces", remedy="see its log for 'plugin', and whether the directory server answers")
+            "kopano-server cannot use its user plugin: no user can log in, and all mail bounces",
+            remedy="search its log for 'plugin', and check that the directory server responds")
 
 
 def _error_number(body: bytes) -> int | None:
-    """Return the error number of an answer, 0 for success, None if it has none."""
+    """Return the error number in a reply, 0 for success, or None if it has none."""
     text = element(body, "er")
     return int(text) if text.isascii() and text.isdigit() and len(text) < 11 else None
 
@@ -171,7 +172,7 @@ def _log_off(server: _Server, machine: Machine, session: str) -> None:
 
 
 class _Server:
-    """The server's unix socket. Each call is a connection of its own, which is cheap there."""
+    """The server's unix socket. Each call opens a new connection, which is cheap."""
 
     def __init__(self, machine: Machine, path: str, deadline: float, timeout: float) -> None:
         self._machine = machine
@@ -180,7 +181,7 @@ class _Server:
         self.deadline = deadline
 
     def call(self, name: str, elements: Sequence[tuple[str, str]]) -> bytes:
-        """Make a call and return the body of the answer."""
+        """Make a call and return the body of the reply."""
         content = _ENVELOPE.format(
             call=name, elements="".join(f"<{tag}>{text}</{tag}>" for tag, text in elements))
         try:
@@ -191,7 +192,7 @@ class _Server:
                 content=content.encode("ascii"))
             return body
         except http_request.InvalidHttpResponse as error:
-            raise errors.Failed(f"what listens at {self._path} is not kopano-server: "
+            raise errors.Failed(f"the process at {self._path} is not kopano-server: "
                                 f"{error.reason}") from None
         except ConnectionFailed as error:
             raise self._failure(name, error) from None
@@ -200,8 +201,8 @@ class _Server:
         if error.cause in ("refused", "missing"):
             return ServerDead(f"kopano-server does not listen at {self._path}: {error.reason}")
         if error.cause == "timeout":
-            return ServerMute(f"kopano-server does not answer {call} at {self._path} within "
+            return ServerMute(f"kopano-server at {self._path} does not reply to {call} within "
                               f"{self._timeout:.3g} s: it hangs, waits for its database, or "
                               "upgrades it")
-        return errors.Failed(f"kopano-server breaks off at {call}: {error.reason}",
+        return errors.Failed(f"the connection to kopano-server failed at {call}: {error.reason}",
                              remedy="see its log")

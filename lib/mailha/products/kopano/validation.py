@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Whether this node is fit to run Kopano: its configuration files, and where they keep data."""
+"""Validate that this node can run Kopano: its configuration files and its data paths."""
 
 from __future__ import annotations
 
@@ -24,26 +24,26 @@ _PRINT_UNREADABLE = 'for file do [ -r "$file" ] || echo "$file"; done'
 
 
 def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
-    """Yield what would keep a start on this node from succeeding, the gravest first.
+    """Yield the problems that would make a start on this node fail, the most serious first.
 
-    Any user may validate, so a finding may be that something cannot be read.
+    Validation does not require root, so a finding may be that a file cannot be read.
     """
-    examination = KopanoExamination(call, machine)
+    validation = KopanoExamination(call, machine)
     try:
-        yield from examination.findings()
-        read = examination.configurations
-        for path in read["server"].data_paths if "server" in read else ():
+        yield from validation.findings()
+        loaded = validation.configurations
+        for path in loaded["server"].data_paths if "server" in loaded else ():
             if not synchronous.are_written_at_once(machine, path, disk_timeout(call)):
-                call.log.warning(f"a power loss can empty the latest letters: {path} is not "
-                                 "written at once; the next start of the resource sees to that")
+                call.log.warning(f"a power loss can empty recent messages: {path} is not written "
+                                 "synchronously; the next start of the resource fixes that")
     except errors.MailhaError as error:
         yield error
 
 
 class KopanoExamination(Examination):
-    """The examination of this node: whether it can run Kopano.
+    """Validates that this node can run Kopano.
 
-    configurations: those that could be read, by service.
+    configurations: the configurations that could be read, by service.
     """
 
     def __init__(self, call: Call, machine: Machine) -> None:
@@ -52,7 +52,7 @@ class KopanoExamination(Examination):
         self.configurations: dict[str, ServiceConfiguration] = {}
 
     def service(self, name: str) -> Service:
-        """Return a service with what its configuration says."""
+        """Return a service, completed from its configuration."""
         return service(self._call, self._machine, name, self.configurations.get(name))
 
     def package(self, name: str) -> str:
@@ -64,18 +64,19 @@ class KopanoExamination(Examination):
         return "set manager=direct"
 
     def configuration(self) -> Iterator[errors.MailhaError]:
-        """Yield what is wrong with the configuration files of services that are not optional."""
+        """Yield the problems with the configuration files of the required services."""
         try:
             version = installed_version(self._call, self._machine, disk_timeout(self._call))
         except errors.MailhaError as error:
             yield error
             return
-        self.configurations, wrong = configurations(self._call, self._machine, version, self.names)
+        self.configurations, failures = configurations(self._call, self._machine, version,
+                                                       self.names)
         unreadable = self._unreadable()
         for name in list(self.names):
-            yield from self.unless_optional(name, wrong.get(name) or self.wrong_file(name)
+            yield from self.unless_optional(name, failures.get(name) or self.wrong_file(name)
                                             or unreadable.get(name))
-        self.configurations = {name: each for name, each in self.configurations.items()
+        self.configurations = {name: config for name, config in self.configurations.items()
                                if name in self.names}
         for configuration in self.configurations.values():
             if "server" in self.configurations and configuration.service in _CLIENTS_OF_SERVER:
@@ -84,31 +85,31 @@ class KopanoExamination(Examination):
                 self._call.log.warning(warning)
 
     def _unreadable(self) -> dict[str, errors.MailhaError]:
-        """Return an error for each service whose own user cannot read one of its files.
+        """Return an error for each service whose user cannot read one of its files.
 
-        The service would end with "Permission denied", or run without TLS. A process of that user
-        tries to read them, which covers groups, access lists and all parent directories.
+        The service would exit with "Permission denied", or run without TLS. A process of that user
+        tests the files, which covers groups, ACLs and all parent directories.
         """
-        found: dict[str, errors.MailhaError] = {}
-        for name, each in self.configurations.items():
-            if not each.read_as_user or not each.run_as_user:
+        failures: dict[str, errors.MailhaError] = {}
+        for name, config in self.configurations.items():
+            if not config.read_as_user or not config.run_as_user:
                 continue
             try:
                 finished = self._machine.children.run(
-                    ["setpriv", f"--reuid={each.run_as_user}", f"--regid={each.run_as_group}",
-                     "--init-groups", "sh", "-c", _PRINT_UNREADABLE, "sh", *each.read_as_user],
+                    ["setpriv", f"--reuid={config.run_as_user}", f"--regid={config.run_as_group}",
+                     "--init-groups", "sh", "-c", _PRINT_UNREADABLE, "sh", *config.read_as_user],
                     timeout=disk_timeout(self._call))
             except errors.MailhaError:
                 # No such user, or an old setpriv: the start of the service will show it.
                 continue
             path = finished.stdout.decode("utf-8", "replace").partition("\n")[0]
             if path:
-                found[name] = errors.NotAllowedHere(
-                    f"kopano-{name} cannot read {path} as user {each.run_as_user}",
-                    remedy="restore it if it is missing, else "
-                           f"'{shlex.join(['chgrp', each.run_as_group, path])}' and "
+                failures[name] = errors.NotAllowedHere(
+                    f"kopano-{name} cannot read {path} as user {config.run_as_user}",
+                    remedy="restore it if it is missing, otherwise run "
+                           f"'{shlex.join(['chgrp', config.run_as_group, path])}' and "
                            f"'chmod 640 {shlex.quote(path)}'")
-        return found
+        return failures
 
     def data_paths(self) -> Iterator[tuple[str, str]]:
         """Yield each directory with mail, and the configuration file that names it."""
@@ -121,6 +122,6 @@ class KopanoExamination(Examination):
                     yield path, configuration.path
                 elif mounts.mount_of(self._machine, path).mount_point == "/":
                     self._call.log.warning(
-                        f"{path} lies on the node's own root file system: if {configuration.path} "
-                        "means it with attachment_storage = auto, attachments stay behind when "
-                        "Kopano moves; only the database knows that")
+                        f"{path} is on the node's root file system, and {configuration.path} has "
+                        "attachment_storage = auto: if the database selects file storage, "
+                        "attachments are missing after a failover")
