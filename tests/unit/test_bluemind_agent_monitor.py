@@ -73,7 +73,7 @@ def test_a_port_that_is_gone_costs_one_service_and_another_s_is_a_failure(mailno
     before = mailnode.main("core")
     mailnode.main("cyrus").open.pop(("127.0.0.1", 1143))
     answer = mailnode.monitor()
-    assert answer.code == 0 and "cyrus hangs and is killed" in answer.log and "1143" in answer.log
+    assert answer.code == 0 and "cyrus hangs; killing it" in answer.log and "1143" in answer.log
     assert mailnode.main("core") is before
     mailnode.main("cyrus").open.pop(("127.0.0.1", 1143))
     mailnode.machine.processes.run(Program("/bin/x", listens={("127.0.0.1", 1143): Script()}))
@@ -335,7 +335,7 @@ def test_a_lost_record_is_no_reason_to_take_mail_down(mailnode: Node) -> None:
     mailnode.started()
     mailnode.machine.files.remove(records.path_of(mailnode.resource))
     answer = mailnode.monitor()
-    assert answer.code == 0 and "is gone" in answer.log
+    assert answer.code == 0 and "is missing" in answer.log
     mailnode.stops()
 
 
@@ -367,6 +367,6 @@ def test_postfix_without_its_master_is_restarted_although_systemd_calls_it_activ
     mailnode.main("postfix").die()
     assert mailnode.unit("postfix").active == "active"
     answer = mailnode.monitor()
-    assert answer.code == 0 and "its master is dead, but others live on: " in answer.log
+    assert answer.code == 0 and "its master is dead, but others still run: " in answer.log
     assert mailnode.main("postfix").state == "S"
     mailnode.stops()

@@ -67,7 +67,7 @@ def test_other_directories_can_be_named(mailnode: Node) -> None:
 def test_a_directory_that_no_document_lists_is_a_warning(mailnode: Node) -> None:
     mailnode.machine.unmount("/var/spool/bm-filehosting")
     log = mailnode.start().log
-    assert "/var/spool/bm-filehosting lies on this node's own root file system" in log
+    assert "/var/spool/bm-filehosting is on this node's root file system" in log
     assert "/var/backups/bluemind" not in log
 
 
@@ -86,7 +86,7 @@ def test_without_require_mount_nothing_is_asked(mailnode: Node) -> None:
 def test_a_file_that_is_missing_or_empty(mailnode: Node) -> None:
     for name in ("bm.ini", "bm-core.tok", "mcast.id"):
         whole = mailnode.machine.files.content.pop(BM + name)
-        mailnode.refuses(5, BM + name, "copy it from the node that ran last")
+        mailnode.refuses(5, BM + name, "copy it from the last active node")
         for empty in (b"", b"\n"):
             mailnode.machine.files.put(BM + name, empty)
             mailnode.refuses(5, f"{BM + name} is empty")
@@ -96,7 +96,7 @@ def test_a_file_that_is_missing_or_empty(mailnode: Node) -> None:
 
 def test_without_the_token_anybody_could_initialise_the_database(mailnode: Node) -> None:
     mailnode.machine.files.remove(BM + "bm-core.tok")
-    mailnode.refuses(5, "anybody may initialise its database")
+    mailnode.refuses(5, "any visitor can initialise its database")
 
 
 @pytest.mark.parametrize("release", ["3.5", "4.9"])
@@ -116,7 +116,7 @@ def test_another_machine_of_the_installation_has_the_address_of_the_core_in_its_
 
 def test_a_file_on_a_broken_disk_is_refused(mailnode: Node) -> None:
     mailnode.machine.files.failing[BM + "mcast.id"] = errno.EIO
-    mailnode.refuses(5, "mcast.id", "cannot be read")
+    mailnode.refuses(5, "mcast.id", "cannot read")
 
 
 def test_a_resource_without_java_services_needs_none_of_them(mailnode: Node) -> None:
@@ -141,7 +141,7 @@ def test_an_address_that_is_not_here(mailnode: Node, key: str) -> None:
 
 def test_the_floating_address_has_to_be_up_first(mailnode: Node) -> None:
     mailnode.machine.sockets.addresses.discard(ADDRESS)
-    mailnode.refuses(1, ADDRESS, "no address of this node", "IPaddr2")
+    mailnode.refuses(1, ADDRESS, "not an address of this node", "IPaddr2")
 
 
 @pytest.mark.parametrize("host", ["localhost", ADDRESS])
@@ -182,7 +182,7 @@ def test_the_group_is_the_profile_cut_down_to_the_units_that_exist(make_bluemind
 
 def test_a_service_that_is_named_has_to_exist(make_bluemind: Make) -> None:
     node = make_bluemind("4.9", without=["nginx"])
-    node.refuses(5, "bm-nginx", "no unit", services="core nginx")
+    node.refuses(5, "bm-nginx", "does not exist", services="core nginx")
 
 
 def test_a_masked_unit_is_refused(mailnode: Node) -> None:
@@ -193,7 +193,7 @@ def test_a_masked_unit_is_refused(mailnode: Node) -> None:
 def test_a_masked_optional_unit_is_left_out_and_degrades(mailnode: Node) -> None:
     mailnode.unit("tika").load = "masked"
     answer = mailnode.start()
-    assert answer.code == 0 and "optional service tika is left out" in answer.log
+    assert answer.code == 0 and "optional service tika is skipped" in answer.log
     assert mailnode.monitor().code == 190
 
 
@@ -278,7 +278,7 @@ def test_of_several_databases_the_one_on_blueminds_port_counts(mailnode: Node) -
 def test_a_required_service_without_a_unit_is_named(make_bluemind: Make) -> None:
     """A node that lacks a package would else take over without IMAP, and say nothing."""
     log = make_bluemind("4.9", without=["cyrus", "xmpp"]).start().log
-    assert "there are no units here for cyrus, which BlueMind 4.9.2-1 has" in log
+    assert "this node has no units for cyrus of BlueMind 4.9.2-1" in log
 
 
 def test_a_required_service_that_is_disabled_is_a_warning(mailnode: Node) -> None:
@@ -286,19 +286,19 @@ def test_a_required_service_that_is_disabled_is_a_warning(mailnode: Node) -> Non
     mailnode.machine.files.put(BM + "bm-cyrus-imapd.disabled", b"")
     mailnode.machine.files.put(BM + "bm-tika.disabled", b"")
     log = mailnode.start().log
-    assert "WARNING: cyrus is left out" in log and "INFO: tika is left out" in log
+    assert "WARNING: cyrus is skipped" in log and "INFO: tika is skipped" in log
 
 
 def test_an_upgrade_of_the_database_that_waits_is_a_warning(mailnode: Node) -> None:
     mailnode.machine.files.put(BM + "pg.need.postupgrade", b"")
-    assert "upgrades PostgreSQL's data at this start" in mailnode.start().log
+    assert "upgrades PostgreSQL's data in this start" in mailnode.start().log
 
 
 @pytest.mark.parametrize("content", [b"db = bj\n", b"\xef\xbb\xbfhost = 192.0.2.77\n"])
 def test_a_file_without_a_host_is_a_warning(mailnode: Node, content: bytes) -> None:
     """Nor does Java see a key behind the mark that Windows puts at the beginning."""
     mailnode.machine.files.put(BM + "bm.ini", content)
-    assert "bm.ini names no host" in mailnode.start().log
+    assert "bm.ini does not set host" in mailnode.start().log
 
 
 def test_a_unit_may_leave_it_to_systemd_where_its_program_is(mailnode: Node) -> None:
@@ -350,7 +350,7 @@ def test_validate_warns_on_a_node_without_systemd_and_without_bluemind(mailnode:
     for name in ("bm.ini", "bm-core.tok", "mcast.id", "server.uid"):
         mailnode.machine.files.remove(BM + name)
     answer = mailnode.call("validate-all", services=services)
-    assert answer.code == 0 and "WARNING: systemd does not run" in answer.log
+    assert answer.code == 0 and "WARNING: systemd is not running" in answer.log
     mailnode.machine.systemd.is_running = True
     mailnode.install(None)
     answer = mailnode.call("validate-all", services=services)
@@ -359,7 +359,7 @@ def test_validate_warns_on_a_node_without_systemd_and_without_bluemind(mailnode:
 
 def test_without_systemd_there_is_nothing_to_start(mailnode: Node) -> None:
     mailnode.machine.systemd.is_running = False
-    mailnode.refuses(5, "systemd does not run")
+    mailnode.refuses(5, "systemd is not running")
 
 
 # Versions and releases

@@ -76,7 +76,7 @@ def test_what_the_boot_started_before_the_disks_were_mounted_is_started_anew(mai
     before = {name: mailnode.main(name) for name in ("postgresql", "postfix", "cyrus", "nginx")}
     answer = mailnode.start()
     assert answer.code == 0, answer.reason
-    assert "postgresql, cyrus, postfix runs already, and was not started by" in answer.log
+    assert "postgresql, cyrus, postfix is already running, but the cluster did not" in answer.log
     assert [name for name, process in before.items() if process.here] == ["nginx"]
     assert mailnode.monitor(level=10).code == 0
 
@@ -95,7 +95,7 @@ def test_what_ran_before_its_guard_was_written_is_no_work_of_the_cluster(mailnod
         mailnode.machine.files.put(path, guard)
     mailnode.machine.systemd.reload()
     answer = mailnode.start()
-    assert answer.code == 0 and "cyrus, postfix runs already" in answer.log
+    assert answer.code == 0 and "cyrus, postfix is already running" in answer.log
 
 
 def test_a_lost_record_is_no_reason_to_start_anything_anew(mailnode: Node) -> None:
@@ -109,7 +109,7 @@ def test_a_lost_record_is_no_reason_to_start_anything_anew(mailnode: Node) -> No
 def test_a_second_start_disturbs_nothing(mailnode: Node) -> None:
     mailnode.started()
     count = len(mailnode.machine.systemd.calls)
-    assert "everything serves already" in mailnode.start().log
+    assert "all services are already running" in mailnode.start().log
     assert not [call for call in mailnode.machine.systemd.calls[count:] if call[0] != "units"]
 
 
@@ -222,7 +222,7 @@ def test_a_core_that_keeps_its_state_to_itself_is_believed_by_its_greetings(
 
 @pytest.mark.parametrize("name, port, words, complaint", [
     ("postgresql", 5432, b"E\0\0\0\x1fSFATAL\0C57P03\0Mstarting up\0\0", "starting up"),
-    ("postgresql", 5432, b"HTTP/1.1 400 Bad Request\r\n\r\n", "not PostgreSQL's"),
+    ("postgresql", 5432, b"HTTP/1.1 400 Bad Request\r\n\r\n", "not the PostgreSQL protocol"),
     ("cyrus", 1143, b"* BYE not now\r\n", "* OK"), ("lmtpd", 2400, b"421 no\r\n", "220"),
     ("postfix", 25, b"554 go away\r\n", "220"),
     ("webserver", 8080, b"HTTP/1.1 502 x\r\n\r\n", "502"),
@@ -313,6 +313,6 @@ def test_a_core_outside_of_its_unit_is_a_failure(mailnode: Node) -> None:
         cgroup="/user.slice")
     assert mailnode.probe().code == 1
     answer = mailnode.start()
-    assert answer.code == 1 and "outside of the cluster's hands" in answer.reason
+    assert answer.code == 1 and "outside the cluster" in answer.reason
     mailnode.stops()
     mailnode.started()

@@ -144,7 +144,7 @@ def test_a_service_that_ignores_sigterm_is_killed_within_the_time(mailnode: Node
     program.ignores_term = True
     mailnode.started()
     answer = mailnode.stop()
-    assert answer.code == 0 and "cyrus has not ended in time and is killed" in answer.log
+    assert answer.code == 0 and "cyrus did not stop in time; sending SIGKILL" in answer.log
     assert mailnode.alive() == []
 
 

@@ -129,7 +129,7 @@ def test_a_monitor_never_forgets_that_newer_software_ran(mailnode: Node) -> None
     mailnode.install("4.8.1-1")
     answer = mailnode.monitor(10)
     assert answer.code == 0 and mailnode.last_run() == "4.9.2-1"
-    assert "4.8.1-1 is installed on this node, which is older than 4.9.2-1" in answer.log
+    assert "4.8.1-1 on this node is older than 4.9.2-1" in answer.log
 
 
 def test_a_package_database_that_does_not_answer_bans_no_node(mailnode: Node) -> None:
@@ -149,4 +149,4 @@ def test_a_release_that_is_not_known_yet_is_run_as_the_last_one_and_that_is_said
         mailnode: Node) -> None:
     mailnode.install("6.0.1")
     answer = mailnode.start(timeout=60)
-    assert "BlueMind 6.0.1 is newer than what this mailha knows, and is run as 5.x" in answer.log
+    assert "this mailha does not know BlueMind 6.0.1, and runs it as 5.x" in answer.log

@@ -67,7 +67,7 @@ def test_an_optional_service_that_crashes_again_and_again_does_not_delay_the_sta
     unit.crash_loop, unit.program.exit_after, unit.program.exit_code = True, 0.0, 1
     answer = mailnode.start()
     assert answer.code == 0 and answer.seconds < 30.0
-    assert "optional service eas does not serve" in answer.log
+    assert "optional service eas is not available" in answer.log
     assert mailnode.monitor().code == 190
     mailnode.stops()
 
@@ -78,7 +78,7 @@ def test_an_address_in_bm_ini_is_read_as_java_does(mailnode: Node, line: str) ->
         mailnode.machine.files.put("/etc/bm/bm.ini", f"[global]\n{line.format(address)}\n".encode())
 
     write("192.0.2.77")
-    mailnode.refuses(1, "host = 192.0.2.77", "no address of this node")
+    mailnode.refuses(1, "host = 192.0.2.77", "not an address of this node")
     write(ADDRESS)
     mailnode.started()
 

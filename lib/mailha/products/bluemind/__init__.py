@@ -1,14 +1,17 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """BlueMind.
 
-agent           the agent ocf:mailha:bluemind: its parameters and what users read of it
-profile         its services, shared directories and files, by release
-mailserver      in which points it differs from other mail servers
-group, units    the services of a resource, and how they are found on a node
-examination     what keeps this node from running it
-monitor, state  its state, greetings, the health of its index, and which version runs
-configuration   the installed version, and the addresses in bm.ini
-product         what the administrator's commands know of it; config_sync: what config-sync carries
+agent          ocf:mailha:bluemind: its parameters and descriptions
+profile        the services, shared directories and files of each release
+mailserver     the MailServer subclass
+group, units   the services of a resource; how to find their units and processes
+validation     checks that this node can run BlueMind
+monitor        checks of the state, the banners and the index; the record of the running version
+state          the queries for bm-core's state and the index health; heap dumps
+configuration  the installed version, and the addresses in bm.ini
+product        the description of BlueMind for the mailha commands
+config_sync    the files that config-sync copies
 
-Rules that name a class are from BlueMind's published source code, the others from its documents.
+Statements that name a Java class come from BlueMind's published source code, the others from its
+documentation.
 """

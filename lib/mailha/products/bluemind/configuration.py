@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The installed version of BlueMind, and the addresses in its file /etc/bm/bm.ini.
 
-bm.ini is the same on both nodes, and "host" and "hz-member-address" are addresses that bm-core
-binds (ClusterNode.memberAddress). So they have to be the floating address, or loopback.
+bm.ini is the same on both nodes, and bm-core binds to "host" and "hz-member-address"
+(ClusterNode.memberAddress). So both must be the floating address or loopback.
 """
 
 from __future__ import annotations
@@ -30,13 +30,13 @@ def installed_version(machine: Machine, timeout: float) -> Version:
 
     No file of BlueMind contains its version, so only the package database has it.
     """
-    found = packages.version(machine, PACKAGE, timeout)
-    if found is None:
+    version = packages.version(machine, PACKAGE, timeout)
+    if version is None:
         raise errors.NotInstalled(
-            f"BlueMind is not installed here: there is no package {PACKAGE}",
-            remedy="install the version that the other node has; where it did not come as a "
-                   "package, name it with the parameter version")
-    return found
+            f"BlueMind is not installed here: the package {PACKAGE} was not found",
+            remedy="install the version that the other node has; if BlueMind was not installed as "
+                   "a package, set the parameter version")
+    return version
 
 
 def unpacked_at(machine: Machine, timeout: float) -> float | None:
@@ -48,11 +48,11 @@ def unpacked_at(machine: Machine, timeout: float) -> float | None:
     if changed is not None:
         return changed
     try:
-        said = machine.children.run(["rpm", "-q", "--qf", "%{INSTALLTIME}\\n", PACKAGE],
-                                    timeout=timeout).stdout
+        output = machine.children.run(["rpm", "-q", "--qf", "%{INSTALLTIME}\\n", PACKAGE],
+                                      timeout=timeout).stdout
     except ChildFailed:
         return None
-    lines = said.split()
+    lines = output.split()
     return float(lines[-1]) if lines and lines[-1].isdigit() and len(lines[-1]) < 12 else None
 
 
@@ -68,9 +68,9 @@ class BmIni:
 
 
 def parse(content: bytes) -> BmIni:
-    """Return the settings in bm.ini, read as java.util.Properties does for BlueMind (BmIni.java).
+    """Parse bm.ini in the same way as BlueMind, which uses java.util.Properties (BmIni.java).
 
-    So "host: ADDRESS" and "host ADDRESS" are settings, too, and "Host" is another key than "host".
+    So "host: ADDRESS" and "host ADDRESS" are settings too, and keys are case-sensitive.
     """
     values: dict[str, str] = {}
     for line in content.decode("latin-1").splitlines():
@@ -81,18 +81,19 @@ def parse(content: bytes) -> BmIni:
     return BmIni(values)
 
 
-def absent_address(machine: Machine, key: str, value: str, here: set[str], timeout: float) -> str:
-    """Return why an address in bm.ini is not one of this node, "" if it is.
+def absent_address(machine: Machine, key: str, value: str, local_addresses: set[str],
+                   timeout: float) -> str:
+    """Return why an address in bm.ini is not on this node, or "" if it is.
 
-    here: the addresses of this node. timeout: seconds to resolve a name. Raises errors.Degraded for
-    a name that cannot be resolved, because that leaves it open.
+    timeout: seconds to resolve a name. Raises errors.Degraded if a name cannot be resolved, because
+    the answer is unknown then.
     """
     if canonical(value) or value == "localhost":
-        return "" if is_local(value, here) else "is no address of this node"
+        return "" if is_local(value, local_addresses) else "is not an address of this node"
     try:
-        found = addresses_of(machine.children, value, timeout)
+        resolved = addresses_of(machine.children, value, timeout)
     except errors.Failed as error:
         raise errors.Degraded(f"{key} = {value} cannot be resolved ({error.reason})") from None
-    if any(is_local(address, here) for address in found):
+    if any(is_local(address, local_addresses) for address in resolved):
         return ""
-    return f"is {', '.join(found)}, which is no address of this node"
+    return f"resolves to {', '.join(resolved)}, and that is not an address of this node"

@@ -1,7 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The services of BlueMind that a resource runs, as its parameters, the installed release and the
-units of this node define them.
-"""
+"""Build the BlueMind services of a resource from its parameters, the release and the units."""
 
 from __future__ import annotations
 
@@ -26,8 +24,8 @@ LMTPD = "lmtpd"
 def bare_group(call: Call, machine: Machine) -> Group:
     """Return the group of all services that can run here, whatever release is installed.
 
-    That is enough to find its processes, for a stop without a record. It includes services that the
-    administrator has disabled, because they may run all the same.
+    This is enough to find its processes in a stop without a record. It includes services that the
+    administrator has disabled, because they may still be running.
     """
     return _group(call, machine, profile.SERVICES)
 
@@ -35,45 +33,46 @@ def bare_group(call: Call, machine: Machine) -> Group:
 def unrecorded_group(call: Call, machine: Machine) -> Group:
     """Return the group for a probe, or for a monitor whose record is lost.
 
-    It leaves out what the administrator has disabled, unless that runs all the same.
+    Services that the administrator has disabled are left out, unless they are running.
     """
-    its = release(call, machine)
-    group = records.without_others(call, machine, _group(call, machine, services(its)))
+    installed = release(call, machine)
+    group = records.without_others(call, machine, _group(call, machine, services(installed)))
     if call.parameters["require_mount"]:
-        here = units.mounted_here(machine, its.directories, disk_timeout(call))
-        # Every Debian has a Postfix of its own. While the data is mounted elsewhere it cannot touch
-        # it, and a probe that reported it would restart the service on the active node.
-        group = group._replace(services=[each._replace(
-            touches_data=each.touches_data and units.may_touch(its.directories, here, each.name))
-            for each in group.services])
+        mounted = units.mounted_here(machine, installed.directories, disk_timeout(call))
+        # Every Debian has a local Postfix. It cannot access data that is mounted on the other node,
+        # and a probe that reported it would restart the service on the active node.
+        group = group._replace(services=[
+            entry._replace(touches_data=entry.touches_data
+                           and units.may_touch(installed.directories, mounted, entry.name))
+            for entry in group.services])
     return group._replace(services=[
-        each for each in group.services if not is_disabled(call, machine, each.unit)
-        or machine.cgroups.populated(usual(each.unit))])
+        entry for entry in group.services if not is_disabled(call, machine, entry.unit)
+        or machine.cgroups.populated(usual(entry.unit))])
 
 
 def version(call: Call, machine: Machine) -> Version:
     """Return the version of BlueMind on this node, from its package or the parameter version.
 
-    Raises errors.NotInstalled, and errors.NotAllowedHere where the two contradict each other.
+    Raises errors.NotInstalled, and errors.NotAllowedHere if the two contradict each other.
     """
-    said = call.parameters["version"]
-    if said == _AUTO:
+    parameter = call.parameters["version"]
+    if parameter == _AUTO:
         return configuration.installed_version(machine, disk_timeout(call))
-    named = Version(said)
+    configured = Version(parameter)
     try:
-        found = configuration.installed_version(machine, disk_timeout(call))
+        packaged = configuration.installed_version(machine, disk_timeout(call))
     except errors.NotInstalled:
-        return named
-    if found.release != named.release:
+        return configured
+    if packaged.release != configured.release:
         raise errors.NotAllowedHere(
-            f"the package {profile.PACKAGE} {found} is installed on this node, but the parameter "
-            f"version says {said}", remedy="set version=auto, or name the release that is "
-                                           "installed")
-    return found
+            f"the package {profile.PACKAGE} {packaged} is installed on this node, but the "
+            f"parameter version is {parameter}",
+            remedy="set version=auto, or set the installed release")
+    return packaged
 
 
 def release(call: Call, machine: Machine) -> ReleaseProfile:
-    """Return the profile of the installed release, that of the latest one if it is unknown."""
+    """Return the profile of the installed release, or the latest profile if that is unknown."""
     try:
         return profile.of_release(version(call, machine).release)
     except errors.MailhaError:
@@ -83,20 +82,21 @@ def release(call: Call, machine: Machine) -> ReleaseProfile:
 
 def services(release: ReleaseProfile) -> dict[str, Service]:
     """Return the services of a release and bm-lmtpd, which some releases of 5.x have again."""
-    found = dict(release.services)
-    if LMTPD not in found:
-        found[LMTPD] = profile.SERVICES[LMTPD]
-    return found
+    by_name = dict(release.services)
+    if LMTPD not in by_name:
+        by_name[LMTPD] = profile.SERVICES[LMTPD]
+    return by_name
 
 
-def service(fixed: Service, unit: str, *, lmtp_apart: bool = False) -> Service:
+def service(template: Service, unit: str, *, lmtp_apart: bool = False) -> Service:
     """Return one service under the name that its unit has on this node.
 
-    lmtp_apart: whether bm-lmtpd exists, so that bm-core has no LMTP.
+    lmtp_apart: True if bm-lmtpd exists, so that bm-core does not serve LMTP.
     """
-    asked = [each for each in fixed.asked
-             if not (lmtp_apart and fixed.name == profile.CORE and each.protocol == "lmtp")]
-    return fixed._replace(unit=unit, asked=asked, settle=profile.SETTLE)
+    addresses = [address for address in template.asked
+                 if not (lmtp_apart and template.name == profile.CORE
+                         and address.protocol == "lmtp")]
+    return template._replace(unit=unit, asked=addresses, settle=profile.SETTLE)
 
 
 def marker(call: Call, unit: str) -> str:
@@ -105,28 +105,28 @@ def marker(call: Call, unit: str) -> str:
 
 
 def is_disabled(call: Call, machine: Machine, unit: str) -> bool:
-    """Tell whether the administrator has disabled a unit. Raises errors.Failed."""
+    """Return True if the administrator has disabled the unit. Raises errors.Failed."""
     return machine.files.exists(marker(call, unit))
 
 
-def _group(call: Call, machine: Machine, known: Mapping[str, Service]) -> Group:
-    """Return the group of those known services that exist on this node."""
+def _group(call: Call, machine: Machine, available: Mapping[str, Service]) -> Group:
+    """Return the group of the available services that exist on this node."""
     named = call.parameters["services"]
-    wanted = {name: known.get(name, profile.SERVICES[name]) for name in named or known}
-    found: dict[str, str] = {}
-    present = set(wanted)
+    selected = {name: available.get(name, profile.SERVICES[name]) for name in named or available}
+    unit_names: dict[str, str] = {}
+    present = set(selected)
     try:
-        seen = units.find(machine, wanted, disk_timeout(call))
-        found = {name: unit.name for name, unit in seen.items()}
+        unit_states = units.find(machine, selected, disk_timeout(call))
+        unit_names = {name: unit.name for name, unit in unit_states.items()}
         if not named:
-            present = {name for name, unit in seen.items() if unit.load != "not-found"}
-            # There is no BlueMind without bm-core, so a probe always checks it.
+            present = {name for name, unit in unit_states.items() if unit.load != "not-found"}
+            # Every BlueMind has bm-core, so a probe always checks it.
             present.add(profile.CORE)
     except SystemdUnavailable:
-        found = {name: _running_unit(machine, fixed) for name, fixed in wanted.items()}
+        unit_names = {name: _running_unit(machine, template) for name, template in selected.items()}
     group = Group(call.resource, SYSTEMD if machine.systemd.running() else DIRECT,
-                  [service(fixed, found[name], lmtp_apart=LMTPD in present)
-                   for name, fixed in wanted.items() if name in present],
+                  [service(template, unit_names[name], lmtp_apart=LMTPD in present)
+                   for name, template in selected.items() if name in present],
                   call.parameters["optional_services"])
     return with_programs(call, machine, group)
 
@@ -134,17 +134,18 @@ def _group(call: Call, machine: Machine, known: Mapping[str, Service]) -> Group:
 def with_programs(call: Call, machine: Machine, group: Group) -> Group:
     """Return the group with the programs by which services are found outside of their units.
 
-    Only services get them whose data is mounted here.
+    Only the services whose data is mounted on this node get these programs.
     """
     directories = profile.RELEASES[1].directories
-    here = units.mounted_here(machine, directories, disk_timeout(call)) \
+    mounted = units.mounted_here(machine, directories, disk_timeout(call)) \
         if call.parameters["require_mount"] else frozenset(directories)
     return group._replace(services=[
-        each._replace(search=tuple(units.programs(machine, each.name)))
-        if units.may_touch(directories, here, each.name) else each for each in group.services])
+        entry._replace(search=tuple(units.programs(machine, entry.name)))
+        if units.may_touch(directories, mounted, entry.name) else entry
+        for entry in group.services])
 
 
-def _running_unit(machine: Machine, fixed: Service) -> str:
-    """Return the name of a unit when systemd does not answer: the one that has processes."""
-    names = units.candidates(machine, fixed)
+def _running_unit(machine: Machine, template: Service) -> str:
+    """Return the unit name that has processes, for use when systemd does not respond."""
+    names = units.candidates(machine, template)
     return next((name for name in names if machine.cgroups.populated(usual(name))), names[0])

@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What is particular about BlueMind among the mail servers: what its start needs and asks, and when
-missing services are left alone.
-"""
+"""The MailServer of BlueMind: how a start is prepared and checked, and which outages are
+tolerated."""
 
 from __future__ import annotations
 
@@ -26,15 +25,15 @@ from mailha.services.service import Group, Service
 # The packages of the services in dpkg and rpm.
 _PACKAGES = ("bm-*", "postgresql*", "postfix*", "nginx*")
 _WANTS = f"/etc/systemd/system/{profile.TARGET}.wants"
-# Members of the target that run on every node and touch no data.
+# Members of the target that run on every node and access no data.
 _EVERYWHERE = ("bm-pimp.service", "bm-iptables.service")
 # Timeout of bm-pimp in seconds. It reads the size of the node's memory and writes a few files.
-_LONGEST_PIMP = 60.0
+_PIMP_TIMEOUT = 60.0
 _PAUSE = 0.1
-# Levels of directories down to a letter of BlueMind 5: by_hash/1/2/FILE.
+# The directory levels above a message file of BlueMind 5: by_hash/1/2/FILE.
 _LEVELS = 3
 # Seconds for which bm-core may be in the state NOT_INSTALLED while it starts.
-_LONGEST_NOT_INSTALLED = 10.0
+_NOT_INSTALLED_TIMEOUT = 10.0
 
 
 class BlueMind(MailServer):
@@ -46,45 +45,45 @@ class BlueMind(MailServer):
         self._state = ""
         self._not_installed_since: float | None = None
 
-    # Its services
+    # Services
 
     def bare_group(self) -> Group:
         """Return the group of all services that can run here, whatever release is installed."""
         return bluemind_group.bare_group(self.call, self.machine)
 
     def unrecorded_group(self) -> Group:
-        """Return the group of the installed release, without what has been disabled."""
+        """Return the group of the installed release, without the disabled services."""
         return bluemind_group.unrecorded_group(self.call, self.machine)
 
     def is_complete(self, recorded: set[str]) -> bool:
-        """Tell whether a record names all services; where the parameter names none, it does."""
+        """Return True if the record has the services of the parameter, or if that is not set."""
         named = self.call.parameters["services"]
         return not named or recorded == set(named)
 
     def examine(self) -> Group:
         """Return the group as this node would run it."""
-        examination = BlueMindExamination(self.call, self.machine)
-        group = examination.examine()
-        self._version = examination.version
+        validation = BlueMindExamination(self.call, self.machine)
+        group = validation.examine()
+        self._version = validation.version
         return group
 
     def release(self, group: Group) -> VersionCheck | None:
-        """Return the release to check, None without bm-core, which upgrades the database."""
-        if self._version is None or all(each.name != profile.CORE for each in group.services):
+        """Return the version check, or None without bm-core. Only it upgrades the database."""
+        if self._version is None or all(service.name != profile.CORE for service in group.services):
             return None
         return VersionCheck(self.call, self.machine, self._version, product="BlueMind",
                             software=profile.SOFTWARE)
 
-    # Its start
+    # Start
 
     def make_room(self, group: Group) -> None:
-        """Prepare the directories of letters and the memory of the Java machines for bm-core."""
-        if any(each.name == profile.CORE for each in group.services):
-            self._make_letters_synchronous()
+        """Prepare the message directories and the JVM memory sizes if bm-core is in the group."""
+        if any(service.name == profile.CORE for service in group.services):
+            self._make_messages_synchronous()
             self._divide_memory()
 
-    def _make_letters_synchronous(self) -> None:
-        """Keep a power cut from emptying the latest letters. A failure is only logged."""
+    def _make_messages_synchronous(self) -> None:
+        """Keep a power cut from emptying recent messages. A failure is only logged."""
         for path in profile.of_release(self._version.release).unsynced if self._version else ():
             try:
                 synchronous.write_at_once(self.machine, path, _LEVELS, disk_timeout(self.call))
@@ -92,9 +91,10 @@ class BlueMind(MailServer):
                 self.call.log.warning(str(error))
 
     def _divide_memory(self) -> None:
-        """Let bm-pimp divide the memory of this node among the Java machines.
+        """Run bm-pimp, which divides the memory of this node among the JVMs.
 
-        bluemind.target would have started it. A failure is only logged: there are default sizes.
+        bluemind.target would have started it. A failure is only logged, because the JVMs have
+        default sizes.
         """
         systemd, clock = self.machine.systemd, self.machine.clock
         timeout = disk_timeout(self.call)
@@ -104,18 +104,18 @@ class BlueMind(MailServer):
                 return
             systemd.reset_failed(profile.PIMP, timeout=timeout)
             job = systemd.start(profile.PIMP, timeout=timeout)
-            end = clock.monotonic() + min(_LONGEST_PIMP, self.call.left() / 4)
+            end = clock.monotonic() + min(_PIMP_TIMEOUT, self.call.left() / 4)
             while systemd.job_state(job, timeout=timeout) and clock.monotonic() < end:
                 clock.sleep(_PAUSE)
         except errors.MailhaError as error:
-            self.call.log.warning(f"{profile.PIMP} did not size the memory of the Java machines: "
+            self.call.log.warning(f"{profile.PIMP} did not set the memory sizes of the JVMs: "
                                   f"{error.reason}")
 
     def ask(self, service: Service, timeout: float) -> None:
-        """Raise errors.Failed as long as a service does not work.
+        """Raise errors.Failed if the service is not ready yet.
 
-        bm-core is checked by its state, the others by their greetings. Greetings that BlueMind
-        refuses in an administrative state are left out.
+        This checks the state of bm-core and the banners of all services. In an administrative
+        state, the protocols that BlueMind refuses are skipped.
         """
         machine = self.machine
         without: tuple[str, ...] = ()
@@ -136,29 +136,29 @@ class BlueMind(MailServer):
                 raise
             # bm-core may be in another resource, or have changed its state since.
             try:
-                now = state.ask(machine, timeout)
+                current = state.ask(machine, timeout)
             except state.Mute:
-                now = ""
-            if now not in state.ADMINISTRATIVE:
+                current = ""
+            if current not in state.ADMINISTRATIVE:
                 raise
-            self._state = now
+            self._state = current
             banners.check(machine, service, timeout, monitor.REFUSED_MEANWHILE)
         state.require_saslauthd(machine, service)
 
     def _refuse_to_initialise(self) -> None:
         """Raise errors.NotAllowedHere once bm-core has been NOT_INSTALLED for some seconds.
 
-        The timeout of a start is minutes, in which any visitor could initialise it.
+        The timeout of a start is several minutes, in which any visitor could initialise BlueMind.
         """
         now = self.machine.clock.monotonic()
         if self._not_installed_since is None:
             self._not_installed_since = now
-        if now - self._not_installed_since >= _LONGEST_NOT_INSTALLED:
+        if now - self._not_installed_since >= _NOT_INSTALLED_TIMEOUT:
             raise errors.NotAllowedHere(
-                "bm-core says that it is not installed (state NOT_INSTALLED): its database does "
-                "not know this installation, and anybody could begin a new one",
-                remedy=f"compare {self.call.parameters['config_dir']}/mcast.id with that of the "
-                       "node that ran last, and see which database bm-core has been given")
+                "bm-core reports that it is not installed (state NOT_INSTALLED): its database "
+                "does not know this installation, and any visitor could create a new one",
+                remedy=f"compare {self.call.parameters['config_dir']}/mcast.id with the file on "
+                       "the last active node, and check which database bm-core uses")
 
     def explain(self, service: Service, release: VersionCheck | None) -> str:
         """Return the last log message of a dead service, or why systemd did not start it."""
@@ -171,62 +171,62 @@ class BlueMind(MailServer):
         if unit is not None and not unit.condition:
             if bluemind_group.is_disabled(self.call, self.machine, service.unit):
                 return ("systemd has skipped its start, because "
-                        f"{bluemind_group.marker(self.call, service.unit)} is there")
-            return f"systemd has skipped its start over a condition: see 'systemctl status " \
-                   f"{shlex.quote(service.unit)}'"
+                        f"{bluemind_group.marker(self.call, service.unit)} exists")
+            return "systemd has skipped its start, because a condition failed: see 'systemctl " \
+                   f"status {shlex.quote(service.unit)}'"
         message = managers.last_line(self.machine, service.unit, self.begin)
         if unit is not None and unit.result != "success":
             return f"{message} (systemd: {unit.result})" if message else f"systemd: {unit.result}"
         return message
 
     def end(self, group: Group) -> None:
-        """Start the mending of Cyrus's mailboxes.
+        """Start the repair of damaged Cyrus mailboxes.
 
-        Warn of an administrative state, and of unknown members of bluemind.target.
+        Also warn of an administrative state, and of unknown members of bluemind.target.
         """
         damaged_mailboxes.start_mending(self.call, self.machine, group)
         if self._state in state.ADMINISTRATIVE:
             self.call.log.warning(monitor.administrative(self._state).reason)
-        if all(each.name != profile.CORE for each in group.services):
+        if all(service.name != profile.CORE for service in group.services):
             return
-        known = {name for fixed in profile.SERVICES.values()
-                 for name in units.candidates(self.machine, fixed)} | set(_EVERYWHERE)
-        unknown = [name for name in self.machine.files.names(_WANTS) if name not in known]
+        known_units = {name for service in profile.SERVICES.values()
+                       for name in units.candidates(self.machine, service)} | set(_EVERYWHERE)
+        unknown = [name for name in self.machine.files.names(_WANTS) if name not in known_units]
         if unknown:
             self.call.log.warning(
                 f"{profile.TARGET} wants {', '.join(unknown)}, which this resource does not know "
                 "and leaves to systemd")
 
-    # Its monitor
+    # Monitor
 
-    def check_state(self, group: Group, seen: list[Health]) -> errors.Degraded | None:
-        """Return what degrades the state of bm-core, None if it is RUNNING or not in the group."""
-        return monitor.check_state(self.call, self.machine, seen)
+    def check_state(self, group: Group, states: list[Health]) -> errors.Degraded | None:
+        """Return an error if bm-core is in the group and its state is degraded."""
+        return monitor.check_state(self.call, self.machine, states)
 
-    def check_answers(self, group: Group, seen: list[Health]) -> None:
-        """Read greetings and the index's health, record the version, report closed mailboxes."""
-        monitor.deep_check(self.call, self.machine, group, seen)
+    def check_answers(self, group: Group, states: list[Health]) -> None:
+        """Check the banners, the index and the mailboxes, and record the running version."""
+        monitor.deep_check(self.call, self.machine, group, states)
         damaged_mailboxes.require_open(self.machine, group, disk_timeout(self.call))
 
-    def excuse(self, group: Group, seen: list[Health]) -> errors.Degraded | None:
-        """Return that an update of packages is under way, None if there is none.
+    def excuse(self, group: Group, states: list[Health]) -> errors.Degraded | None:
+        """Return an error that describes a running package update, or None if there is none.
 
-        Heap dumps are reported before a recovery ends the processes that wrote them, and the
-        version that runs is recorded before another node may take over.
+        This also reports heap dumps, before a recovery kills the processes that wrote them. And it
+        records the running version, before another node can take over.
         """
         call, machine = self.call, self.machine
-        monitor.report_heap_dumps(call, machine, seen)
-        monitor.record_version(call, machine, seen)
-        why = updating.excuse(machine, group.resource, _PACKAGES,
-                              longest=call.parameters["update_timeout"],
-                              timeout=max(1.0, call.left() / 4))
-        if not why:
+        monitor.report_heap_dumps(call, machine, states)
+        monitor.record_version(call, machine, states)
+        update = updating.excuse(machine, group.resource, _PACKAGES,
+                                 longest=call.parameters["update_timeout"],
+                                 timeout=max(1.0, call.left() / 4))
+        if not update:
             return None
-        missing = ", ".join(each.service.name for each in seen if not each.serves)
-        return errors.Degraded(f"{missing} does not serve, while {why}")
+        missing = ", ".join(status.service.name for status in states if not status.serves)
+        return errors.Degraded(f"{missing} is not available while {update}")
 
-    # Its stop
+    # Stop
 
     def group_to_stop(self) -> Group:
-        """Return the group with the mending of mailboxes, which ends before Cyrus does."""
+        """Return the group with the mailbox repair unit, which stops before Cyrus."""
         return damaged_mailboxes.with_mending(self.bare_group())

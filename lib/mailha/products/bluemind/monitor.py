@@ -1,10 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The monitor of ocf:mailha:bluemind: the state of bm-core, the greetings of all services, and the
-record of the version that runs.
+"""The monitor of ocf:mailha:bluemind: the state of bm-core, banners, and the running version.
 
-A state into which an administrator has brought BlueMind is not a failure: a restart would stop the
-very wizard that leads out of it. IMAP, LMTP and the web server refuse connections meanwhile, so
-their greetings are not checked.
+A state that an administrator has set is not a failure, because a restart would stop the wizard that
+ends this state. IMAP, LMTP and the web server refuse connections in such a state, so their banners
+are not checked.
 """
 
 from __future__ import annotations
@@ -20,87 +19,88 @@ from mailha.services.evidence import Health
 from mailha.services.service import Group, Service
 
 REFUSED_MEANWHILE = ("imap", "pop3", "lmtp", "sieve", "ping", "http")
-"""Protocols that BlueMind refuses, or does not answer, in every state but RUNNING."""
-# Services that let a connection wait while all their processes are in use, and the number of
-# processes from which on that is assumed: a flood of spam must not restart everything.
+"""Protocols that BlueMind refuses or ignores in every state except RUNNING."""
+# Services that keep new connections waiting when they reach their process limit, and the number of
+# processes at which that is assumed. A flood of spam must not restart everything.
 CROWDED, CROWD = ("postfix", "cyrus"), 10
-# Timeout of bm-core's state in seconds, and as a part of the time left. A Java machine does not
-# answer for some seconds while it collects garbage.
+# The timeout for querying the state of bm-core: in seconds, and as a fraction of the remaining
+# time. A JVM does not respond for some seconds during garbage collection.
 STATE_TIMEOUT, STATE_SHARE = 20.0, 0.4
-# Promise: bm-core may be in the state STARTING for these seconds after its start.
+# Promise: bm-core may be in the state STARTING for this many seconds after its start.
 LONGEST_START = 600.0
-# Timeout of the record on the data's disk in seconds, and as a part of the time left.
+# The timeout for accessing the version record: in seconds, and as a fraction of the remaining time.
 RECORD_TIMEOUT, RECORD_SHARE = 10.0, 0.15
 
 
-def check_state(call: Call, machine: Machine, seen: list[Health]) -> errors.Degraded | None:
+def check_state(call: Call, machine: Machine, states: list[Health]) -> errors.Degraded | None:
     """Return the error for a degraded state of bm-core, None if it is RUNNING or not in the group.
 
-    Raises errors.Failed for a state in which it does not work and that no administrator has set.
+    Raises errors.Failed for any other state in which bm-core does not work.
     """
-    core = next((each for each in seen if each.service.name == CORE and each.serves), None)
+    core = next((status for status in states if status.service.name == CORE and status.serves),
+                None)
     if core is None:
         return None
     try:
-        found = state.ask(machine, min(STATE_TIMEOUT, call.left() * STATE_SHARE))
+        core_state = state.ask(machine, min(STATE_TIMEOUT, call.left() * STATE_SHARE))
     except state.Mute:
-        # If bm-core has ended since its processes were listed, the second attempt fails.
+        # If bm-core has exited since its processes were listed, the second attempt fails.
         if call.left() < 2.0:
             raise
         machine.clock.sleep(1.0)
-        found = state.ask(machine, min(STATE_TIMEOUT, call.left() * STATE_SHARE))
-    if found == state.RUNNING:
+        core_state = state.ask(machine, min(STATE_TIMEOUT, call.left() * STATE_SHARE))
+    if core_state == state.RUNNING:
         return None
-    if not found:
-        # The request is undocumented, so a later release may want a password. Then only the
-        # greetings are checked.
-        call.log.warning("bm-core answers and does not say its state; going on without it")
+    if not core_state:
+        # The request is undocumented, so a later release may require a password. In that case only
+        # the banners are checked.
+        call.log.warning("bm-core responds but does not report its state; continuing without it")
         return None
-    if found in state.ADMINISTRATIVE:
-        return administrative(found)
-    if found == state.STARTING:
-        age = max((machine.processes.age(each) for each in core.processes), default=0.0)
+    if core_state in state.ADMINISTRATIVE:
+        return administrative(core_state)
+    if core_state == state.STARTING:
+        age = max((machine.processes.age(process) for process in core.processes), default=0.0)
         if age < LONGEST_START:
-            return errors.Degraded(f"bm-core is starting since {age:.0f} s (state STARTING)")
-    raise errors.Failed(f"bm-core is in the state {found}, in which it serves nobody",
+            return errors.Degraded(f"bm-core has been starting for {age:.0f} s (state STARTING)")
+    raise errors.Failed(f"bm-core is in the state {core_state}, in which it serves no clients",
                         remedy="see /var/log/bm/core.log")
 
 
-def administrative(found: str) -> errors.Degraded:
+def administrative(core_state: str) -> errors.Degraded:
     """Return the error for an administrative state."""
     return errors.Degraded(
-        f"bm-core is in the state {found}, into which an administrator has brought it: mail waits",
-        remedy="end what was begun in BlueMind's administration; the cluster leaves it alone")
+        f"an administrator has set bm-core to the state {core_state}: mail is delayed",
+        remedy="finish the operation in BlueMind's administration; the cluster does not intervene")
 
 
-def deep_check(call: Call, machine: Machine, group: Group, seen: list[Health]) -> None:
-    """Return if every running service answers as it should, and record which version runs.
+def deep_check(call: Call, machine: Machine, group: Group, states: list[Health]) -> None:
+    """Return if every running service responds correctly, and record the running version.
 
-    Raises errors.Degraded when only optional services do not answer, or the index is not whole,
-    and errors.Failed.
+    Raises errors.Degraded if only optional services do not respond or the index is incomplete, and
+    errors.Failed otherwise.
     """
-    report_heap_dumps(call, machine, seen)
+    report_heap_dumps(call, machine, states)
     without = REFUSED_MEANWHILE if _current_state(machine, call) not in ("", state.RUNNING) else ()
-    services = [each.service for each in seen if each.serves]
+    services = [status.service for status in states if status.serves]
     bad = banners.greet(call, machine, services, without)
     bad = banners.ask_again(call, machine, bad, without)
-    # Before anything is raised: after a failed update the other node takes over, and its software
-    # may be older.
-    record_version(call, machine, seen)
+    # Record before raising any error. After a failed update the other node takes over, and its
+    # software may be older.
+    record_version(call, machine, states)
     if bad and not without and _current_state(machine, call) not in ("", state.RUNNING):
         # The administrator has changed the state since the first request.
         return
-    _raise_if_busy(bad, {each.service.name: len(each.processes) for each in seen})
+    _raise_if_busy(bad, {status.service.name: len(status.processes) for status in states})
     banners.judge(group, restarts.greet_again(call, machine, group, bad, without))
     for service in services:
         _require_logins(call, machine, service)
-    health = state.health(machine, services, max(1.0, call.left() / 4))
-    if health:
-        raise errors.Degraded(health)
+    problem = state.health(machine, services, max(1.0, call.left() / 4))
+    if problem:
+        raise errors.Degraded(problem)
 
 
 def _require_logins(call: Call, machine: Machine, service: Service) -> None:
-    """Raise errors.Failed if bm-ysnp has no socket for logins, and no restart of it brings one."""
+    """Raise errors.Failed if bm-ysnp has no login socket, after waiting for a restart."""
     end = machine.clock.monotonic() + min(restarts.RESTART_TIMEOUT, call.left() / 3)
     while True:
         try:
@@ -114,70 +114,73 @@ def _require_logins(call: Call, machine: Machine, service: Service) -> None:
 def _raise_if_busy(bad: BadGreetings, processes: dict[str, int]) -> None:
     """Raise errors.Degraded if the only fault is one that a restart would make worse.
 
-    processes: how many each service has.
+    processes: the number of processes of each service.
     """
     reasons = [error.reason for service, error in bad]
     if any(error.cause == "starting" for _, error in bad):
-        # Services that need the database do not answer meanwhile, and a restart would begin the
-        # recovery again.
-        raise errors.Degraded(f"{'; '.join(reasons)}; it heals by itself when PostgreSQL has "
+        # Services that need the database do not respond during its recovery, and a restart would
+        # begin the recovery again.
+        raise errors.Degraded(f"{'; '.join(reasons)}; this ends by itself when PostgreSQL has "
                               "recovered")
     if bad and all(service.name in CROWDED and error.cause == "timeout"
                    and processes.get(service.name, 0) >= CROWD for service, error in bad):
         raise errors.Degraded(
             f"{'; '.join(reasons)}: all of its processes may be in use ("
             + ", ".join(f"{processes[service.name]} of {service.name}" for service, _ in bad)
-            + ")", remedy="see who keeps them busy; raise default_process_limit or maxchild")
+            + ")", remedy="check which clients use them; raise default_process_limit or maxchild")
 
 
 def _current_state(machine: Machine, call: Call) -> str:
-    """Return the state of bm-core on this node, also of another resource, "" if it is silent."""
+    """Return the state of the local bm-core, even in another resource; "" without a response."""
     try:
         return state.ask(machine, max(0.5, min(5.0, call.left() / 8)))
     except state.Mute:
         return ""
 
 
-def report_heap_dumps(call: Call, machine: Machine, seen: list[Health]) -> None:
+def report_heap_dumps(call: Call, machine: Machine, states: list[Health]) -> None:
     """Log each new heap dump of a running service."""
-    for line in state.new_heap_dumps(machine, call.resource, seen, max(1.0, call.left() / 8)):
+    for line in state.new_heap_dumps(machine, call.resource, states, max(1.0, call.left() / 8)):
         call.log.warning(line)
 
 
-def record_version(call: Call, machine: Machine, seen: list[Health]) -> None:
-    """Record the version of bm-core that runs, if the record has another one.
+def record_version(call: Call, machine: Machine, states: list[Health]) -> None:
+    """Record the running version of bm-core if the record has a different one.
 
-    Packages are updated on the active node while BlueMind runs, and BlueMind's own wizard restarts
-    it, not the cluster. With a record of the previous version the node with the older software
-    could take over the newer data. The installed version counts only if the running bm-core was
-    started from it. Errors are logged as warnings: they are no reason to restart BlueMind.
+    Packages are updated on the active node while BlueMind runs. BlueMind's wizard then restarts it,
+    so the agent's start does not record the new version. With the old record, the node with the
+    older software could take over the newer data. The installed version counts only if the running
+    bm-core was started from it. Errors are only logged, because they are not a reason to restart
+    BlueMind.
     """
-    core = next((each for each in seen if each.service.name == CORE and each.serves), None)
+    core = next((status for status in states if status.service.name == CORE and status.serves),
+                None)
     if core is None:
         return
     directory = call.parameters["data_dir"]
     timeout = max(1.0, min(RECORD_TIMEOUT, call.left() * RECORD_SHARE))
     try:
         version = group.version(call, machine)
-        before = release.read(machine, directory, timeout)
-        if before is not None and before.version.text == version.text:
+        previous = release.read(machine, directory, timeout)
+        if previous is not None and previous.version.text == version.text:
             return
-        if before is not None and version.older(before.version):
-            # The record keeps older software from newer data; only 'mailha accept-version' sets an
-            # older version.
-            call.log.warning(f"BlueMind {version} is installed on this node, which is older than "
-                             f"{before.version} that ran on this data; it would not be started "
-                             "again: update this node")
+        if previous is not None and version.older(previous.version):
+            # The record protects newer data from older software. Only 'mailha accept-version' may
+            # set an older version.
+            call.log.warning(f"BlueMind {version} on this node is older than {previous.version}, "
+                             "which ran on this data, so the next start would fail: update this "
+                             "node")
             return
-        begun = machine.clock.wall() - max(map(machine.processes.age, core.processes), default=0.0)
+        started_at = machine.clock.wall() - max(map(machine.processes.age, core.processes),
+                                                default=0.0)
         unpacked = configuration.unpacked_at(machine, timeout)
-        if unpacked is not None and begun < unpacked:
-            call.log.info(f"bm-core {version} is installed, and the one that runs is older: "
-                          "restart it to bring the update into force")
+        if unpacked is not None and started_at < unpacked:
+            call.log.info(f"bm-core {version} is installed, but an older version is running: "
+                          "restart it to apply the update")
             return
         release.write(machine, directory, release.Record(
             SOFTWARE, version, call.node or "unknown", machine.clock.wall()), timeout)
         call.log.info(f"BlueMind {version} runs on this data now"
-                      + (f", after {before.version}" if before is not None else ""))
+                      + (f", after {previous.version}" if previous is not None else ""))
     except errors.MailhaError as error:
         call.log.warning(str(error))

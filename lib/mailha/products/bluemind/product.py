@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the administrator's commands know of BlueMind."""
+"""The description of BlueMind for the mailha commands."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from mailha.products.product import MailboxState, ManagedResource, Primitive, Pr
 BM_INI = f"{profile.CONFIGURATION_DIRECTORY}/{configuration.NAME}"
 
 TIMEOUT = 30.0
-"""Seconds for the database of packages."""
+"""The timeout for the package database in seconds."""
 
 
 class BluemindProduct(Product):
@@ -35,7 +35,7 @@ class BluemindProduct(Product):
 
     def mailboxes(self, machine: Machine, cib: Cib, unknown: list[str]
                   ) -> dict[str, MailboxState]:
-        """Return the closed and the mended mailboxes of its Cyrus; BlueMind 5 has none."""
+        """Return the damaged and the repaired Cyrus mailboxes. BlueMind 5 has no Cyrus."""
         return index_repair.states(machine, cib, self.type, unknown)
 
     def databases(self, machine: Machine) -> list[str]:
@@ -46,21 +46,22 @@ class BluemindProduct(Product):
         """Return the address under which BlueMind was installed."""
         try:
             settings = configuration.parse(machine.files.read(BM_INI))
-        except FileNotFoundError:       # BlueMind was installed here, and not set up
+        except FileNotFoundError:       # BlueMind is installed, but not configured yet
             settings = configuration.parse(b"")
-        named = dict(settings.addresses()).get("host", "")
-        return "" if named in ("localhost", "127.0.0.1", "::1") else named
+        host = dict(settings.addresses()).get("host", "")
+        return "" if host in ("localhost", "127.0.0.1", "::1") else host
 
     def resources(self, machine: Machine, volumes: Sequence[Volume], units: Collection[str]
                   ) -> list[Primitive]:
-        """Return the check of the storage, as long as the release has a Cyrus, and BlueMind."""
+        """Return the BlueMind resource, after cyrus-storage if the release has Cyrus."""
         release = profile.of_release(self.installed_version(machine, TIMEOUT).release)
-        checked = "bluemind3" if release.first < (4, 0) else "bluemind4"
-        return [*([storage(volumes, {"profile": checked})] if release.first < (5, 0) else []),
+        storage_profile = "bluemind3" if release.first < (4, 0) else "bluemind4"
+        return [*([storage(volumes, {"profile": storage_profile})] if release.first < (5, 0)
+                  else []),
                 self.primitive()]
 
     def journals_data(self, directories: Collection[str]) -> bool:
-        """Tell whether the mailboxes are there, and the database is not."""
+        """Return True if the directories include the mailboxes but not the database."""
         return profile.CYRUS_SPOOL in directories and profile.POSTGRESQL_DATA not in directories
 
 

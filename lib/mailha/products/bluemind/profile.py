@@ -1,14 +1,14 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The releases of BlueMind from 3 to 5: their services, their shared directories and their files.
 
-3.x has init scripts; systemd makes units of them. 4.0 and 4.1 have units and no bluemind.target;
-4.2 brought the target, which is never used here: 'systemctl start bluemind.target' returns 0 while
-members are dead, and 'systemctl stop bluemind.target' returns before one of them has ended. 5.x has
-no Cyrus: bm-core speaks IMAP, POP and LMTP itself.
+3.x has init scripts, from which systemd generates units. 4.0 and 4.1 have units. 4.2 added
+bluemind.target, which the agent never uses: 'systemctl start bluemind.target' exits with 0 although
+members are dead, and 'systemctl stop bluemind.target' returns before any member has stopped. 5.x
+has no Cyrus, because bm-core serves IMAP, POP and LMTP itself.
 
-A resource runs those services whose units exist, without the ones that the administrator has
-disabled. bm-pimp (sizes the memory of the Java machines and ends), bm-iptables, memcached and
-telegraf run on every node and do not belong to the resource.
+A resource runs the services whose units exist, except those that the administrator has disabled.
+bm-pimp (which sets the JVM memory sizes and exits), bm-iptables, memcached and telegraf run on
+every node and do not belong to the resource.
 """
 
 from __future__ import annotations
@@ -26,26 +26,28 @@ PIMP = "bm-pimp.service"
 CORE = "core"
 STATE_PORT = 8090
 SETTLE = 2.0
-"""Seconds within which a Java machine that has a wrong configuration ends."""
+"""Seconds within which a JVM with a wrong configuration exits."""
 
 CONFIGURATION_DIRECTORY = "/etc/bm"
 FILES = ("bm.ini", "bm-core.tok", "mcast.id")
-"""Files in the directory of the configuration without which nothing may be started. Without
-bm-core.tok bm-core reports that it is not installed, and then any visitor may initialise it.
-mcast.id identifies the installation in the database. Without server.uid, which exists since 4.0,
-BlueMind only warns (DataLocation.java)."""
+"""The files in the configuration directory that a start requires. Without
+bm-core.tok, bm-core reports that it is not installed, and any visitor can initialise it. mcast.id
+identifies the installation in the database. A missing server.uid (since 4.0) causes only a warning
+in BlueMind (DataLocation.java).
+"""
 
 CYRUS_FILE = "/etc/imapd.conf"
 DOCUMENTS = "/var/spool/bm-docs"
 CYRUS_SPOOL = "/var/spool/cyrus"
-"""In BlueMind's guide to high availability its parts may also be separate mounts, "data" on NFS
-(docs/Guide_de_l_administrateur/Haute_disponibilite_logicielle_et_BlueMind.md)."""
+"""BlueMind's high availability guide also allows its subdirectories as separate mounts, with
+"data" on NFS (docs/Guide_de_l_administrateur/Haute_disponibilite_logicielle_et_BlueMind.md).
+"""
 FURTHER = ("/var/spool/bm-filehosting", "/var/backups/bluemind")
-"""Directories with user data that BlueMind's documents do not list."""
+"""Directories with user data that BlueMind's documentation does not list."""
 POSTGRESQL_DATA = "/var/lib/postgresql"
 POSTGRESQL_PROGRAMS = (("/usr/lib/postgresql", "{}/{}/bin/postgres"),
                        ("/usr", "{}/{}/bin/postgres"))
-"""Directories with one subdirectory a version, such as /usr/pgsql-15, and the program in it."""
+"""Directories with a subdirectory for each version (/usr/pgsql-15), and the program's path."""
 POSTFIX_PROGRAMS = ("/usr/lib/postfix/sbin/master", "/usr/libexec/postfix/master",
                     "/usr/lib/postfix/master", "/usr/lib/postfix/bin/master")
 
@@ -53,12 +55,12 @@ POSTFIX_PROGRAMS = ("/usr/lib/postfix/sbin/master", "/usr/libexec/postfix/master
 # The services
 
 def _on(protocol: str, *ports: int) -> tuple[Listening, ...]:
-    """Return ports on which a service listens, at some address."""
+    """Return the given ports of a service, on any address."""
     return tuple(Listening(protocol, ANYWHERE, port) for port in ports)
 
 
-# BlueMind 5 lets systemd restart each of its services alone (Restart=on-failure in its units): they
-# find each other again. Only what keeps the state of all others takes them along here.
+# In BlueMind 5, systemd restarts each service individually (Restart=on-failure), and the services
+# reconnect. So `needs` lists only the services that hold the state of the others.
 _CORE = ("core",)
 _BEFORE_CORE = ("postgresql", "locator", "mq", "kafka")
 _SERVE_CORE = ("elasticsearch", "node")
@@ -67,7 +69,7 @@ _CORE_MAIN = "net.bluemind.application.launcher.coreLauncher"
 _SERVICES = with_leaves((
     Service("postgresql", "bm-postgresql.service", other_units=("postgresql.service",),
             touches_data=True, stop_timeout=0, listens=_on("postgresql", 5432)),
-    # It speaks TLS and answers only to clients with the certificate of the node.
+    # It uses TLS and accepts only clients with the node's certificate.
     Service("node", "bm-node.service", main="net.bluemind.node.server.nodelauncher",
             listens=_on("tls", 8022)),
     # Every search and the webmail need it, and it writes to the shared disk.
@@ -121,7 +123,7 @@ _SERVICES = with_leaves((
     Service("sds-proxy", "bm-sds-proxy.service", since=(4, 0), until=(5, 0), optional=True,
             needs=_CORE, touches_data=True,
             main="net.bluemind.sds.proxy.launcher.sds-proxy", listens=_on("http", 8091)),
-    # Every login to the web goes through it (AuthenticationFilter in BlueMind's source).
+    # Every web login goes through it (AuthenticationFilter in BlueMind's source).
     Service("keycloak", "bm-keycloak.service", since=(5, 0), needs=("postgresql",),
             listens=_on("tcp", 8099)),
     Service("xivobridge", "bm-xivobridge.service", since=(4, 0), optional=True,
@@ -129,19 +131,21 @@ _SERVICES = with_leaves((
     Service("php-fpm", "bm-php-fpm.service", optional=True, needs=_CORE),
     Service("nginx", "bm-nginx.service", other_units=("nginx.service",),
             after=("webserver", "hps", "cyrus"), listens=_on("http", 443)),
-    # They pass new mail from Cyrus to bm-core, which shows none without them; late 4.x has them.
+    # In late 4.x they pass new mail from Cyrus to bm-core. Without them, bm-core shows no new mail.
     *(Service(f"syncclient{number}", f"bm-cyrus-syncclient@{number}.service",
               since=(4, 2), until=(5, 0), optional=True, wanted=True, touches_data=True,
               needs=_CORE, after=("cyrus",)) for number in range(4)),
 ))
-"""In the order in which the documentation lists them. Whoever adds a service adds it here, to
-_SHARED if it keeps data in a directory of its own, and, where no range of RELEASES begins with the
-release that brings or drops it, a range there."""
+"""The services, in the order of BlueMind's documentation.
+
+To add a service, add it here, and add its data directory to _SHARED if it has one. If no range in
+RELEASES begins with the release that adds or removes the service, add such a range.
+"""
 
 SERVICES: dict[str, Service] = {}
-"""Every service of every release, as the oldest release has it."""
-for _each in _SERVICES:
-    SERVICES.setdefault(_each.name, _each)
+"""Every service of every release, as defined in the oldest release that has it."""
+for _service in _SERVICES:
+    SERVICES.setdefault(_service.name, _service)
 
 
 # The shared directories, each with the services that use it
@@ -151,7 +155,7 @@ _SHARED: dict[str, tuple[str, ...]] = {
     # The archive partitions of Cyrus are in it.
     "/var/spool/bm-hsm": ("core", "cyrus"), "/var/spool/postfix": ("postfix", "ysnp"),
     "/var/lib/postgresql": ("postgresql",)}
-_OF_CYRUS: dict[str, tuple[str, ...]] = {
+_CYRUS_DIRECTORIES: dict[str, tuple[str, ...]] = {
     CYRUS_SPOOL: ("cyrus",), "/var/spool/sieve": ("cyrus",), "/var/lib/cyrus": ("cyrus",)}
 _SINCE_4: dict[str, tuple[str, ...]] = {
     "/var/spool/bm-hollowed": ("core",), "/var/spool/bm-mapi": ("mapi",)}
@@ -162,11 +166,13 @@ _SINCE_4: dict[str, tuple[str, ...]] = {
 class ReleaseProfile(NamedTuple):
     """The properties of a range of releases of BlueMind.
 
-    name: the releases as messages name them. first: the lowest release. directories: those that
-    BlueMind's documents want on shared storage, each with the services that use it; it matters if
-    one of them is in the group. parts: for a directory that need not be a mount itself, the
-    subdirectories that have to be mounts then. unsynced: directories with letters that are written
-    without fsync, as by_hash/1/2/FILE.
+    name: the releases as messages name them.
+    first: the lowest release.
+    directories: the directories that BlueMind's documentation puts on shared storage, each with the
+    services that use it. A directory is checked if one of its services is in the group.
+    parts: for a directory that need not be a mount itself, the subdirectories that must be mounts
+    instead.
+    unsynced: the directories with messages that are written without fsync, as by_hash/1/2/FILE.
     """
 
     name: str
@@ -179,13 +185,14 @@ class ReleaseProfile(NamedTuple):
     @property
     def services(self) -> dict[str, Service]:
         """The services in the order of the documentation."""
-        return {each.name: each for each in _SERVICES if each.since <= self.first < each.until}
+        return {service.name: service
+                for service in _SERVICES if service.since <= self.first < service.until}
 
 
 RELEASES = (
-    ReleaseProfile("3.x", (3, 0), {**_SHARED, **_OF_CYRUS}),
-    ReleaseProfile("4.0 and 4.1", (4, 0), {**_SHARED, **_OF_CYRUS, **_SINCE_4}),
-    ReleaseProfile("4.2 to 4.9", (4, 2), {**_SHARED, **_OF_CYRUS, **_SINCE_4}),
+    ReleaseProfile("3.x", (3, 0), {**_SHARED, **_CYRUS_DIRECTORIES}),
+    ReleaseProfile("4.0 and 4.1", (4, 0), {**_SHARED, **_CYRUS_DIRECTORIES, **_SINCE_4}),
+    ReleaseProfile("4.2 to 4.9", (4, 2), {**_SHARED, **_CYRUS_DIRECTORIES, **_SINCE_4}),
     ReleaseProfile("5.x", (5, 0), {**_SHARED, CYRUS_SPOOL: ("core",), **_SINCE_4},
                    {CYRUS_SPOOL: (f"{CYRUS_SPOOL}/data",)},
                    unsynced=(f"{CYRUS_SPOOL}/data", "/var/spool/bm-hsm/data")),
@@ -194,5 +201,6 @@ RELEASES = (
 
 
 def of_release(release: tuple[int, int]) -> ReleaseProfile:
-    """Return the profile for a release such as (4, 9); the last one for what is newer."""
-    return next((each for each in reversed(RELEASES) if each.first <= release), RELEASES[0])
+    """Return the profile for a release such as (4, 9). Newer releases get the last profile."""
+    return next((profile for profile in reversed(RELEASES) if profile.first <= release),
+                RELEASES[0])

@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the services of BlueMind report of themselves beyond their greetings: the state of bm-core,
-the health of Elasticsearch, the socket of bm-ysnp, and the heap dumps of Java machines.
+"""Checks of BlueMind's services in addition to their banners.
+
+They cover the state of bm-core, the health of Elasticsearch, the socket of bm-ysnp, and the heap
+dumps of the JVMs.
 """
 
 from __future__ import annotations
@@ -21,10 +23,11 @@ from mailha.services.service import Service
 RUNNING = "RUNNING"
 STARTING = "STARTING"
 NOT_INSTALLED = "NOT_INSTALLED"
-"""bm-core does not find its installation in the database, and lets any visitor begin a new one."""
+"""bm-core does not find its installation in the database, and lets any visitor create one."""
 ADMINISTRATIVE = ("UPGRADE", "MAINTENANCE", "CLONING", "DEMOTED")
-"""States into which an administrator brings bm-core, with a wizard that needs it to run. There are
-also STOPPING and UNKNOWN, which are not waited for."""
+"""The states that an administrator sets with a wizard, which needs a running bm-core. The
+remaining states, STOPPING and UNKNOWN, are not tolerated.
+"""
 
 _STATE = rb"CORE_STATE_([A-Z_]+)"
 _HEALTH = rb'"status"\s*:\s*"(green|yellow|red)'
@@ -41,18 +44,18 @@ FORMAT = 1
 # The state of bm-core
 
 class Mute(errors.Failed):
-    """bm-core does not report its state: its port is closed, or it does not answer."""
+    """bm-core does not report its state: its port is closed, or it does not respond."""
 
 
 def ask(machine: Machine, timeout: float) -> str:
-    """Return the state of bm-core without "CORE_STATE_", "" if its answer has none.
+    """Return the state of bm-core without "CORE_STATE_", or "" if its response has none.
 
-    It reports that to any client on this node (IInstallation.getSystemState). Its port is open and
-    systemd calls it active before it is ready (ApplicationLauncher notifies systemd first), and in
-    every state but RUNNING its IMAP accepts connections and sends nothing. So this is the best
-    single check. Only the names of the states are certain, so the rest of the answer is ignored.
+    bm-core reports its state to any local client (IInstallation.getSystemState). This is the best
+    single check. Its port is open and its unit is active before it is ready (ApplicationLauncher
+    notifies systemd first), and in every state except RUNNING its IMAP accepts connections but
+    sends nothing. Only the names of the states are certain, so the rest of the response is ignored.
 
-    timeout: seconds. Raises Mute.
+    timeout: seconds. Raises CoreUnresponsive.
     """
     host = reachable(machine, ANYWHERE, STATE_PORT)
     name = f"bm-core at {host}:{STATE_PORT}"
@@ -61,17 +64,17 @@ def ask(machine: Machine, timeout: float) -> str:
             machine, (host, STATE_PORT), "GET /api/system/installation/state", timeout,
             headers=_ACCEPT)
     except (ConnectionFailed, http_request.InvalidHttpResponse) as error:
-        raise Mute(f"{name} does not answer as it should: {error.reason}") from None
+        raise Mute(f"cannot query the state of {name}: {error.reason}") from None
     state = parse(body)
     if not state and status >= 500:
-        raise Mute(f"{name} answers with status {status} when asked for its state")
+        raise Mute(f"cannot query the state of {name}: HTTP status {status}")
     return state
 
 
-def parse(answer: bytes) -> str:
-    """Return the state in an answer, "" if there is none."""
-    found = re.search(_STATE, answer)
-    return found[1].decode("ascii") if found else ""
+def parse(body: bytes) -> str:
+    """Return the state in a response body, or ""."""
+    match = re.search(_STATE, body)
+    return match[1].decode("ascii") if match else ""
 
 
 # The other services
@@ -79,27 +82,27 @@ def parse(answer: bytes) -> str:
 def require_saslauthd(machine: Machine, service: Service) -> None:
     """Raise errors.Failed if the service is bm-ysnp and does not listen on saslauthd's socket.
 
-    Cyrus and Postfix check passwords there. The socket lies on Postfix's spool, so on the shared
-    disk, which may be dead. So the kernel's table of sockets is read, which does not touch the disk
-    and leaves no failed login in a log.
+    Cyrus and Postfix check passwords there. The socket is in Postfix's spool on the shared disk,
+    which may be dead. So this reads the kernel's socket table, which does not access the disk and
+    logs no failed login.
     """
     if service.name != "ysnp":
         return
     if not any(path.endswith(_SASLAUTHD_SOCKET) for path in machine.sockets.unix_listeners()):
         raise errors.Failed(f"ysnp does not listen on /var/run{_SASLAUTHD_SOCKET}, where Cyrus "
-                            "and Postfix ask it for passwords")
+                            "and Postfix check passwords")
 
 
 def health(machine: Machine, services: list[Service], timeout: float) -> str:
-    """Return what is wrong with Elasticsearch's index, "" if nothing or if it does not run here.
+    """Return the problem with Elasticsearch's index, or "" if it is healthy or does not run here.
 
-    Its health is green, yellow (a second copy is missing) or red. One machine has no second copies,
-    so yellow is healthy, as it is for BlueMind's own check_es.sh. Neither a restart nor the other
-    node cures red, as the index is the same there: the administrator has to repair it, and it is
-    never a reason to take mail down. timeout: seconds.
+    The health is green, yellow (a replica is missing) or red. A single machine has no replicas, so
+    yellow is healthy, as in BlueMind's check_es.sh. Neither a restart nor a failover fixes red,
+    because the index stays the same. The administrator must repair it, and it is never a reason to
+    stop mail. timeout: seconds.
     """
-    listening = next((each for service in services if service.name == "elasticsearch"
-                      for each in service.listens), None)
+    listening = next((address for service in services if service.name == "elasticsearch"
+                      for address in service.listens), None)
     if listening is None:
         return ""
     try:
@@ -107,62 +110,62 @@ def health(machine: Machine, services: list[Service], timeout: float) -> str:
         _, body = http_request.send(machine, (host, listening.port), "GET /_cluster/health",
                                     timeout, headers=_ACCEPT)
     except (ConnectionFailed, http_request.InvalidHttpResponse) as error:
-        return f"Elasticsearch does not tell its health: {error.reason}"
+        return f"Elasticsearch does not report its health: {error.reason}"
     status = parse_health(body)
     if status == "red":
         return ("the health of Elasticsearch is red: parts of the index are missing, searches are "
                 "incomplete")
-    return "" if status else "Elasticsearch does not tell its health"
+    return "" if status else "Elasticsearch does not report its health"
 
 
-def parse_health(answer: bytes) -> str:
-    """Return the value of "status" in an answer, "" if it is not a known one."""
-    found = re.search(_HEALTH, answer)
-    return found[1].decode("ascii") if found else ""
+def parse_health(body: bytes) -> str:
+    """Return the value of "status" in a response body, or "" if it is not a known one."""
+    match = re.search(_HEALTH, body)
+    return match[1].decode("ascii") if match else ""
 
 
 # Heap dumps
 
-def new_heap_dumps(machine: Machine, resource: str, seen: list[Health], timeout: float
+def new_heap_dumps(machine: Machine, resource: str, states: list[Health], timeout: float
                    ) -> list[str]:
     """Return a message for each new heap dump of a running service.
 
-    A Java machine that runs out of memory writes /var/log/java_pidNUMBER.hprof and goes on, half
-    dead. Its service is known only as long as it lives, so it is reported at once, and only once.
-    timeout: seconds for the disk with the logs. Errors are ignored: a directory that cannot be read
-    is not a finding.
+    A JVM that runs out of memory writes /var/log/java_pidNUMBER.hprof and keeps running, but does
+    not work properly. The dump can be matched to a service only while the process runs, so it is
+    reported at once, and only once. timeout: seconds for the disk with the logs. Errors are
+    ignored, because an unreadable directory is not a finding.
     """
     try:
-        found = dumped(machine.children.bounded(
+        pids = dumped(machine.children.bounded(
             lambda: "\n".join(machine.files.names(_LOGS)).encode("utf-8", "replace"),
             timeout=timeout).decode("utf-8", "replace").split("\n"))
-        living = [(each.service.name, each.service.unit, process) for each in seen
-                  for process in each.processes if process.pid in found]
-        if not living:
+        processes = [(state.service.name, state.service.unit, process) for state in states
+                     for process in state.processes if process.pid in pids]
+        if not processes:
             return []
-        reported = _reported(machine, resource)
-        fresh = [(name, unit, process) for name, unit, process in living
-                 if f"{process.pid} {process.start_time}" not in reported]
-        if fresh:
+        reported = _read_reported(machine, resource)
+        unreported = [(name, unit, process) for name, unit, process in processes
+                      if f"{process.pid} {process.start_time}" not in reported]
+        if unreported:
             _record_reported(machine, resource, [f"{process.pid} {process.start_time}"
-                                                 for _, _, process in living])
+                                                 for _, _, process in processes])
     except (errors.MailhaError, ChildFailed, OSError):
         return []
     return [f"service {name} ran out of memory: {_LOGS}/{_BEGIN}{process.pid}{_END} is the "
-            f"heap of its living process {process.pid}; keep the file for BlueMind's support, then "
-            f"restart {unit} at a quiet time, give it more memory in /etc/bm/local, and see that "
-            f"{_LOGS} is not full" for name, unit, process in fresh]
+            f"heap dump of its running process {process.pid}; keep the file for BlueMind's "
+            f"support, restart {unit} at a quiet time, give it more memory in /etc/bm/local, and "
+            f"check that {_LOGS} is not full" for name, unit, process in unreported]
 
 
 def dumped(names: list[str]) -> set[int]:
-    """Return the pids in those names of a directory that are heap dumps."""
+    """Return the pids of the heap dumps among these file names."""
     return {int(name[len(_BEGIN):-len(_END)]) for name in names
             if name.startswith(_BEGIN) and name.endswith(_END)
             and name[len(_BEGIN):-len(_END)].isascii() and name[len(_BEGIN):-len(_END)].isdigit()
             and len(name) < 40}
 
 
-def _reported(machine: Machine, resource: str) -> set[str]:
+def _read_reported(machine: Machine, resource: str) -> set[str]:
     """Return the processes that have been reported, as "pid start-time"."""
     try:
         lines = machine.files.read(of_resource(REPORTED_DIRECTORY, resource)).decode().split("\n")
