@@ -128,7 +128,7 @@ def test_a_server_that_hangs_is_degraded_for_five_minutes_and_then_restarted(sta
     started.server.ignores_term = habits["ignores_term"]
     started.machine.processes.table[pid].state = "T"
     code, reason = started.monitor()
-    assert code == 190 and f"sends no greeting at {SOCKET}" in reason[:128]
+    assert code == 190 and f"has sent no banner at {SOCKET}" in reason[:128]
     assert started.watch(240) == [190]
     assert started.call("monitor")[0] == 0, "a probe of a server that lives"
     assert started.watch(90) == [190, 1]
@@ -143,7 +143,7 @@ def test_a_disk_that_hangs_below_a_server_that_greets_is_not_green(started):
     started.server.directory = "/var/lib/mysql"
     assert started.monitor() == (0, "")
     started.machine.children.hanging.add("look")
-    assert "a disk does not answer" in started.monitor()[1]
+    assert "a disk has not responded" in started.monitor()[1]
     assert started.watch(200) == [190, 1]
 
 
@@ -234,7 +234,7 @@ def test_the_reason_of_a_start_that_fails_is_that_of_mariadb(node):
     assert code == 1 and "Bind on TCP/IP port" in reason
     node.unit.properties["assertion"] = False
     code, reason = node.call("start")
-    assert code == 1 and "an assertion of mariadb.service does not hold" in reason
+    assert code == 1 and "an assertion of mariadb.service failed" in reason
 
 
 def test_another_name_of_the_unit_will_do(node):
@@ -264,12 +264,12 @@ def test_settings_that_lose_mail_are_reported_and_left_as_they_are(started):
     path = "/etc/mysql/my.cnf"
     started.machine.files.put(path, b"[mysqld]\ninnodb_flush_log_at_trx_commit = 2\n")
     answer_settings(started, innodb_flush_log_at_trx_commit=2, log_bin="OFF", log_bin_basename="")
-    started.machine.clock.sleep(mariadb.ASK_AGAIN)
+    started.machine.clock.sleep(mariadb.SETTINGS_INTERVAL)
     code, reason = started.monitor()
     assert code == 190
     assert f"innodb_flush_log_at_trx_commit = 2 ({path}:2): a power cut loses" in reason[:128]
     answer_settings(started, innodb_flush_log_at_trx_commit=1, log_bin="OFF", log_bin_basename="")
-    assert started.watch(mariadb.ASK_AGAIN + 60) == [190, 0]
+    assert started.watch(mariadb.SETTINGS_INTERVAL + 60) == [190, 0]
     asked = [each for each in started.machine.children.ran if each.argv[0] == "mysql"]
     assert len(asked) == 2, "it does not ask at each monitor"
     assert started.call("stop") == started.call("start") == started.monitor() == (0, "")

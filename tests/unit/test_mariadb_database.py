@@ -111,13 +111,14 @@ def test_silence_after_the_greeting_is_no_fault_of_the_database() -> None:
 
 @pytest.mark.parametrize("content, text, remedy", [
     (b"\xff\x10\x04Too many connections", "Too many connections", "max_connections"),
-    (b"\xff\x10\x04#08004Too many connections", "it says 'Too many connections'",
+    (b"\xff\x10\x04#08004Too many connections", "it replies 'Too many connections'",
      "max_connections"),
     (b"\xffi\x04Host '198.51.100.101' is blocked because of many connection errors; unblock with "
      b"'mariadb-admin flush-hosts'", "is blocked because of many", "flush-hosts"),
     (b"\xffj\x04Host 'dbhost' is not allowed to connect to this MariaDB server",
      "is not allowed to connect", "grant"),
-    (b"\xff", "it says ''", ""), (b"\xff\xff\xff\x1b[2J\xff", "it says '\\x1b[2J\ufffd'", "")])
+    (b"\xff", "it replies ''", ""),
+    (b"\xff\xff\xff\x1b[2J\xff", "it replies '\\x1b[2J\ufffd'", "")])
 def test_what_the_server_says_instead_of_a_greeting(content: bytes, text: str,
                                                     remedy: str) -> None:
     found = reason(machine_with(packet(content)))
@@ -133,11 +134,11 @@ def test_nobody_listens() -> None:
 @pytest.mark.parametrize("mood", ["mute", "hangs"])
 def test_a_database_that_hangs_does_not_hold_us_up(mood: str) -> None:
     machine = machine_with(greeting(), mood=mood)
-    assert "no answer in time" in reason(machine)
+    assert "timed out" in reason(machine)
     assert machine.clock.slept <= 10.5
 
 
-@pytest.mark.parametrize("mood, text", [("closes", "without a greeting"), ("resets", "reset by")])
+@pytest.mark.parametrize("mood, text", [("closes", "without a banner"), ("resets", "reset by")])
 def test_a_database_that_closes_at_once(mood: str, text: str) -> None:
     assert text in reason(machine_with(b"", mood=mood))
 
@@ -164,7 +165,7 @@ def test_localhost_is_the_unix_socket_to_mysqls_library() -> None:
     database.reach(machine, LOCAL, 10.0)
     assert set(machine.sockets.connected) == {SOCKET}
     other: Any = FakeMachine()
-    assert "no socket of MySQL" in reason(other, LOCAL)
+    assert "no MySQL socket" in reason(other, LOCAL)
 
 
 def test_the_configured_socket_counts_for_localhost_only() -> None:
@@ -198,7 +199,7 @@ def test_names_that_cannot_be_resolved() -> None:
     machine: Any = FakeMachine()
     machine.children.answer(["getent"], function=lambda ran: Finished(2))
     assert "unknown host name" in reason(machine, where)
-    assert "write its address as mysql_host" in reason(machine, where)
+    assert "set mysql_host in server.cfg" in reason(machine, where)
     machine.children.answer(["getent"], stdout=b"\n")
     assert "has no address" in reason(machine, where)
     machine.children.answer(["getent"], takes=1000)

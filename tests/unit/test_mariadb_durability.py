@@ -74,7 +74,7 @@ def test_setup_moves_the_logs_that_belong_to_the_database():
     machine.files.put("/var/lib/mysql/kopano/users.ibd", b"")
     assert PRODUCT.databases(machine) == ["/var/lib/mysql", "/var/log/mysql", "/ssd/redo"]
     machine.files.put("/var/lib/mysql/kopano/mail.isl", b"/ssd/kopano/mail.ibd")
-    with pytest.raises(errors.Failed, match="the table kopano.mail has a DATA DIRECTORY"):
+    with pytest.raises(errors.Failed, match="the table kopano.mail has a separate DATA DIRECTORY"):
         PRODUCT.databases(machine)
 
 

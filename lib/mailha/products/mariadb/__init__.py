@@ -2,6 +2,7 @@
 """MariaDB or MySQL, the database of Kopano.
 
 agent       the agent ocf:mailha:mariadb
-database    whether a database accepts connections, asked in its own protocol
-product     what the administrator's commands know of it
+database    checks that a database accepts connections, using the MySQL protocol
+durability  finds settings that lose acknowledged mail
+product     the description of MariaDB for the mailha commands
 """

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The agent ocf:mailha:mariadb, which runs the database server and restarts it when it hangs.
 
-Pacemaker's own systemd:mariadb checks only whether the unit is active, and that of a server that
-hangs is. This agent also reads the server's greeting on its local socket. Any answer means that the
-server works: a restart would not cure "Too many connections". Only silence counts as a failure: a
-socket that is missing, or on which no process listens, may belong to another configuration.
+Pacemaker's systemd:mariadb checks only that the unit is active, and the unit of a hung server is
+active. This agent also reads the server's banner on its local socket. Any reply means that the
+server works, because a restart would not fix "Too many connections". Only a timeout counts as a
+failure. A missing socket, or one without a listener, may just mean a different configuration.
 """
 
 from __future__ import annotations
@@ -30,40 +30,40 @@ from mailha.services.service import SYSTEMD, Group, Service
 from mailha.services.stop import stop
 
 USER = b"root"
-"""The user that MariaDB's packages accept at the local socket without a password, because the
-kernel identifies it (unix_socket). Any other way fills the log: MariaDB 10.11 logs a warning for
-each user that it refuses, and for each connection that is closed without a login."""
+"""The user for the check. MariaDB's packages accept root on the local socket without a password
+(unix_socket). Any other method fills the log: MariaDB 10.11 logs a warning for each refused user,
+and for each connection that is closed without a login.
+"""
 
 SERVICE = Service("mariadb", "mariadb.service", touches_data=True, stop_timeout=0, settle=0.0)
 
-GREETING = 10.0
-"""Seconds that the server has for its greeting; a healthy one takes milliseconds."""
+BANNER_TIMEOUT = 10.0
+"""The timeout for the server's banner in seconds. A healthy server takes milliseconds."""
 
 LONGEST_SILENCE = 300.0
-"""Seconds without a greeting after which the monitor fails."""
+"""Seconds without a banner after which the monitor fails."""
 
 STOP_TIMEOUT_WHEN_SILENT = 60.0
-"""Seconds that such a server has to end. InnoDB survives SIGKILL as it survives a power loss."""
+"""The stop timeout of such a server in seconds. InnoDB survives SIGKILL like a power loss."""
 
 SILENCE_DIRECTORY = "/run/mailha/mariadb-silent"
-"""Holds a file for each resource whose server is silent: since when, by the monotonic clock."""
-
+"""Holds a file for each resource whose server is unresponsive, with the time when that began."""
 
 SETTINGS_DIRECTORY = "/run/mailha/mariadb-settings"
-"""Holds a file for each resource: when its server was asked for settings, and what was found."""
+"""Holds a file for each resource: when the server's settings were queried, and the result."""
 
-ASK_AGAIN = 600.0
-"""Seconds after which the server is asked again. What one can change while it runs may change."""
+SETTINGS_INTERVAL = 600.0
+"""Seconds between two queries of the settings, which can change while the server runs."""
 
 
 def _start(call: Call, machine: Machine) -> None:
-    """Start the unit and return when systemd calls it active, which it does when it is ready.
+    """Start the unit, and return when systemd reports it as active, which means that it is ready.
 
-    A recovery of InnoDB that outlasts the timeout is not cut short, as it would begin anew: then
-    the start succeeds, and the monitor says "degraded" until the server is ready.
+    An InnoDB recovery that exceeds the timeout is not interrupted, because it would begin again.
+    The start then succeeds, and the monitor reports "degraded" until the server is ready.
     """
     deadline = machine.clock.monotonic() + call.left()
-    held = records.take(machine, call.resource, call.left() / 4)
+    lock = records.take(machine, call.resource, call.left() / 4)
     try:
         records.forget_stop(machine, call.resource)
         name = _unit(call)
@@ -71,28 +71,28 @@ def _start(call: Call, machine: Machine) -> None:
         if unit.load in ("masked", "not-found"):
             raise errors.NotInstalled(f"the unit {name} is {unit.load} on this node",
                                       remedy="install MariaDB, or correct the parameter unit")
-        _silence(call, machine).end()
+        _unresponsive_timer(call, machine).end()
         Lasting(call, machine, SETTINGS_DIRECTORY, call.resource).end()
-        # By its own name, where that is an alias: its guard has to be found by systemd.
+        # Use the unit's real name instead of an alias, so that systemd finds its guard.
         group = _group(call, machine, unit.name)
         manager = SystemdManager(machine, group)
         begin = machine.clock.wall()
         manager.prepare(call.left() / 4)
         try:
             Start(machine, group, manager, deadline=deadline, log=call.log,
-                  explain=lambda service: _last_words(machine, service.unit, begin),
+                  explain=lambda service: _first_error(machine, service.unit, begin),
                   full_disk=lambda: _full_disk(call, machine)).run()
         except errors.BudgetSpent as error:
-            [seen] = evidence.look(machine, group, timeout=1.0, sockets=False)
-            if seen.phase != STARTING or not seen.processes:
+            [state] = evidence.look(machine, group, timeout=1.0, sockets=False)
+            if state.phase != STARTING or not state.processes:
                 raise
-            call.log.warning(f"{error.reason}; it is left to go on")
+            call.log.warning(f"{error.reason}; startup continues in the background")
     finally:
-        held.release()
+        lock.release()
 
 
 def _full_disk(call: Call, machine: Machine) -> errors.Degraded | None:
-    """Return that the disk with the data is full; None if it is not, or if that is not known."""
+    """Return an error if the data disk is full, or None if it is not or that is unknown."""
     try:
         directory = durability.configured(machine).get("datadir", durability.DATA)
     except errors.Failed:
@@ -100,35 +100,37 @@ def _full_disk(call: Call, machine: Machine) -> errors.Degraded | None:
     return data.full_disk(call, machine, [directory])
 
 
-def _last_words(machine: Machine, unit: str, since: float) -> str:
-    """Return the log message that says why the server has ended, "" if there is none."""
+def _first_error(machine: Machine, unit: str, since: float) -> str:
+    """Return the log message that explains why the server has exited, or ""."""
     if not machine.systemd.units([unit])[unit].assertion:
-        raise errors.Failed(f"an assertion of {unit} does not hold, such as that its disk is "
+        raise errors.Failed(f"an assertion of {unit} failed, possibly because its disk is not "
                             "mounted", remedy=f"see 'systemctl status {shlex.quote(unit)}'")
-    # The first one is the cause; what follows it is "Unknown/unsupported storage engine: InnoDB".
+    # The first error is the cause. Later ones are like "Unknown/unsupported storage engine:
+    # InnoDB".
     return next((line.partition("[ERROR] ")[2] for line in managers.lines(machine, unit, since)
                  if "[ERROR] " in line), "")
 
 
 class MariaDB(MailServer):
-    """A call of ocf:mailha:mariadb, as far as its stop is that of every mail server."""
+    """One call of ocf:mailha:mariadb. It is a MailServer only to share the stop action."""
 
     def bare_group(self) -> Group:
-        """Return the unit as a group of one service, with little time to end where it hangs."""
+        """Return the unit as a group of one service, with a short stop timeout if it hangs."""
         group = _group(self.call, self.machine)
-        silence = _silence(self.call, self.machine)
-        if silence.is_known() and silence.seconds() >= LONGEST_SILENCE:
+        timer = _unresponsive_timer(self.call, self.machine)
+        if timer.is_known() and timer.seconds() >= LONGEST_SILENCE:
             return group._replace(services=[
-                each._replace(stop_timeout=STOP_TIMEOUT_WHEN_SILENT) for each in group.services])
+                service._replace(stop_timeout=STOP_TIMEOUT_WHEN_SILENT)
+                for service in group.services])
         return group
 
     def tidy_up(self, group: Group) -> None:
-        """Remove the record of a silence."""
-        _silence(self.call, self.machine).end()
+        """Reset the timer for an unresponsive server."""
+        _unresponsive_timer(self.call, self.machine).end()
 
 
 def _stop(call: Call, machine: Machine) -> None:
-    """Stop the unit and return when not one process of it lives; kill them near the end."""
+    """Stop the unit and return when no process is left. Kill them shortly before the timeout."""
     stop(MariaDB(call, machine))
 
 
@@ -137,48 +139,49 @@ def _monitor(call: Call, machine: Machine) -> None:
 
 
 def _check(call: Call, machine: Machine) -> None:
-    """Return if the server answers; a probe asks only whether a process of the unit lives.
+    """Return if the server responds. A probe checks only that the unit has a process.
 
-    Raises errors.NotRunning, errors.Failed after a long silence, and errors.Degraded before that
-    and for any other fault of a server that runs.
+    Raises errors.NotRunning if the server is stopped, and errors.Failed if it has been unresponsive
+    for too long. Raises errors.Degraded before that, and for any other fault of a running server.
     """
-    [seen] = evidence.look(machine, _group(call, machine), timeout=call.left() / 3, sockets=False)
-    in_transition = seen.phase in (STARTING, STOPPING)
-    if not seen.processes:
-        if call.is_probe or seen.unit is not None and not in_transition:
-            raise errors.NotRunning(seen.reason)
-        raise errors.Degraded(seen.reason if in_transition else "systemd does not answer, and no "
-                              f"process of {_unit(call)} is where it usually is",
+    [state] = evidence.look(machine, _group(call, machine), timeout=call.left() / 3, sockets=False)
+    in_transition = state.phase in (STARTING, STOPPING)
+    if not state.processes:
+        if call.is_probe or state.unit is not None and not in_transition:
+            raise errors.NotRunning(state.reason)
+        raise errors.Degraded(state.reason if in_transition else "systemd does not respond, and "
+                              f"the usual cgroup of {_unit(call)} has no process",
                               remedy="see 'systemctl status'")
     if call.is_probe:
         return
     if in_transition:
-        raise errors.Degraded(seen.reason, remedy="it may be recovering its data: let it")
-    if seen.unit is not None and seen.unit.active in ("inactive", "failed"):
-        raise errors.Failed(seen.reason)
-    # The server works in its data directory.
-    places = {each.directory() for each in seen.processes} - {"", "/"}
-    full = disk_hang.check(call, machine, sorted(places))
-    _check_greeting(call, machine)
+        raise errors.Degraded(state.reason, remedy="it may be recovering its data, so wait")
+    if state.unit is not None and state.unit.active in ("inactive", "failed"):
+        raise errors.Failed(state.reason)
+    # The server's working directory is its data directory.
+    directories = {process.directory() for process in state.processes} - {"", "/"}
+    full = disk_hang.check(call, machine, sorted(directories))
+    _check_banner(call, machine)
     if full is not None:
         raise full
     if call.in_cluster:
         _check_settings(call, machine)
 
 
-def _check_greeting(call: Call, machine: Machine) -> None:
-    """Return if the server answers. Raises errors.Degraded, errors.Failed after a long silence."""
+def _check_banner(call: Call, machine: Machine) -> None:
+    """Return if the server responds. Raises errors.Degraded, and later errors.Failed."""
     socket = _socket(call, machine)
     try:
         database.reach(machine, Database("localhost", 0, socket, "", ""),
-                       min(GREETING, call.left() / 2), user=USER)
+                       min(BANNER_TIMEOUT, call.left() / 2), user=USER)
     except database.DatabaseUnreachable as error:
         if error.cause == "timeout":
-            _report_silence(call, machine, socket)
+            _report_unresponsive(call, machine, socket)
         if error.cause:
-            raise errors.Degraded(f"MariaDB runs and does not serve at {socket}", remedy="if that "
-                                  "is not its socket, set the parameter socket") from None
-    _silence(call, machine).end()
+            raise errors.Degraded(
+                f"MariaDB is running but does not accept connections at {socket}",
+                remedy="if that is not its socket, set the parameter socket") from None
+    _unresponsive_timer(call, machine).end()
 
 
 def _check_settings(call: Call, machine: Machine) -> None:
@@ -186,61 +189,61 @@ def _check_settings(call: Call, machine: Machine) -> None:
     path = of_resource(SETTINGS_DIRECTORY, call.resource)
     now = machine.clock.monotonic()
     try:
-        asked, reason, remedy = unpack(machine.files.read(path))
-        is_known = 0 <= now - float(asked) < ASK_AGAIN
+        queried_at, reason, remedy = unpack(machine.files.read(path))
+        is_cached = 0 <= now - float(queried_at) < SETTINGS_INTERVAL
     except (OSError, ValueError, errors.MailhaError):
-        is_known = False
-    if not is_known:
-        reason, remedy = _danger(call, machine)
+        is_cached = False
+    if not is_cached:
+        reason, remedy = _find_danger(call, machine)
         try:
             machine.files.make_directory(SETTINGS_DIRECTORY)
             machine.files.write_atomic(path, pack([str(now), reason, remedy]))
         except errors.MailhaError as error:
-            call.log.warning(f"{error}; so MariaDB is asked for its settings each time")
+            call.log.warning(f"{error}; so every monitor queries MariaDB's settings")
     if reason:
         raise errors.Degraded(reason, remedy=remedy)
 
 
-def _danger(call: Call, machine: Machine) -> tuple[str, str]:
+def _find_danger(call: Call, machine: Machine) -> tuple[str, str]:
     """Return the first dangerous setting of the server and the remedy, "" for none.
 
-    Where the server or the cluster does not say what it has, nothing is known to be wrong.
+    If the settings or the CIB cannot be read, no danger is reported.
     """
-    found: list[Danger] = []
+    dangers: list[Danger] = []
     try:
         settings = durability.running(machine, _socket(call, machine), call.left() / 4)
-        found = durability.examine(machine, settings, ["/"])
-        if not found:
+        dangers = durability.examine(machine, settings, ["/"])
+        if not dangers:
             shared = durability.moving(machine, cib.read(machine, call.left() / 4))
-            found = durability.examine(machine, settings, shared)
+            dangers = durability.examine(machine, settings, shared)
     except errors.MailhaError as error:
-        call.log.info(f"not all settings of MariaDB were examined: {error}")
-    return (f"{found[0].found}: {found[0].why}", found[0].remedy) if found else ("", "")
+        call.log.info(f"cannot check all settings of MariaDB: {error}")
+    return (f"{dangers[0].found}: {dangers[0].why}", dangers[0].remedy) if dangers else ("", "")
 
 
-def _report_silence(call: Call, machine: Machine, socket: str) -> None:
-    """Raise errors.Degraded for a server that is silent, errors.Failed if it is for too long."""
-    lasted = _silence(call, machine).seconds()
-    what = f"MariaDB runs and sends no greeting at {socket}, for {lasted:.0f} s now"
-    if lasted >= LONGEST_SILENCE:
-        raise errors.Failed(what, remedy="it hangs and is restarted")
-    raise errors.Degraded(what, remedy=f"it is restarted after {LONGEST_SILENCE:.0f} s; see its "
-                                       "log, and whether its disk answers")
+def _report_unresponsive(call: Call, machine: Machine, socket: str) -> None:
+    """Raise errors.Degraded for an unresponsive server, and errors.Failed after the limit."""
+    duration = _unresponsive_timer(call, machine).seconds()
+    reason = f"MariaDB is running but has sent no banner at {socket} for {duration:.0f} s"
+    if duration >= LONGEST_SILENCE:
+        raise errors.Failed(reason, remedy="it hangs and is restarted")
+    raise errors.Degraded(reason, remedy=f"it is restarted after {LONGEST_SILENCE:.0f} s; see its "
+                                         "log, and check that its disk responds")
 
 
 def _socket(call: Call, machine: Machine) -> str:
     """Return the socket of the server."""
-    named: str = call.parameters["socket"]
-    return named or next(filter(machine.files.exists, database.SOCKETS), database.SOCKETS[0])
+    configured: str = call.parameters["socket"]
+    return configured or next(filter(machine.files.exists, database.SOCKETS), database.SOCKETS[0])
 
 
-def _silence(call: Call, machine: Machine) -> Lasting:
-    """Return the state in which the server is silent."""
+def _unresponsive_timer(call: Call, machine: Machine) -> Lasting:
+    """Return the timer for an unresponsive server."""
     return Lasting(call, machine, SILENCE_DIRECTORY, call.resource)
 
 
 def _unit(call: Call) -> str:
-    """Return the whole name of the unit."""
+    """Return the name of the unit, with ".service"."""
     name: str = call.parameters["unit"]
     return name if name.endswith(".service") else name + ".service"
 
@@ -257,25 +260,28 @@ AGENT = Agent(
 Runs the systemd unit of a MariaDB or MySQL server. Use it in place of systemd:mariadb, which does
 not notice a server that hangs.
 
-start returns when the unit is ready. Nothing interrupts the recovery of InnoDB after a crash: if it
-takes longer than the timeout, start succeeds, and the monitor says "degraded" (190) until the
-server is ready. A server that cannot start because its disk is full is started again as soon as
-there is room, within the timeout.
+start returns when the unit is ready. It never interrupts InnoDB's crash recovery: if that takes
+longer than the timeout, start succeeds, and monitor reports "degraded" (190) until the server is
+ready. If the server cannot start because its disk is full, start retries as soon as there is free
+space, within the timeout.
 
-monitor asks for the greeting on the local socket. Any answer is good, also "Too many connections".
-A silent server is "degraded" (190), and fails after five minutes, so that Pacemaker restarts it. A
-server that is starting, or has no socket there, is "degraded" and left alone. monitor logs in as
-root. If root needs a password, MariaDB logs "Access denied" each time; unix_socket prevents that.
+monitor reads the banner on the local socket. Any reply counts, even "Too many connections". An
+unresponsive server is "degraded" (190), and fails after five minutes, so that Pacemaker restarts
+it. A server that is starting, or does not listen on that socket, is "degraded" and is left alone.
+monitor logs in as root. If root needs a password, MariaDB logs "Access denied" each time;
+unix_socket authentication prevents that.
 
-monitor writes a nameless file to the data directory. A disk that is full or does not answer is
-"degraded". One that stays silent fails after two minutes; iSCSI and multipath may have longer.
+monitor writes an unnamed temporary file to the data directory. A full or unresponsive disk is
+"degraded". A disk that stays unresponsive fails after two minutes, or later with iSCSI or
+multipath.
 
 monitor also reads the server's settings, after a start and then every ten minutes. It reports
 "degraded" (190) if a failover or a power cut would lose acknowledged mail: a binary or redo log
-that does not move with the disks, or innodb_flush_log_at_trx_commit=2. It changes nothing.
+that is not on the cluster's disks, or innodb_flush_log_at_trx_commit=2. It changes nothing.
 
-stop succeeds when no process of the unit is left. It kills them shortly before its timeout, and
-after a minute if the server has been silent for five. InnoDB survives that like a power cut.
+stop succeeds when no process of the unit is left. It kills the processes shortly before its
+timeout, or after one minute if the server has been unresponsive for five minutes. InnoDB survives
+that like a power cut.
 
 A guard lets only the cluster start the unit. Add a drop-in with AssertPathIsMountPoint= for the
 data directory; the examples have one.
@@ -283,7 +289,7 @@ data directory; the examples have one.
     parameters=(
         Parameter(
             "unit", Name(), default="mariadb", unique_group="unit",
-            short="Its systemd unit",
+            short="The server's systemd unit",
             long="""
 The systemd unit that runs the server, with or without ".service": mysql for MySQL on Debian, mysqld
 on RHEL.
@@ -292,8 +298,8 @@ on RHEL.
             "socket", Path(), reloadable=True,
             short="The server's unix socket",
             long="""
-The unix socket on which the server listens, as its configuration names it. Without it, the first
-that is there of /run/mysqld/mysqld.sock (Debian), /var/lib/mysql/mysql.sock (RHEL) and
+The unix socket on which the server listens, as set in its configuration. The default is the first
+that exists of /run/mysqld/mysqld.sock (Debian), /var/lib/mysql/mysql.sock (RHEL) and
 /run/mysql/mysql.sock (SUSE).
 """),
     ),

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A check that Kopano's database can be reached from this node.
+"""Check that Kopano's database can be reached from this node.
 
-It is made when Kopano itself cannot use its database, and decides between waiting and a restart of
-Kopano. It proves that MySQL or MariaDB accepts connections, not that Kopano can log in, which would
-take Kopano's password.
+The check runs when Kopano itself cannot use its database, and decides between waiting and
+restarting Kopano. It proves that MySQL or MariaDB accepts connections. It does not prove that
+Kopano can log in, because that would require Kopano's password.
 """
 
 from __future__ import annotations
@@ -16,21 +16,21 @@ from mailha.node.machine import Machine
 from mailha.node.sockets import ClientSocket, ConnectionFailed, Endpoint, addresses_of, canonical
 
 USER = b"mailha-probe"
-"""The user name of the check: no such user exists, and in MySQL's log it explains the login.
+"""The user name for the check. No such user exists, and the name explains the login in MySQL's log.
 
 Measured on MariaDB 10.11 with max_connect_errors = 3, name resolution on, from a remote address:
 
-    left how                                           after five times
-    close without reading the greeting                 host blocked, Kopano on it too
-    close after the greeting                           host blocked
-    COM_QUIT instead of an answer                      host blocked
+    how the client ends the connection                 result after five times
+    close without reading the banner                   host blocked, including Kopano
+    close after the banner                             host blocked
+    COM_QUIT instead of a login                        host blocked
     request for TLS, then close                        host blocked
-    answer naming an unknown plugin                    host blocked
-    answer as Kopano's user without password           no connect error, 5 authentication errors
-    answer as an unknown user without password         no connect error, no authentication error
+    login with an unknown plugin                       host blocked
+    login as Kopano's user without password            no connect error, 5 authentication errors
+    login as an unknown user without password          no connect error, no authentication error
 
-Kopano's own user would do, but failed logins may lock an account (MariaDB's max_password_errors,
-MySQL's FAILED_LOGIN_ATTEMPTS), and a check must never harm.
+Kopano's user would work too, but failed logins may lock an account (MariaDB's max_password_errors,
+MySQL's FAILED_LOGIN_ATTEMPTS), and a check must never cause harm.
 """
 
 SOCKETS = ("/run/mysqld/mysqld.sock", "/var/run/mysqld/mysqld.sock", "/var/lib/mysql/mysql.sock",
@@ -46,18 +46,19 @@ _CLIENT_PROTOCOL_41 = 0x200
 _CLIENT_SECURE_CONNECTION = 0x8000
 _CLIENT_PLUGIN_AUTH = 0x80000
 _UTF8 = 33
-_LONGEST = 1 << 16
+_MAX_PACKET_SIZE = 1 << 16
 _MAX_ROUNDS = 5
 
 _REMEDIES = {
-    1040: "raise max_connections, or find who takes them all",
-    1129: "unblock this node with 'mariadb-admin flush-hosts', and find who breaks off connections",
-    1130: "grant Kopano's user the access from this node's addresses",
+    1040: "raise max_connections, or find the client that uses them all",
+    1129: "unblock this node with 'mariadb-admin flush-hosts', and find the client that aborts "
+          "connections",
+    1130: "grant Kopano's user access from this node's addresses",
 }
 
 
 class Database(NamedTuple):
-    """Where the server finds its database; the password stays in the file."""
+    """The address, user and name of a database. The password is deliberately not included."""
 
     host: str
     port: int
@@ -67,35 +68,36 @@ class Database(NamedTuple):
 
 
 class DatabaseUnreachable(errors.Failed):
-    """Kopano's database does not answer. Kopano reconnects by itself when it is back.
+    """Kopano's database does not respond. Kopano reconnects by itself when it is back.
 
-    cause: that of ConnectionFailed, such as "timeout"; "" where something did answer.
+    cause: the cause of ConnectionFailed, such as "timeout", or "" if there was a reply.
     """
 
     cause = ""
 
 
 def reach(machine: Machine, database: Database, timeout: float, *, user: bytes = USER) -> None:
-    """Raise DatabaseUnreachable unless MySQL sends its greeting at the database's address.
+    """Raise DatabaseUnreachable unless MySQL sends its banner at the database's address.
 
     user: the user name for the login, which has no password.
-    timeout: seconds for all of it, name resolution included. Less than 5 s can do harm: a MySQL
-    that looks up the names of its clients greets late when the name servers are dead, and a
-    connection broken off before that counts against this node.
+    timeout: seconds in total, including name resolution. Less than 5 s can do harm. A MySQL that
+    resolves client names sends its banner late when DNS is down, and counts a connection that is
+    aborted before that as an error of this node.
     """
     deadline = machine.clock.monotonic() + timeout
-    last: DatabaseUnreachable | None = None
+    last_error: DatabaseUnreachable | None = None
     endpoints = _endpoints(machine, database, timeout)
     for number, endpoint in enumerate(endpoints):
-        # Each gets its part of the time left, so that a silent one leaves some for the next.
+        # Each address gets a share of the remaining time, so that a timeout leaves some for the
+        # next.
         share = (deadline - machine.clock.monotonic()) / (len(endpoints) - number)
         try:
-            _greet(machine, database, endpoint, machine.clock.monotonic() + share, user)
+            _handshake(machine, database, endpoint, machine.clock.monotonic() + share, user)
             return
         except DatabaseUnreachable as error:
-            last = error
-    assert last is not None, "there is always something to ask"
-    raise last
+            last_error = error
+    assert last_error is not None, "there is always at least one endpoint"
+    raise last_error
 
 
 def name_of(database: Database) -> str:
@@ -109,17 +111,17 @@ def name_of(database: Database) -> str:
 def _endpoints(machine: Machine, database: Database, timeout: float) -> list[Endpoint]:
     """Return the addresses of the database, the best first.
 
-    To MySQL's client library "localhost" means the unix socket, and only then the path of the
-    socket matters.
+    MySQL's client library treats "localhost" as the unix socket, and only then uses the socket
+    path.
     """
     if database.host == "localhost":
         if database.socket:
             return [database.socket]
-        found: list[Endpoint] = [path for path in SOCKETS if machine.files.exists(path)]
-        if not found:
-            raise _unreachable(database, "there is no socket of MySQL at any usual place",
+        sockets: list[Endpoint] = [path for path in SOCKETS if machine.files.exists(path)]
+        if not sockets:
+            raise _unreachable(database, "no MySQL socket exists at any of the usual paths",
                                "start it, or set mysql_host or mysql_socket in server.cfg")
-        return found
+        return sockets
     if canonical(database.host):
         return [(database.host, database.port)]
     try:
@@ -127,64 +129,63 @@ def _endpoints(machine: Machine, database: Database, timeout: float) -> list[End
             machine.children, database.host, max(0.1, timeout / 2))]
     except errors.Failed as error:
         raise _unreachable(database, f"its host name cannot be resolved ({error.reason})",
-                           "write its address as mysql_host in server.cfg") from None
+                           "set mysql_host in server.cfg to its address") from None
 
 
-def _greet(machine: Machine, database: Database, endpoint: Endpoint, deadline: float,
-           user: bytes, *, first: bool = True) -> None:
-    """Read the greeting, and end the connection so that it is not counted as an error.
+def _handshake(machine: Machine, database: Database, endpoint: Endpoint, deadline: float,
+               user: bytes, *, first: bool = True) -> None:
+    """Read the banner, and close the connection in a way that MySQL does not count as an error.
 
-    When all max_connections are in use there is one more for an administrator, and MySQL knows only
-    after the login who that is. So a second connection is made while the first one is open: it is
-    refused then (measured on MariaDB 10.11).
+    When all max_connections are in use, MySQL still accepts one more for an administrator, and
+    checks the user only at the login. So a second connection is opened while the first is open. A
+    full server refuses that connection (measured on MariaDB 10.11).
     """
     try:
-        with machine.sockets.connect(endpoint, _left(machine, deadline)) as connection:
+        with machine.sockets.connect(endpoint, _time_left(machine, deadline)) as connection:
             packets = _Packets(machine, connection, deadline)
-            greeting = packets.receive()
-            if greeting[:1] == bytes([_ERROR]):
-                number, text = _error(greeting)
-                raise _unreachable(database, f"it says '{text}'", _REMEDIES.get(number, ""))
-            if greeting[:1] != bytes([_PROTOCOL_10]):
-                raise _unreachable(database, "what answers there is not MySQL",
+            banner = packets.receive()
+            if banner[:1] == bytes([_ERROR]):
+                number, text = _error(banner)
+                raise _unreachable(database, f"it replies '{text}'", _REMEDIES.get(number, ""))
+            if banner[:1] != bytes([_PROTOCOL_10]):
+                raise _unreachable(database, "the service at that address is not MySQL",
                                    "correct mysql_host and mysql_port in server.cfg")
             if first:
-                _greet(machine, database, endpoint, deadline, user, first=False)
-            _log_in_and_quit(packets, greeting, user)
+                _handshake(machine, database, endpoint, deadline, user, first=False)
+            _log_in_and_quit(packets, banner, user)
     except ConnectionFailed as error:
-        what, remedy = (f"no answer in time ({error.reason})",
-                        "see whether its node and its disk are well") \
-            if error.cause == "timeout" else (error.reason, "see whether it runs")
-        unreachable = _unreachable(database, what, remedy)
+        problem, remedy = (f"timed out ({error.reason})", "check its node and its disk") \
+            if error.cause == "timeout" else (error.reason, "check that it is running")
+        unreachable = _unreachable(database, problem, remedy)
         unreachable.cause = error.cause
         raise unreachable from None
 
 
-def _log_in_and_quit(packets: _Packets, greeting: bytes, user: bytes) -> None:
+def _log_in_and_quit(packets: _Packets, banner: bytes, user: bytes) -> None:
     """End the handshake with a login that fails; see USER.
 
-    The greeting was right, so errors from here on are ignored.
+    The banner was valid, so errors are ignored from here on.
     """
     try:
-        packets.send(_login(greeting, user))
+        packets.send(_login(banner, user))
         for _ in range(_MAX_ROUNDS):
-            answer = packets.receive()
-            if answer[:1] == bytes([_OK]):
-                # The login may succeed without a password; then the connection ends like this.
+            reply = packets.receive()
+            if reply[:1] == bytes([_OK]):
+                # The login may succeed without a password. In that case, quit properly.
                 packets.send(_COM_QUIT, new_command=True)
                 return
-            if answer[:1] not in (bytes([_SWITCH]), bytes([_MORE_DATA])):
+            if reply[:1] not in (bytes([_SWITCH]), bytes([_MORE_DATA])):
                 return
             packets.send(b"")
     except ConnectionFailed:
         pass
 
 
-def _login(greeting: bytes, user: bytes) -> bytes:
+def _login(banner: bytes, user: bytes) -> bytes:
     """Return the login packet: the user, no password, the server's default plugin."""
     # version\0, thread 4, salt 8, 0, capabilities 2, character set 1, status 2, capabilities 2,
     # length of salt 1, reserved 10, rest of salt (at least 13), plugin\0
-    _, _, rest = greeting[1:].partition(b"\0")
+    _, _, rest = banner[1:].partition(b"\0")
     capabilities = _CLIENT_LONG_PASSWORD | _CLIENT_PROTOCOL_41 | _CLIENT_SECURE_CONNECTION
     plugin = b""
     if len(rest) >= 31:
@@ -216,32 +217,32 @@ class _Packets:
         """Return the next packet's content. Raises ConnectionFailed."""
         head = self._receive_exactly(4)
         length = int.from_bytes(head[:3], "little")
-        if length > _LONGEST:
-            # Not MySQL, which greets with some 100 bytes.
+        if length > _MAX_PACKET_SIZE:
+            # This is not MySQL, whose banner has about 100 bytes.
             return b""
         self._sequence = head[3]
         return self._receive_exactly(length)
 
     def send(self, content: bytes, *, new_command: bool = False) -> None:
-        """Send a packet, as the answer to the last one or, new_command, as a new command."""
+        """Send a packet as the reply to the last one, or with new_command as a new command."""
         self._sequence = 0 if new_command else (self._sequence + 1) & 0xff
         packet = len(content).to_bytes(3, "little") + bytes([self._sequence]) + content
-        self._connection.send(packet, _left(self._machine, self._deadline))
+        self._connection.send(packet, _time_left(self._machine, self._deadline))
 
     def _receive_exactly(self, count: int) -> bytes:
         while len(self._buffer) < count:
-            piece = self._connection.receive(4096, _left(self._machine, self._deadline))
+            piece = self._connection.receive(4096, _time_left(self._machine, self._deadline))
             if not piece:
-                raise ConnectionFailed("it closed the connection without a greeting", "closed")
+                raise ConnectionFailed("it closed the connection without a banner", "closed")
             self._buffer += piece
-        found, self._buffer = self._buffer[:count], self._buffer[count:]
-        return found
+        received, self._buffer = self._buffer[:count], self._buffer[count:]
+        return received
 
 
-def _left(machine: Machine, deadline: float) -> float:
-    """Return the seconds left, always more than 0: the connection itself reports the timeout."""
+def _time_left(machine: Machine, deadline: float) -> float:
+    """Return the remaining seconds, but more than 0, so that the connection reports the timeout."""
     return max(0.05, deadline - machine.clock.monotonic())
 
 
-def _unreachable(database: Database, what: str, remedy: str) -> DatabaseUnreachable:
-    return DatabaseUnreachable(f"{name_of(database)} cannot be reached: {what}", remedy=remedy)
+def _unreachable(database: Database, problem: str, remedy: str) -> DatabaseUnreachable:
+    return DatabaseUnreachable(f"{name_of(database)} cannot be reached: {problem}", remedy=remedy)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the administrator's commands know of MariaDB and MySQL."""
+"""The description of MariaDB and MySQL for the mailha commands."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from mailha.products.product import ManagedResource, Product
 
 
 class MariadbProduct(Product):
-    """MariaDB: its agent has a parameter for the unit, its configuration one for the directory."""
+    """MariaDB. A resource parameter names its unit, and its configuration names its directory."""
 
     def find_units(self, machine: Machine, names: Iterable[str], timeout: float,
                    resource: ManagedResource) -> dict[str, Unit]:
@@ -25,36 +25,38 @@ class MariadbProduct(Product):
         return {self.keeper: machine.systemd.units([unit], timeout=timeout)[unit]}
 
     def databases(self, machine: Machine) -> list[str]:
-        """Return where the data are, and the logs without which they are of no use.
+        """Return the directories with the data, and with the logs that the data depends on.
 
-        Raises errors.Failed for settings that lose acknowledged mail, and are to be changed first.
+        Raises errors.Failed for settings that lose acknowledged mail and must be changed first.
         """
         settings = self._settings(machine)
         directories = [settings.get("datadir", durability.DATA)]
-        apart = durability.elsewhere(machine, settings)
-        if apart:
-            # /var/log/mysql belongs to the database alone, and /var/log to everybody.
-            said = machine.children.run(["stat", "-c", "%U %n", *apart], timeout=durability.TIMEOUT,
-                                        accept=range(256)).stdout.decode("utf-8", "surrogateescape")
-            directories += [each for each in apart
-                            if any(f"{user} {each}" in said.splitlines() for user in self.users)]
+        outside = durability.elsewhere(machine, settings)
+        if outside:
+            # Take only directories that the database owns: /var/log/mysql, but not /var/log.
+            output = machine.children.run(
+                ["stat", "-c", "%U %n", *outside], timeout=durability.TIMEOUT, accept=range(256)
+            ).stdout.decode("utf-8", "surrogateescape")
+            directories += [path for path in outside
+                            if any(f"{user} {path}" in output.splitlines() for user in self.users)]
         for table in durability.tables_elsewhere(machine, directories[0]):
-            raise errors.Failed(f"the table {table} has a DATA DIRECTORY of its own, which may "
-                                "not move", remedy="dump it, drop it, and load it without that")
-        for found, why, remedy in durability.examine(machine, settings, directories):
-            raise errors.Failed(f"{found}: {why}", remedy=remedy)
+            raise errors.Failed(f"the table {table} has a separate DATA DIRECTORY, which may be "
+                                "missing after a failover",
+                                remedy="dump it, drop it, and load it without DATA DIRECTORY")
+        for setting, why, remedy in durability.examine(machine, settings, directories):
+            raise errors.Failed(f"{setting}: {why}", remedy=remedy)
         return directories
 
     def dangers(self, machine: Machine, cib: Cib | None) -> Sequence[Danger]:
         """Return the settings in its configuration files that lose acknowledged mail."""
         settings = self._settings(machine)
-        # Without a cluster nobody knows yet what is going to move.
+        # Without a cluster it is not known yet which directories will fail over.
         return durability.examine(machine, settings, durability.moving(machine, cib) if cib
                                   else ["/"])
 
     @staticmethod
     def _settings(machine: Machine) -> dict[str, str]:
-        """Return what the configuration files say, nothing where no MariaDB is installed."""
+        """Return the settings in the configuration files, or {} if MariaDB is not installed."""
         try:
             return durability.configured(machine)
         except errors.MailhaError:
