@@ -19,7 +19,7 @@ from mailha.agent import run
 from mailha.agent.declaration import Call
 from mailha.agent.run import perform
 from mailha.node.machine import Machine
-from mailha.products.cyrus import probe_file
+from mailha.services import data
 from mailha.products.cyrus.storage_agent import AGENT
 
 IMAPD_CONF = """\
@@ -70,7 +70,7 @@ class CyrusNode:
         self.root = root
         self.machine = Machine(str(root))
         self.machine.children = NoChildren()    # type: ignore[assignment]
-        monkeypatch.setattr(probe_file, "try_out", lambda *_, **__: "")
+        monkeypatch.setattr(data, "probe_write", lambda *_, **__: "")
         monkeypatch.setattr(os, "fsync", lambda descriptor: None)
         self._capfd = capfd
         self._patch = monkeypatch

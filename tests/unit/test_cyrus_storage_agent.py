@@ -15,10 +15,9 @@ from cyrus_node import IMAPD_CONF, PARTITIONS, SPLIT_CONF, CyrusNode
 
 from mailha.common import errors
 from mailha.node.paths import DiskSilent
-from mailha.products.cyrus import config_reader, probe_file
-from mailha.products.cyrus.probe_file import DiskFailed
+from mailha.products.cyrus import config_reader
 from mailha.products.cyrus.storage_agent import AGENT
-from mailha.services import disk_hang
+from mailha.services import data, disk_hang
 
 
 @pytest.fixture
@@ -643,7 +642,7 @@ def test_the_probe_file_is_tried_on_each_disk_once_at_start_and_at_depth_10(
         tried.append(directory)
         return ""
 
-    monkeypatch.setattr(probe_file, "try_out", try_out)
+    monkeypatch.setattr(data, "probe_write", try_out)
     node.put("/etc/imapd.conf", IMAPD_CONF + "partition-b: /var/spool/cyrus/b\n"
              "mboxlist_db_path: /srv/db/mailboxes.db\n")
     node.mount("/srv/db", source=node.disk("sde"))
@@ -658,14 +657,14 @@ def test_the_probe_file_is_tried_on_each_disk_once_at_start_and_at_depth_10(
 def test_a_disk_with_errors_is_unfit_and_a_full_one_is_a_warning(
         node: CyrusNode, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(*_: object, **__: object) -> str:
-        raise DiskFailed("cannot write to it", remedy="check it")
+        raise data.DiskFailed("cannot write to it", remedy="check it")
 
     serving(node)
-    monkeypatch.setattr(probe_file, "try_out", lambda _, path, **__: f"{path} is full")
+    monkeypatch.setattr(data, "probe_write", lambda _, path, **__: f"{path} is full")
     for said in (node.start(), node.monitor(level=10)):
         assert said.code == 0 and said.warnings == ["/var/lib/cyrus is full",
                                                     "/var/spool/cyrus/mail is full"]
-    monkeypatch.setattr(probe_file, "try_out", fail)
+    monkeypatch.setattr(data, "probe_write", fail)
     assert (node.start().code, node.monitor(level=10).code, node.monitor().code) == (5, 1, 0)
 
 
@@ -694,7 +693,7 @@ def test_a_disk_that_does_not_answer_fails_inside_the_budget(
         raise DiskSilent(f"'{directory}' did not answer", remedy="look for it")
 
     serving(node)
-    monkeypatch.setattr(probe_file, "try_out", hang)
+    monkeypatch.setattr(data, "probe_write", hang)
     assert node.monitor(level=10).code == 190, "a snapshot of a minute restarted the mail"
     assert node.monitor().code == 190
     monkeypatch.setattr(disk_hang, "DISK_TIMEOUT", 0.0)

@@ -344,11 +344,17 @@ def name_of(machine: Machine, number: str) -> str:
     return machine.files.link(f"{NUMBERS}/{number}").rpartition("/")[2]
 
 
+def error_count(machine: Machine, name: str) -> int:
+    """Return how many errors ext4 has recorded on a device ("sdb1") since the last fsck."""
+    count = text(machine, f"{EXT4}/{name}/errors_count") if name else ""
+    return int(count) if count.isdecimal() else 0
+
+
 def damage(machine: Machine, name: str) -> str:
-    """Return that the ext4 on a device ("sdb1") has recorded errors, "" if it has none."""
-    count = text(machine, f"{EXT4}/{name}/errors_count")
-    return "" if count in ("", "0") else (f"the file system on {name} has recorded errors ({count} "
-                                          "since its last check), and may be losing mail")
+    """Return a message if ext4 has recorded errors on a device ("sdb1"), else ""."""
+    count = error_count(machine, name)
+    return (f"the file system on {name} has recorded errors ({count} since its last check), and "
+            "may be losing mail") if count else ""
 
 
 def text(machine: Machine, path: str) -> str:

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 from typing import Iterable
@@ -23,8 +24,21 @@ LEAST_FREE = 15_360_000
 DISK_TIMEOUT = 5.0
 """Seconds that the data's disks may take to say how full they are."""
 
+PROBE_PREFIX = ".mailha-probe."
+"""The name of the test file on file systems without O_TMPFILE. The node's name is appended,
+because nodes may share the disk (GFS2)."""
+
 _TEST_SIZE = 1 << 16
-"""Bytes that are written to test a quota: so few that nobody else runs out of space meanwhile."""
+"""Bytes allocated to test a quota. So few that no other process runs out of space meanwhile."""
+
+_BLOCK_SIZE = 4096
+
+_OUT_OF_RESOURCES = (errno.EAGAIN, errno.ENOMEM, errno.EMFILE, errno.ENFILE)
+"""Errors that the machine causes, not the disk."""
+
+
+class DiskFailed(errors.Failed):
+    """A write to the disk failed, and the disk is not full."""
 
 
 class NotMounted(errors.Failed):
@@ -89,28 +103,57 @@ def _is_marked(machine: Machine, directory: str, timeout: float) -> bool:
 
 
 def find(machine: Machine, where: Iterable[str], timeout: float) -> errors.Degraded | None:
-    """Return the first of the directories that takes no more mail, as a finding; None for none.
+    """Write to each directory, and return a finding for the first full one; None if none is full.
 
-    Cyrus and Kopano refuse mail (451) when a write fails, and know no limit before that. Postfix
-    refuses all of it when its queue has less than 1.5 times message_size_limit left (queue_minfree
-    in postconf(5)). What counts is absolute: one percent of a large disk lasts for months.
+    Cyrus and Kopano refuse mail (451) only when a write fails. Postfix refuses all mail when its
+    queue has less than 1.5 times message_size_limit free (queue_minfree in postconf(5)). The limit
+    is absolute, because one percent of a large disk lasts for months.
 
-    Where that cannot be found out, as on NFS with quotas, the directory counts as good. timeout:
-    seconds for all of them. Raises mailha.node.paths.DiskSilent and ChildFailed.
+    A directory that cannot be tested, as on NFS with quotas, counts as not full. timeout: seconds
+    for all directories. Raises mailha.node.paths.DiskSilent and ChildFailed.
     """
     places = list(where)
 
-    def look() -> bytes:
+    def check_all() -> bytes:
         for place in places:
             reason = _why_full(machine.root + place)
             if reason:
-                return os.fsencode(f"'{place}' is full, so mail is refused: {reason}")
+                return os.fsencode(_full_message(place, reason))
         return b""
 
-    found = paths.touch(machine, ", ".join(places), look, timeout)
-    return errors.Degraded(os.fsdecode(found), remedy="make room there, or call 'mailha grow'; "
-                           "what was refused waits at its senders, and the cluster leaves the mail "
-                           "server alone") if found else None
+    message = paths.touch(machine, ", ".join(places), check_all, timeout)
+    if not message:
+        return None
+    return errors.Degraded(os.fsdecode(message), remedy="free some space there, or run 'mailha "
+                           "grow'; the senders keep the refused mail and retry, and the cluster "
+                           "does not restart the mail server")
+
+
+def probe_write(machine: Machine, path: str, *, timeout: float, mount_point: str) -> str:
+    """Write to the block device below a path. Return a warning if it is full, else "".
+
+    A failed disk may serve reads from the cache for hours, and /proc and /sys do not show the
+    failure. Unlike find(), this function treats every write error as a failure of the disk.
+
+    If path is a file or does not exist, the nearest directory above it is used, up to mount_point.
+    timeout: seconds. Raises DiskFailed, paths.DiskSilent at the timeout, and errors.Failed if this
+    machine is out of memory, file descriptors or processes.
+    """
+    def write() -> bytes:
+        directory, top = machine.root + path, machine.root + mount_point
+        while not os.path.isdir(directory) and directory != top:
+            directory = os.path.dirname(directory)
+        return _write(directory, _user_of(directory), allow_named=True).encode()
+
+    try:
+        reason = paths.touch(machine, path, write, timeout).decode()
+    except ChildFailed as error:
+        if error.errno in (0, *_OUT_OF_RESOURCES):
+            raise
+        raise DiskFailed(f"cannot write to the disk of '{path}': {os.strerror(error.errno)}",
+                         remedy="look for disk errors in the kernel log, and check the file "
+                                "system") from None
+    return _full_message(path, reason) if reason else ""
 
 
 def directories(call: Call, group: Group) -> list[str]:
@@ -118,58 +161,106 @@ def directories(call: Call, group: Group) -> list[str]:
     return [*group.mount_points] or [each for each in [call.parameters.get("data_dir")] if each]
 
 
-def full_disk(call: Call, machine: Machine, places: Iterable[str]) -> errors.Degraded | None:
-    """Return which disk of the data takes no more mail; None if none, or if that is not known."""
+def full_disk(call: Call, machine: Machine, places: Iterable[str], timeout: float = DISK_TIMEOUT
+              ) -> errors.Degraded | None:
+    """Return a finding for the first full disk; None if no disk is full or the check fails."""
     try:
-        return find(machine, places, min(DISK_TIMEOUT, call.left() / 2))
+        return find(machine, places, min(timeout, call.left() / 2))
     except errors.MailhaError as error:
         call.log.warning(error.reason)
         return None
 
 
-def _why_full(directory: str) -> str:
-    """Return why nothing more can be written in the directory, "" if it can.
+def _full_message(directory: str, reason: str) -> str:
+    return f"'{directory}' is full, so mail is refused: {reason}"
 
-    Raises OSError for an I/O error.
-    """
+
+def _why_full(directory: str) -> str:
+    """Return why the directory is full, "" if it is not. Raises OSError for an I/O error."""
     try:
         user = _user_of(directory)
-        room = os.statvfs(directory)
-        # Some blocks are reserved for root, who writes the mail of BlueMind's core.
-        left = (room.f_bavail if user else room.f_bfree) * room.f_frsize
-        if left < LEAST_FREE:
-            return f"{left >> 20} MiB left"
-        _write(directory, user)
+        usage = os.statvfs(directory)
+        # Some blocks are reserved for root, and BlueMind's core writes mail as root.
+        free = (usage.f_bavail if user else usage.f_bfree) * usage.f_frsize
+        return f"{free >> 20} MiB left" if free < LEAST_FREE else _write(directory, user)
     except OSError as error:
-        if error.errno == errno.EDQUOT:
-            return f"the quota of user number {user} is used up"
-        if error.errno == errno.ENOSPC:
-            return "no more files can be made"
         if error.errno == errno.EIO:
             raise
-    return ""
+        return ""
 
 
 def _user_of(directory: str) -> int:
-    """Return the number of the user who writes there: the first owner who is not root, if any.
+    """Return the uid that writes to the directory: the first owner other than root, else 0.
 
-    The top directory of a disk mostly belongs to root.
+    The top directory of a disk usually belongs to root, so its entries are checked as well.
     """
     owner = os.stat(directory).st_uid
     with os.scandir(directory) as entries:
-        return owner or next((each.stat(follow_symlinks=False).st_uid for each in entries
-                              if each.stat(follow_symlinks=False).st_uid), 0)
+        for entry in entries:
+            if owner:
+                break
+            with contextlib.suppress(FileNotFoundError):
+                owner = entry.stat(follow_symlinks=False).st_uid
+    return owner
 
 
-def _write(directory: str, user: int) -> None:
-    """Allocate a nameless file on the disk as the user. Raises OSError if that is impossible."""
-    file = os.open(directory, os.O_TMPFILE | os.O_WRONLY | os.O_CLOEXEC, 0o600)
+def _write(directory: str, user: int, allow_named: bool = False) -> str:
+    """Write and sync a temporary file as the user. Return why the disk is full, "" if it is not.
+
+    allow_named: see _open_temporary(). Raises OSError for any other error.
+    """
+    file = None
     try:
-        os.fchown(file, user, -1)
-        # Quotas do not hold for root, not even where the file belongs to somebody else.
-        os.seteuid(user)
-        os.posix_fallocate(file, 0, _TEST_SIZE)
-        os.fsync(file)
+        file = _open_temporary(directory, allow_named)
+        if file is not None:
+            _become(user, file)
+            os.posix_fallocate(file, 0, _TEST_SIZE)
+            os.write(file, bytes(_BLOCK_SIZE))
+            os.fsync(file)
+    except OSError as error:
+        if error.errno == errno.EDQUOT:
+            return f"the quota of uid {user} is exceeded"
+        if error.errno == errno.ENOSPC:
+            return "cannot create any more files"
+        raise
     finally:
         os.seteuid(os.getuid())
-        os.close(file)
+        if file is not None:
+            os.close(file)
+    return ""
+
+
+def _open_temporary(directory: str, allow_named: bool) -> int | None:
+    """Open a file that has no name. Return None if another probe is creating it at this moment.
+
+    allow_named: on a file system without O_TMPFILE (GFS2, OCFS2), create a named file and unlink
+    it at once. Raises OSError.
+    """
+    path = f"{directory}/{PROBE_PREFIX}{os.uname().nodename}"
+    if allow_named:
+        with contextlib.suppress(FileNotFoundError):
+            os.unlink(path)         # left by a probe that was killed, also one of an older release
+    try:
+        return os.open(directory, os.O_TMPFILE | os.O_WRONLY | os.O_CLOEXEC, 0o600)
+    except OSError as error:
+        if not allow_named or error.errno != errno.EOPNOTSUPP:
+            raise
+    try:
+        # O_EXCL, because the owner of the directory may have put a symbolic link there.
+        file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+    except FileExistsError:
+        return None
+    with contextlib.suppress(FileNotFoundError):
+        os.unlink(path)
+    return file
+
+
+def _become(user: int, file: int) -> None:
+    """Give the file to the user and switch to that uid, where permitted. Raises OSError."""
+    try:
+        os.fchown(file, user, -1)
+        # Quotas do not apply to root, even if another user owns the file.
+        os.seteuid(user)
+    except OSError as error:
+        if error.errno not in (errno.EPERM, errno.EINVAL):
+            raise

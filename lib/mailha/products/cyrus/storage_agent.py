@@ -20,8 +20,7 @@ from mailha.node.disks import REPAIR
 from mailha.node.files import pack, unpack
 from mailha.node.machine import Machine
 from mailha.node.paths import DiskSilent
-from mailha.products.cyrus import (config_reader, files, master, probe_file, storage_check,
-                                   storage_rules)
+from mailha.products.cyrus import config_reader, files, master, storage_check, storage_rules
 from mailha.products.cyrus.imapd import Hidden, Imapd
 from mailha.products.cyrus.profile import CONFIGURATION, PARTITIONS
 from mailha.products.cyrus.storage_check import Survey, Verdict
@@ -298,7 +297,10 @@ def _require_still_fit(call: Call, machine: Machine) -> None:
         for warning in _try_disks(call, machine, old, errors.Failed):
             call.log.warning(warning)
         silence.end()
-        _report_full_disks(call, machine, old)
+        full = data.full_disk(call, machine, _mail_mount_points(old),
+                              call.left() * SHARE_OF_READING)
+        if full is not None:
+            _report(call, full.reason, full.remedy)
     reason, remedy = storage_check.unfit(verdicts)
     damaged = next((each.damage for each in verdicts if each.damage), "")
     if reason:
@@ -367,17 +369,10 @@ def _require_fit_for_cyrus(call: Call, survey: Survey, requirements: Requirement
                         f"{reason}", remedy=remedy)
 
 
-def _report_full_disks(call: Call, machine: Machine, verdicts: Sequence[Verdict]) -> None:
-    """Raise errors.Degraded if a disk of the mail is full."""
-    places = dict.fromkeys(each.mount_point for each in verdicts
-                           if each.target.rule.name in LASTING and each.target.of_cyrus)
-    try:
-        finding = data.find(machine, places, call.left() * SHARE_OF_READING)
-    except errors.MailhaError as error:
-        call.log.warning(str(error))
-        return
-    if finding is not None:
-        _report(call, finding.reason, finding.remedy)
+def _mail_mount_points(verdicts: Sequence[Verdict]) -> list[str]:
+    """Return the mount points of the paths in which Cyrus stores persistent data."""
+    return list(dict.fromkeys(verdict.mount_point for verdict in verdicts
+                              if verdict.target.rule.name in LASTING and verdict.target.of_cyrus))
 
 
 def _report(call: Call, reason: str, remedy: str) -> None:
@@ -403,9 +398,9 @@ def _try_disks(call: Call, machine: Machine, verdicts: Iterable[Verdict],
     warnings = []
     for each in disks.values():
         try:
-            warnings.append(probe_file.try_out(machine, each.real, mount_point=each.mount_point,
-                                               timeout=call.left() * SHARE_OF_TRIAL))
-        except probe_file.DiskFailed as error:
+            warnings.append(data.probe_write(machine, each.real, mount_point=each.mount_point,
+                                             timeout=call.left() * SHARE_OF_TRIAL))
+        except data.DiskFailed as error:
             raise failure(error.reason, remedy=error.remedy) from None
     return list(filter(None, warnings))
 
