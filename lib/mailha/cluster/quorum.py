@@ -10,6 +10,9 @@ from mailha.common import errors, text_files
 
 _LINE = re.compile(r"(\w[\w-]*)\s*\{|(\})|([\w.-]+)\s*:(.*)")
 
+_MEMBER = re.compile(r"(?m)^ *[1-9]\d* +\d+ +(?:(NR|N?A,N?V,N?MW) +)?(\S+)")
+_DEVICE_WITH_VOTE = re.compile(r"(?m)^\s*0\s+[1-9]\d*\s+Qdevice\s*$")
+
 LOWEST, HIGHEST = "lowest", "highest"
 """Values of auto_tie_breaker_node. Any other one is a list of node ids."""
 
@@ -124,3 +127,45 @@ def settings(text: str) -> tuple[dict[str, str], list[dict[str, str]], list[str]
 def _ids(text: str) -> list[int]:
     """Return the node ids at the beginning of a text. Corosync stops at anything else."""
     return [int(word) for word in re.split(r"[^\d\s]", text)[0].split()]
+
+
+# The current votes
+
+class Ballot(NamedTuple):
+    """The votes that corosync-quorumtool reports.
+
+    members: for each Corosync member by name, True if the witness votes for it. needed: the votes
+    that a quorum needs. total: the current votes. has_witness_vote: True if the witness votes for
+    the node that was queried.
+    """
+
+    members: dict[str, bool]
+    needed: int
+    total: int = 0
+    has_witness_vote: bool = False
+
+    @property
+    def trouble(self) -> str:
+        """A clause that names the nodes without the witness's vote; "" if all have it."""
+        without = [node for node, has_vote in self.members.items() if not has_vote]
+        if len(without) == len(self.members):
+            return "the witness is away"
+        return f"the witness is away for {errors.listed(without)}" if without else ""
+
+    @property
+    def can_spare_a_node(self) -> bool:
+        """True if the quorum holds without the witness and one more node."""
+        return len(self.members) > self.needed
+
+    @property
+    def needs_witness(self) -> bool:
+        """True if the members have no quorum without the witness."""
+        return len(self.members) < self.needed
+
+
+def parse_votes(output: str) -> Ballot:
+    """Parse the output of 'corosync-quorumtool -s'. A missing number is returned as 0."""
+    numbers = dict(re.findall(r"(?m)^(Total votes|Quorum): +(\d+)", output))
+    return Ballot({name: flags.startswith("A,V,") for flags, name in _MEMBER.findall(output)},
+                  int(numbers.get("Quorum", 0)), int(numbers.get("Total votes", 0)),
+                  _DEVICE_WITH_VOTE.search(output) is not None)

@@ -151,7 +151,7 @@ def message_wait(machine: Machine, disk: str, timeout: float) -> int:
 
 def witness_votes(quorumtool: str) -> bool:
     """Return True if this node has the vote of the witness. quorumtool: the output of VOTES."""
-    return re.search(r"(?m)^\s*0\s+[1-9]\d*\s+Qdevice\s*$", quorumtool) is not None
+    return quorum.parse_votes(quorumtool).has_witness_vote
 
 
 def ask_witness(machine: Machine, timeout: float) -> bool:

@@ -7,10 +7,8 @@ costs the quorum, and with a watchdog the active node then resets itself.
 
 from __future__ import annotations
 
-import re
-from typing import NamedTuple
-
 from mailha.cluster import quorum, watchdog
+from mailha.cluster.quorum import Ballot as Ballot
 from mailha.cluster.stonith import COROSYNC
 from mailha.common import errors, text_files
 from mailha.node.machine import Machine
@@ -24,44 +22,14 @@ ALONE = "corosync-cmapctl -s quorum.device.votes u32 0; corosync-quorumtool -e 1
 """Gives one node a quorum. A second vote for it would do that, too, but cannot be taken back, and
 corosync-qdevice refuses to start with it."""
 
-_MEMBER = re.compile(r"(?m)^ *[1-9]\d* +\d+ +(?:(NR|N?A,N?V,N?MW) +)?(\S+)")
-
-
-class Ballot(NamedTuple):
-    """The votes. members: by the name of each member of Corosync, whether it has the witness's
-    vote. needed: the votes of a quorum.
-    """
-
-    members: dict[str, bool]
-    needed: int
-
-    @property
-    def trouble(self) -> str:
-        """Which nodes lack the witness's vote, as a clause; "" if none does."""
-        without = [node for node, has_vote in self.members.items() if not has_vote]
-        if len(without) == len(self.members):
-            return "the witness is away"
-        return f"the witness is away for {errors.listed(without)}" if without else ""
-
-    @property
-    def can_spare_a_node(self) -> bool:
-        """True if the quorum holds without the witness and one more node."""
-        return len(self.members) > self.needed
-
-    @property
-    def needs_witness(self) -> bool:
-        """True if the members have no quorum without the witness."""
-        return len(self.members) < self.needed
-
 
 def parse(output: str) -> Ballot:
     """Return the votes in the output of corosync-quorumtool. Raises errors.Failed."""
-    members = {name: flags.startswith("A,V,") for flags, name in _MEMBER.findall(output)}
-    needed = re.search(r"(?m)^Quorum: +(\d+)", output)
-    if not members or not needed:
+    ballot = quorum.parse_votes(output)
+    if not ballot.members or not ballot.needed:
         raise errors.Failed("Corosync does not report its votes",
-                            remedy=f"see why with '{' '.join(watchdog.VOTES)}'")
-    return Ballot(members, int(needed[1]))
+                            remedy=f"run '{' '.join(watchdog.VOTES)}' to see why")
+    return ballot
 
 
 def ask(machine: Machine, timeout: float) -> Ballot:
