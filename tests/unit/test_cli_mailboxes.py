@@ -34,8 +34,8 @@ def node(tmp_path, capfd, monkeypatch):
 
 
 def mend(node, *more):
-    """Call `mailha mailboxes --mend`."""
-    return call(node.machine, "mailboxes", "--mend", *more, "server1")
+    """Call `mailha mailboxes --repair`."""
+    return call(node.machine, "mailboxes", "--repair", *more, "server1")
 
 
 # A long START section
@@ -97,7 +97,7 @@ def test_a_mending_that_was_stopped_or_cannot_be_asked_for_is_no_failure(node):
 def test_without_systemd_the_start_says_that_nothing_is_mended(node):
     node.machine.children.programs[f"{BIN}/master"] = node.one.master()
     answer = node.start(manager="direct")
-    assert answer.code == 0 and "mailha mailboxes --mend server1" in answer.log
+    assert answer.code == 0 and "mailha mailboxes --repair server1" in answer.log
     assert mend(node).code == 0 and not node.mailboxes.is_closed("user.anna")
 
 

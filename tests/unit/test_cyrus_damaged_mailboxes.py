@@ -50,7 +50,7 @@ def test_a_mailbox_that_stays_closed_degrades_cyrus_and_never_more(node, tmp_pat
     assert node.monitor().code == 0
     answer = node.monitor(level=10)
     assert answer.code == 190 and "user/anna: it is a test" in answer.reason
-    assert "mailha mailboxes --mend server1" in answer.reason
+    assert "mailha mailboxes --repair server1" in answer.reason
     write(path, 3, 3)
     assert node.monitor(level=10).code == 0
 

@@ -68,9 +68,9 @@ def drop_carl(node):
 
 
 def test_a_mailbox_that_its_user_deletes_after_the_upgrade_is_not_missed(node):
-    assert node.start().code == tool(node, "--mend").code == 0
+    assert node.start().code == tool(node, "--repair").code == 0
     node.mailboxes.listed.remove("user.carl")
-    assert tool(node, "--mend").code == node.monitor(level=10).code == 0 and not checked(node)
+    assert tool(node, "--repair").code == node.monitor(level=10).code == 0 and not checked(node)
 
 
 def test_a_dropped_mailbox_is_named_by_the_tool_and_by_check(node):
@@ -85,12 +85,12 @@ def test_a_dropped_mailbox_is_named_by_the_tool_and_by_check(node):
 
 def test_a_dropped_mailbox_is_not_green_again_after_a_reboot(node):
     drop_carl(node)
-    assert tool(node, "--mend").code == 1 and node.monitor(level=10).code == 190
+    assert tool(node, "--repair").code == 1 and node.monitor(level=10).code == 190
     node.mailboxes.listed.remove("user.dora")       # by her own wish
     node.machine.reboot()
     node.machine.sockets.addresses.add(node.one.address)
     node.machine.mount(node.one.root, "ext4", "/dev/server1")
-    assert node.start().code == tool(node, "--mend", "--stay").code == 0
+    assert node.start().code == tool(node, "--repair", "--stay").code == 0
     answer = node.monitor(level=10)
     assert answer.code == 190 and "user.carl: the upgrade has dropped it" in answer.reason
     assert "dora" not in answer.reason + checked(node)[0].found
@@ -98,18 +98,18 @@ def test_a_dropped_mailbox_is_not_green_again_after_a_reboot(node):
 
 def test_the_report_ends_when_the_mailbox_is_back(node):
     drop_carl(node)
-    assert tool(node, "--mend").code == 1
+    assert tool(node, "--repair").code == 1
     node.mailboxes.listed.append("user.carl")
     assert not checked(node)
-    assert tool(node, "--mend").code == node.monitor(level=10).code == 0
+    assert tool(node, "--repair").code == node.monitor(level=10).code == 0
 
 
 def test_the_report_ends_when_the_administrator_gives_the_mailbox_up(node):
     drop_carl(node)
-    assert tool(node, "--mend").code == 1
+    assert tool(node, "--repair").code == 1
     said = tool(node, "--forget")
     assert said.code == 0 and "user.carl" in said.out
-    assert node.monitor(level=10).code == tool(node, "--mend").code == 0 and not checked(node)
+    assert node.monitor(level=10).code == tool(node, "--repair").code == 0 and not checked(node)
 
 
 def test_a_dropped_mailbox_is_found_among_very_many(node):
@@ -119,7 +119,7 @@ def test_a_dropped_mailbox_is_found_among_very_many(node):
         OLD + "".join(f"{name}\t%(I x{name[-4:]} P default)\n" for name in many)).encode())
     node.mailboxes.listed += many
     drop_carl(node)
-    assert "user.carl: the upgrade has dropped it" in tool(node, "--mend").out
+    assert "user.carl: the upgrade has dropped it" in tool(node, "--repair").out
 
 
 def cut_short(path, length):

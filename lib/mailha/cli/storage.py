@@ -11,7 +11,6 @@ from __future__ import annotations
 import argparse
 import json
 import os
-import shlex
 from typing import Any
 
 from mailha.agent.values import Invalid, Path
@@ -20,15 +19,13 @@ from mailha.cluster import cib
 from mailha.cluster.cib import Resource
 from mailha.common import errors
 from mailha.console.terminal import Negative, Terminal
-from mailha.node import mounts
 from mailha.node.machine import Machine
-from mailha.products.cyrus import config_reader, profile, storage_check
+from mailha.products.cyrus import profile, storage_report
 from mailha.products.cyrus.imapd import Imapd
 from mailha.products.cyrus.storage_agent import AGENT
-from mailha.products.cyrus.storage_check import Survey, Verdict
+from mailha.products.cyrus.storage_check import Verdict
 from mailha.products.cyrus.storage_rules import (ANY_LASTING, BLOCK, EPHEMERAL, LASTING, PRODUCTS,
                                                  SPLIT, STRICT, WITH_STATE, Requirements)
-from mailha.sync.peers import node_name
 
 DESCRIPTION = """\
 List the paths in Cyrus's configuration with their mount and disks, and say if
@@ -68,14 +65,6 @@ HEADING = ("PATH", "FOR", "RULE", "MOUNT", "TYPE", "ON", "VERDICT")
 
 FORMAT = 1
 """Of the JSON document. Members are only added to it; what is there keeps its meaning."""
-
-DISK_TIMEOUT = 5.0
-"""Seconds for each look at a local disk that may be slow or dead."""
-
-CLUSTER_TIMEOUT = 2.0
-"""Seconds for each question to the cluster where the answer can do without it."""
-
-FILESYSTEM = "ocf:heartbeat:Filesystem"
 
 TROUBLE = 3
 """The exit code where there is no answer."""
@@ -121,14 +110,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     """
     requirements = _requirements(machine, options)
     try:
-        survey = Survey(machine, timeout=DISK_TIMEOUT)
-        imapd = config_reader.read_imapd(machine, requirements.configuration, DISK_TIMEOUT,
-                                         requirements.partitions, survey.own_table)
-        targets = requirements.targets(imapd)
-        requirements.refuse_unknown_paths(targets)
-        verdicts = storage_check.examine_all(survey, requirements, targets)
-        storage_check.look_for(machine, verdicts, DISK_TIMEOUT)
-        _refuse_used_elsewhere(machine, verdicts)
+        imapd, verdicts = storage_report.check_storage(machine, requirements)
     except errors.MailhaError as error:
         if options.json:
             _print_json(terminal, {**_head(requirements), "fit": False, "error": str(error)})
@@ -210,42 +192,6 @@ def _from_here(path: str) -> str:
         first, _, path = path.partition("/")
         here = here.rpartition("/")[0] if first == ".." else here
     return f"{here.rstrip('/')}/{path}"
-
-
-def _refuse_used_elsewhere(machine: Machine, verdicts: list[Verdict]) -> None:
-    """Make those verdicts unfit whose disk the cluster has mounted on another node.
-
-    Such a one was mounted here by hand, and two nodes on one file system destroy it. A cluster that
-    does not answer at once is not waited for.
-    """
-    if not machine.files.exists(cib.QUERY[0]):
-        return
-    mounted = [each for each in verdicts
-               if each.fit and mounts.kind_of(each.type) is mounts.DISK]
-    try:
-        for resource in cib.every(cib.read(machine, CLUSTER_TIMEOUT)):
-            if resource.agent != FILESYSTEM:
-                continue
-            places = {*resource.values("directory"), *resource.values("device")}
-            here = [each for each in mounted if not places.isdisjoint((each.mount_point,
-                                                                       each.source))]
-            node = _other_node(machine, resource.identifier) if here else ""
-            for each in here if node else ():
-                each.fit = False
-                each.reason = (f"{each.source}, mounted here at '{each.mount_point}', is in use on "
-                               f"{node} ({resource.identifier}): two nodes on one file system "
-                               "destroy it")
-                each.remedy = f"unmount it here at once: umount {shlex.quote(each.mount_point)}"
-    except errors.MailhaError:
-        return
-
-
-def _other_node(machine: Machine, resource: str) -> str:
-    """Return the node on which a resource runs, "" if it is this one or none."""
-    said = machine.children.run(["crm_resource", "--locate", "--quiet", "--resource", resource],
-                                timeout=CLUSTER_TIMEOUT, accept=range(256)).stdout
-    nodes = said.decode("utf-8", "replace").split()
-    return "" if not nodes or node_name(machine) in nodes else nodes[0]
 
 
 def _print_table(terminal: Terminal, warnings: list[str], verdicts: list[Verdict]) -> None:

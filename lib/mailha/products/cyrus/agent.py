@@ -115,7 +115,7 @@ depth 10 start that daemon. If that fails, nobody can log in, and the resource i
 
 After each start a separate unit repairs mailboxes that a power cut has closed ("Mailbox has an
 invalid format"), while all others are served. Depth 10 says "degraded" while one is closed, or if
-that unit has failed. With manager=direct you call 'mailha mailboxes --mend RESOURCE' yourself.
+that unit has failed. With manager=direct you call 'mailha mailboxes --repair RESOURCE' yourself.
 
 stop succeeds when the master and all its processes have ended, also those that a crash has left. It
 touches no other server.

@@ -47,7 +47,7 @@ def start_mending(call: Call, machine: Machine, group: Group) -> None:
         machine.files.remove(of_resource(DIRECTORY, call.resource))
         if group.manager != SYSTEMD:
             raise errors.Failed("only systemd runs their mending", remedy="after a failover or an "
-                                f"upgrade call 'mailha mailboxes --mend {call.resource}'")
+                                f"upgrade call 'mailha mailboxes --repair {call.resource}'")
         machine.systemd.restart(unit(call.resource), timeout=max(1.0, call.left() / 4))
     except errors.MailhaError as error:
         call.log.warning(f"mailboxes that a power cut has closed stay closed: {error}")
@@ -115,7 +115,7 @@ def require_open(machine: Machine, group: Group, timeout: float) -> None:
     if left is None and group.manager == SYSTEMD and _has_failed(machine, resource, timeout):
         raise errors.Degraded(
             "the mending of mailboxes has failed, so some may be closed",
-            remedy=f"see 'journalctl -u {unit(resource)}'; then: mailha mailboxes --mend "
+            remedy=f"see 'journalctl -u {unit(resource)}'; then: mailha mailboxes --repair "
                    f"{resource}")
     if not left:
         return
@@ -128,7 +128,7 @@ def require_open(machine: Machine, group: Group, timeout: float) -> None:
         more = f" ({len(still) - 1} more are closed)" if len(still) > 1 else ""
         first = "" if still[0].startswith("/") else "bring it back as 'man mailha-cyrus' says; "
         raise errors.Degraded(f"nobody can open the mailbox {left[still[0]]}{more}",
-                              remedy=f"{first}then: mailha mailboxes --mend {resource}")
+                              remedy=f"{first}then: mailha mailboxes --repair {resource}")
 
 
 def _has_failed(machine: Machine, resource: str, timeout: float) -> bool:

@@ -265,6 +265,24 @@ def _changed(directory: str) -> float:
         return 0.0
 
 
+def report_unusable(machine: Machine, mailbox_list: MailboxList, report: Callable[[str], None],
+                    timeout: float) -> list[str]:
+    """Report each mailbox that cannot be opened, and change nothing.
+
+    Return the names of the dropped mailboxes and the directories of the damaged ones.
+    """
+    listed = mailbox_list.listed()
+    names = [mailbox_list.external(name) for name in listed]
+    dropped = upgrade.dropped(machine, mailbox_list.imapd, listed)
+    for name in dropped:
+        report(f"{mailbox_list.external(name)}: {upgrade.DROPPED}")
+    damaged, _ = damaged_mailboxes.look(machine, mailbox_list.indexes(names), timeout)
+    for directory in damaged:
+        mailbox = mailbox_list.mailbox(directory, names)
+        report(mailbox.name if mailbox else directory)
+    return dropped + damaged
+
+
 def states(machine: Machine, known: cib.Cib, agent: str, unknown: list[str]
            ) -> dict[str, MailboxState]:
     """Return the state of the mailboxes of each resource of an agent that runs a Cyrus here.
@@ -357,3 +375,12 @@ def remove_old(machine: Machine, partitions: Sequence[str]) -> float:
             else:
                 left.append(end)
     return min(left, default=0.0)
+
+
+def expire_copies(machine: Machine, partitions: Sequence[str]) -> None:
+    """Remove each copy when it expires. Return when no copy is left."""
+    while True:
+        seconds = remove_old(machine, partitions)
+        if not seconds:
+            return
+        machine.clock.sleep(seconds + 1)

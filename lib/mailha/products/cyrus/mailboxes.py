@@ -185,6 +185,18 @@ def running(machine: Machine, resource: str) -> Service | None:
                             program=process.executable if process is not None else "")
 
 
+def require_running(machine: Machine, resource: str) -> Service:
+    """Return the Cyrus that a resource runs on this node. Raises errors.Failed if there is none."""
+    service = running(machine, resource)
+    if service is None:
+        candidates = [name for name, candidate in records.services_of_others(machine, resource)
+                      if candidate.name == NAME]
+        raise errors.Failed(f"'{resource}' does not run Cyrus on this node",
+                            remedy=f"specify {' or '.join(candidates)}" if candidates else
+                            "run this on the active node, where 'mailha here' exits with 0")
+    return service
+
+
 class Preparing(errors.Failed):
     """Cyrus has not come to the end of START in cyrus.conf."""
 

@@ -1,0 +1,73 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The storage check that 'mailha storage' runs. It works with or without a cluster."""
+
+from __future__ import annotations
+
+import shlex
+
+from mailha.cluster import cib
+from mailha.cluster.disks import FILESYSTEM
+from mailha.common import errors
+from mailha.node import mounts
+from mailha.node.machine import Machine
+from mailha.products.cyrus import config_reader, storage_check
+from mailha.products.cyrus.imapd import Imapd
+from mailha.products.cyrus.storage_check import Survey, Verdict
+from mailha.products.cyrus.storage_rules import Requirements
+from mailha.sync.peers import node_name
+
+DISK_TIMEOUT = 5.0
+"""Seconds for each access to a local disk, which may be slow or dead."""
+
+CLUSTER_TIMEOUT = 2.0
+"""Seconds for each query of the cluster. The check also works without an answer."""
+
+
+def check_storage(machine: Machine, requirements: Requirements) -> tuple[Imapd, list[Verdict]]:
+    """Return Cyrus's configuration and the verdict for each path. Raises errors.MailhaError."""
+    survey = Survey(machine, timeout=DISK_TIMEOUT)
+    imapd = config_reader.read_imapd(machine, requirements.configuration, DISK_TIMEOUT,
+                                     requirements.partitions, survey.own_table)
+    targets = requirements.targets(imapd)
+    requirements.refuse_unknown_paths(targets)
+    verdicts = storage_check.examine_all(survey, requirements, targets)
+    storage_check.look_for(machine, verdicts, DISK_TIMEOUT)
+    _refuse_used_elsewhere(machine, verdicts)
+    return imapd, verdicts
+
+
+def _refuse_used_elsewhere(machine: Machine, verdicts: list[Verdict]) -> None:
+    """Mark the paths as unfit whose disk the cluster has mounted on another node.
+
+    Such a disk was mounted here by hand, and a file system that two nodes mount is destroyed. The
+    check is skipped if the cluster does not answer at once.
+    """
+    if not machine.files.exists(cib.QUERY[0]):
+        return
+    on_disks = [verdict for verdict in verdicts
+                if verdict.fit and mounts.kind_of(verdict.type) is mounts.DISK]
+    try:
+        for resource in cib.every(cib.read(machine, CLUSTER_TIMEOUT)):
+            if resource.agent != FILESYSTEM:
+                continue
+            places = {*resource.values("directory"), *resource.values("device")}
+            affected = [verdict for verdict in on_disks
+                        if not places.isdisjoint((verdict.mount_point, verdict.source))]
+            node = _other_node(machine, resource.identifier) if affected else ""
+            for verdict in affected if node else ():
+                verdict.fit = False
+                verdict.reason = (f"{verdict.source}, mounted here at '{verdict.mount_point}', is "
+                                  f"in use on {node} ({resource.identifier}): a file system that "
+                                  "two nodes mount is destroyed")
+                verdict.remedy = ("unmount it here at once: umount "
+                                  + shlex.quote(verdict.mount_point))
+    except errors.MailhaError:
+        return
+
+
+def _other_node(machine: Machine, resource: str) -> str:
+    """Return the node on which a resource runs; "" if it runs on this node or nowhere."""
+    output = machine.children.run(["crm_resource", "--locate", "--quiet", "--resource", resource],
+                                  timeout=CLUSTER_TIMEOUT, accept=range(256)).stdout
+    nodes = output.decode("utf-8", "replace").split()
+    return "" if not nodes or node_name(machine) in nodes else nodes[0]
