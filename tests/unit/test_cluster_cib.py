@@ -22,10 +22,10 @@ SMALL = b'<configuration><nodes><node id="1" uname="alice"/></nodes></configurat
     (b"Call cib_query failed", "well-formed"),
     (b"<html/>", "<html>"),
     (b"<cib/>", "no configuration"),
-    (b"<cib><configuration/></cib>", "names no node"),
-    (b"<configuration><nodes><node id='1'/></nodes></configuration>", "names no node"),
+    (b"<cib><configuration/></cib>", "lists no node"),
+    (b"<configuration><nodes><node id='1'/></nodes></configuration>", "lists no node"),
     (b"<!DOCTYPE cib [<!ENTITY a 'aa'>]><cib>&a;</cib>", "document type"),
-    (SMALL.decode().encode("utf-16"), "bytes that no CIB has"),
+    (SMALL.decode().encode("utf-16"), "invalid bytes"),
     (b"<?xml version='1.0' encoding='no-such'?>" + SMALL, "well-formed")])
 def test_what_is_no_cib_is_refused_with_a_reason(data: bytes, word: str) -> None:
     with pytest.raises(cib.CibUnreadable) as caught:

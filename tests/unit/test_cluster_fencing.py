@@ -143,7 +143,7 @@ def test_devices_that_are_for_no_node_of_the_cluster(guard: GuardNode) -> None:
                                              parameters=typo))
     answer = guard.monitor()
     assert answer.code == 190 and answer.reason.startswith(
-        "fencing device 'st-bob' can fence nothing: node is 'bbo', which is no node of this")
+        "fencing device 'st-bob' can fence nothing: node is 'bbo', which is not a node of this")
     guard.configure(resources=BOTH + device("old", targets="carol"))
     answer = guard.monitor()
     assert answer.code == 190 and "pcmk_host_list is 'carol'" in answer.reason
@@ -202,7 +202,7 @@ def test_of_a_topology_one_level_has_to_be_complete(guard: GuardNode, levels: li
     guard.configure(nodes=rack, more=topology(*levels))
     answer = guard.start()
     assert answer.code == (0 if sound else 5)
-    assert sound or "no level of its fencing topology has all its devices" in answer.reason
+    assert sound or "each level of its fencing topology lacks a device" in answer.reason
 
 
 # What lets Pacemaker start without fencing
@@ -330,7 +330,7 @@ def test_two_nodes_with_watchdogs_alone_never_change_over(guard: GuardNode) -> N
     guard.machine.files.put("/etc/corosync/corosync.conf", b"quorum {\n  two_node: 1\n}\n")
     assert guard.start().code == 0
     answer = guard.monitor()
-    assert answer.code == 190 and answer.reason.startswith("no node ever takes over: two nodes")
+    assert answer.code == 190 and answer.reason.startswith("no node can ever take over: with only")
     guard.machine.files.put("/etc/corosync/corosync.conf",
                             b"quorum {\n  device {\n    model: net\n  }\n}\n")
     assert guard.monitor().reason.startswith("fence-reaction is not panic")

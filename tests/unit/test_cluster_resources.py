@@ -75,7 +75,7 @@ def test_each_instance_of_a_unique_clone_has_a_name_of_its_own() -> None:
 def test_what_is_in_no_clone_has_no_instances() -> None:
     resource = found("one:0", kopano("one"))
     assert resource.instance("one") == "one"
-    with pytest.raises(errors.Failed, match="in no clone, so there is no 'one:0'; name 'one'"):
+    with pytest.raises(errors.Failed, match="not in a clone, so 'one:0' does not exist; specify"):
         resource.instance("one:0")
 
 

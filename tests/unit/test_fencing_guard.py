@@ -61,7 +61,7 @@ def test_without_fencing_it_starts_on_the_named_node_alone(guard: GuardNode) -> 
     guard.node = "bob"
     answer = guard.start()
     assert answer.code == 5
-    assert answer.reason.startswith("failover is by hand, and only 'Alice' may run this")
+    assert answer.reason.startswith("failover is manual, and only 'Alice' may run this")
     assert "make sure that 'Alice' is off" in answer.reason
 
 
@@ -69,7 +69,7 @@ def test_a_manual_node_that_is_no_node_is_said_so(guard: GuardNode) -> None:
     turn_off_stonith(guard)
     guard.parameters["manual_node"] = "alcie"
     assert guard.start().reason.startswith(
-        "manual_node names 'alcie', which is no node of this cluster (alice, bob)")
+        "manual_node is 'alcie', which is not a node of this cluster (alice, bob)")
 
 
 def test_with_fencing_a_manual_node_means_nothing(guard: GuardNode) -> None:
@@ -80,7 +80,7 @@ def test_with_fencing_a_manual_node_means_nothing(guard: GuardNode) -> None:
 def test_reload_says_what_the_next_start_will_do(guard: GuardNode) -> None:
     guard.parameters["manual_node"] = "bob"
     answer = guard.call("reload-agent")
-    assert answer.code == 0 and "INFO: the next start will allow for manual_node=bob" in answer.log
+    assert answer.code == 0 and "INFO: the next start will use manual_node=bob" in answer.log
 
 
 def test_by_hand_nothing_is_asked_and_that_is_said(guard: GuardNode) -> None:
@@ -100,8 +100,8 @@ def test_a_start_without_an_answer_ends_in_its_time(guard: GuardNode, tool: str,
                                                     timeout: float) -> None:
     guard.pacemaker.silent = {tool}
     answer = guard.start(timeout=timeout)
-    assert answer.code == 1 and "whether STONITH protects this cluster is unknown" in answer.reason
-    assert "nothing was recorded since this node booted" in answer.reason
+    assert answer.code == 1 and "cannot check whether STONITH protects" in answer.reason
+    assert "no result was recorded since this node booted" in answer.reason
     assert answer.seconds <= cluster_guard.LONGEST_QUESTION + 2
     assert guard.probe().code == 7
 
@@ -129,7 +129,7 @@ def test_without_an_answer_a_start_goes_by_what_was_found_in_this_boot(guard: Gu
 def test_a_damaged_record_is_no_record(guard: GuardNode, damage: bytes) -> None:
     guard.pacemaker.silent = {"cibadmin"}
     guard.machine.files.put(stonith.RECORD, damage)
-    assert "nothing was recorded" in guard.start().reason
+    assert "no result was recorded" in guard.start().reason
 
 
 def test_a_record_of_the_first_release_counts(guard: GuardNode) -> None:
@@ -233,7 +233,7 @@ def test_validate_all_finds_what_a_start_would_be_refused_for(guard: GuardNode) 
     before = dict(guard.machine.files.content)
     assert "WARNING: STONITH is off" in guard.call("validate-all").log
     guard.parameters["manual_node"] = "alcie"
-    assert "which is no node of this cluster" in guard.call("validate-all").log
+    assert "which is not a node of this cluster" in guard.call("validate-all").log
     guard.parameters["manual_node"] = "bob"
     assert guard.call("validate-all").log == ""
     assert guard.machine.files.content == before

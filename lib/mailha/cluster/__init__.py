@@ -1,17 +1,22 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What Pacemaker says, and the guard that asks it.
+"""Read the configuration and state of Pacemaker and Corosync, and guard a group's start.
 
-cib           the configuration: nodes, resources, and which values a setting can have
-status        what is recorded of nodes and operations in a CIB
+cib           the configuration: nodes, resources, and the values that a setting can have
+status        the state of nodes and operations in a CIB
 constraints   which resources start after others, and which need the same node
-quorum        how the nodes vote, by corosync.conf
-mail_pair     whether a cluster is a pair with a mail server
-pacemaker     the state of nodes and resources at this moment
+quorum        the quorum settings in corosync.conf, and the current votes
+witness       the vote of the quorum device
+mail_pair     recognises a pair of nodes with a mail server
+pacemaker     the current state of nodes and resources
 fence_agents  how each fence agent fences, and whether its success proves that the node is off
+devices       which fencing device fences which node
+power         calls a fence agent to read the power state or to power off
 watchdog      the settings of sbd and of the witness, and the rules for them
-absence       whether a node that was fenced by its watchdog is really off
-devices       which fencing device fences whom
-stonith       whether a node may start what only one node may run
-disks         which disks start after a guard, and what else has them mounted
+absence       verifies that a node is off after fencing by its watchdog
+boot          the delay before a rebooted node rejoins the cluster
+stonith       decides whether fencing allows this node to start a service
+disks         which disks start after a guard, and where else they are mounted
+mirrors       the constraint that names the node with the newest DRBD data
+drbd_handler  the fence-peer handler of DRBD
 guard         ocf:mailha:fencing-guard
 """

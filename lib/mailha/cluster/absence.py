@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Whether a node that was fenced by its watchdog is really off.
+"""Verify that a node is off after it was fenced by its watchdog.
 
-Pacemaker only lets the watchdog timeout pass. A node that stalls and rejoins meanwhile keeps its
-quorum, and serves until it hears that it was fenced. If it drops out again, it never hears that.
-A node is certain to have reset only after it has been absent from Corosync for that whole timeout.
+Pacemaker only waits for the watchdog timeout. A node that stalls and rejoins during that time keeps
+its quorum, and serves until it learns that it was fenced. If it drops out again, it never learns
+that. A reset is certain only after the node has been absent from Corosync for the whole timeout.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _DEVICE_SUCCEEDED = re.compile(
 
 
 class Sighting(NamedTuple):
-    """A node in Corosync's membership at one moment.
+    """The state of a node in Corosync's membership at one moment.
 
     uptime: of this machine. joins: how often the node has joined; -1 if Corosync did not answer.
     """
@@ -43,7 +43,7 @@ class Sighting(NamedTuple):
 
 
 def sighting(uptime: float, members: str, identifier: str) -> Sighting:
-    """Return what the output of MEMBERS says of a node id."""
+    """Parse the state of one node id from the output of MEMBERS."""
     values = {(node, key): value for node, key, value in
               re.findall(r"runtime\.members\.(\d+)\.(join_count|status) \(\w+\) = (\w+)", members)}
     joins = values.get((identifier, "join_count"), "0")
@@ -53,35 +53,35 @@ def sighting(uptime: float, members: str, identifier: str) -> Sighting:
 
 
 def longest_absence(sightings: list[Sighting], after: float) -> float:
-    """Return the seconds of the longest unbroken absence that lasted until `after` or longer.
+    """Return the seconds of the longest continuous absence that ended at `after` or later.
 
-    The count of joins reveals a rejoin that no sighting shows.
+    The join count reveals a rejoin between two samples.
     """
     longest, first = 0.0, None
-    for seen in sightings:
-        # The sighting of a join ends the absence before it.
-        if first is not None and seen.joins == first.joins + seen.is_member:
-            if seen.uptime >= after:
-                longest = max(longest, seen.uptime - first.uptime)
+    for sample in sightings:
+        # A sample that shows a join ends the absence before it.
+        if first is not None and sample.joins == first.joins + sample.is_member:
+            if sample.uptime >= after:
+                longest = max(longest, sample.uptime - first.uptime)
         else:
             first = None
-        first = None if seen.is_member else first or seen
+        first = None if sample.is_member else first or sample
     return longest
 
 
 class FencedPeers:
-    """The other nodes, watched over repeated calls of require_off()."""
+    """Tracks the other nodes across repeated calls of require_off()."""
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
-        self._looks: list[tuple[float, str]] = []       # uptime and the output of MEMBERS
+        self._samples: list[tuple[float, str]] = []       # uptime and the output of MEMBERS
         self._fenced: dict[tuple[str, str], float] = {}
 
     def require_off(self, cib: Cib, own: str, timeout: float) -> None:
-        """Raise errors.Failed while another node may have outlived its fencing by a watchdog.
+        """Raise errors.Failed if another node may still run after fencing by its watchdog.
 
-        own: the name of this node. timeout: seconds for each question; a cluster without a
-        watchdog is asked none.
+        own: the name of this node. timeout: seconds for each query. A cluster without a watchdog is
+        not queried.
         """
         for node in cib.members():
             if node.name.lower() != own.lower() and devices.has_watchdog(cib, node.name):
@@ -102,7 +102,7 @@ class FencedPeers:
         raise errors.Failed(
             f"node '{node.name}' was fenced by its watchdog but may still run: it has not been "
             f"absent from Corosync for {needed:g} s",
-            remedy=f"switch '{node.name}' off, then clean up the failure")
+            remedy=f"power off '{node.name}', then clean up the failure")
 
     def _uptime(self) -> float:
         try:
@@ -115,7 +115,7 @@ class FencedPeers:
         # Without --verbose, Pacemaker 2.1.5 shows only the oldest success.
         history = pacemaker.ask_xml(self._machine, (
             devices.FENCER, "--output-as=xml", "--history", node, "--verbose"), timeout)
-        # Each one is converted once, so that a step of the wall clock does not move it.
+        # Each time is converted only once, so that a step of the wall clock does not change it.
         return max((self._fenced.setdefault((node, completed),
                                             self._uptime() - self._age(completed))
                     for event in history.iter("fence_event")
@@ -123,7 +123,7 @@ class FencedPeers:
                     for completed in [event.get("completed", "")]), default=None)
 
     def _age(self, completed: str) -> float:
-        """Return the seconds since a time of the fencing history; 0 if it cannot be read."""
+        """Return the age in seconds of a timestamp in the fencing history; 0 if it is invalid."""
         try:
             moment = datetime.strptime(re.sub(r"\.\d+| ", "", completed), "%Y-%m-%d%H:%M:%S%z")
         except ValueError:
@@ -131,17 +131,17 @@ class FencedPeers:
         return max(0.0, self._machine.clock.wall() - moment.timestamp())
 
     def _sightings(self, node: Node, timeout: float) -> list[Sighting]:
-        """Return the sightings of the heuristic and our own ones, in order; the last one is new."""
+        """Return the samples of mailha-vote and of this object, oldest first. The last is new."""
         try:
             record = text_files.decode(self._machine.files.read(RECORD))
         except (OSError, errors.MailhaError):
-            record = ""     # the absence then counts from our first look
+            record = ""     # the absence then counts from our first sample
         members = text_files.decode(pacemaker.ask(self._machine, MEMBERS, timeout))
-        self._looks.append((self._uptime(), members))
+        self._samples.append((self._uptime(), members))
         recorded = [(float(uptime), line)
                     for uptime, line in re.findall(r"(?m)^(\d+\.\d+) (.*)$", record)]
         return [sighting(uptime, text, node.identifier)
-                for uptime, text in sorted(recorded + self._looks, key=lambda look: look[0])]
+                for uptime, text in sorted(recorded + self._samples, key=lambda sample: sample[0])]
 
     def _has_rejoined(self, node: Node, timeout: float) -> bool:
         """Return True if Pacemaker knows what runs on the node.
@@ -160,10 +160,10 @@ class FencedPeers:
 
     def _device_succeeded(self, cib: Cib, node: str, age: float, needed: float, timeout: float
                           ) -> bool:
-        """Return True if a device did the fencing that ended `age` seconds ago.
+        """Return True if a device performed the fencing that ended `age` seconds ago.
 
-        Only the fencer's log names the device. The watchdog's time begins after the last device has
-        answered, so a success within that time rules the watchdog out.
+        Only the fencer's log names the device. The watchdog timeout starts after the last device
+        has answered, so a device's success within that timeout rules out the watchdog.
         """
         ended = self._machine.clock.wall() - age
         try:
@@ -174,6 +174,6 @@ class FencedPeers:
                 timeout=timeout).stdout
         except errors.MailhaError:
             return False
-        real = {name for name, device in devices.devices(cib).items() if not device.flaw}
-        return any(target.lower() == node.lower() and device in real
+        effective = {name for name, device in devices.devices(cib).items() if not device.flaw}
+        return any(target.lower() == node.lower() and device in effective
                    for target, device in _DEVICE_SUCCEEDED.findall(text_files.decode(log)))

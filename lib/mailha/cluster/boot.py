@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A node that boots stays out of the cluster until its fencing has been reported.
+"""Keep a booting node out of the cluster until its fencing has been reported.
 
-The other node needs token + consensus to form a membership without it. A virtual machine can be
-back sooner. It then hears of its own fencing ("We were allegedly just fenced"), and Pacemaker stops
-until an administrator starts it.
+The other node needs token + consensus to form a membership without the fenced node. A virtual
+machine can reboot faster. It then receives the report of its own fencing ("We were allegedly just
+fenced"), and Pacemaker stops until an administrator starts it.
 """
 
 from __future__ import annotations
@@ -19,14 +19,13 @@ TOKEN, TOKEN_COEFFICIENT, CONSENSUS_FACTOR = 3000, 650, 1.2
 """The defaults of Corosync 3.1; the first two in milliseconds."""
 
 REPORT = 10.0
-"""Seconds for the fence agent to end and for Pacemaker to report that."""
+"""Seconds for the fence agent to exit and for Pacemaker to report the result."""
 
 STORED_CIB = "/var/lib/pacemaker/cib/cib.xml"
 
 
 def detection(corosync: str) -> float:
-    """Return the seconds until the other nodes have dropped a dead one. corosync: the file's text.
-    """
+    """Return the seconds that Corosync needs to drop a dead node. corosync: corosync.conf."""
     values, nodes, _ = quorum.settings(corosync)
 
     def setting(name: str, default: float) -> float:
@@ -39,9 +38,10 @@ def detection(corosync: str) -> float:
 
 
 def watchdog_time(machine: Machine) -> float:
-    """Return the seconds for which the other node waits for our watchdog; 0 without sbd.
+    """Return how many seconds the other node waits for this node's watchdog; 0 without sbd.
 
-    Pacemaker does not run yet, and sbd's disk may be missing. Then the times of setup count.
+    Pacemaker does not run yet, and sbd's disk may be missing. If the time cannot be read, the value
+    that setup configures is used.
     """
     sbd = watchdog.read(machine) if machine.files.exists(watchdog.LINK) else None
     if sbd is None:
@@ -55,7 +55,7 @@ def watchdog_time(machine: Machine) -> float:
 
 
 def remaining(machine: Machine, corosync: str) -> float:
-    """Return the seconds that Corosync still has to wait. They count from the start of systemd."""
+    """Return the seconds that Corosync must still wait. The delay begins when systemd starts."""
     delay = detection(corosync) + REPORT + watchdog_time(machine)
     init = machine.processes.read(1)
     return max(0.0, delay - (machine.processes.age(init) if init else 0.0))

@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The configuration of the cluster (CIB): its nodes, its resources, and which values a setting has.
+"""The cluster configuration (CIB): nodes, resources, and the values that a setting can have.
 
-A setting can have several values at once, as far as this node can know. Pacemaker looks a name up
-in several attribute sets: the one with a reserved id first, then by falling score; the first set
-that has the name wins. Two sets of the same score that contradict each other are ordered
-differently by different versions, and a set with a rule is in force only while the rule holds. So
-the functions return the set of all values that a setting can have, with None for "not set".
+This node cannot always know the one value of a setting. Pacemaker looks a name up in several
+attribute sets: first in the set with a reserved id, then by descending score. The first set that
+has the name wins. But Pacemaker versions order two sets with the same score differently, and a set
+with a rule applies only while the rule holds. The functions therefore return the set of all
+possible values, with None for "not set".
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from mailha.node.machine import Machine
 QUERY = ("/usr/sbin/cibadmin", "--query", "--local", "--scope", "configuration")
 
 LARGEST = 1 << 20
-"""Bytes that are read of a child's output; a configuration with 500 resources stays below."""
+"""The most bytes that are read from cibadmin. A configuration with 500 resources is smaller."""
 
 _FIRST_PAUSE = 0.25
 _LONGEST_PAUSE = 2.0
@@ -42,23 +42,23 @@ _FALSE = frozenset(("false", "off", "no", "n", "0"))
 _CLONES = ("clone", "master", "bundle")
 _CONTAINERS = ("group", *_CLONES)
 _MOST_LEVELS = len(_CONTAINERS)
-"""Levels of containers; Pacemaker knows two, a group in a clone."""
+"""The deepest nesting of containers that is read. Pacemaker has two levels: a group in a clone."""
 
 
 class CibUnreadable(errors.Failed):
-    """Pacemaker did not hand out its configuration, or handed out something else."""
+    """Pacemaker returned no configuration, or an invalid one."""
 
 
 def read(machine: Machine, timeout: float) -> Cib:
-    """Return the configuration, asked for until there is an answer or timeout seconds are over.
+    """Return the configuration. Retry for up to timeout seconds.
 
-    This node's own copy is read (``cibadmin --local``): that needs neither a quorum nor a
-    designated controller, and the copy is current when Pacemaker starts a resource, because a node
-    is given the cluster's CIB when it joins. The status is left out: in a large cluster it is many
-    times larger than the configuration, and does not say whether a node can be fenced.
+    The local copy is read (``cibadmin --local``), which needs neither quorum nor a designated
+    controller. The copy is current when Pacemaker starts a resource, because a node receives the
+    cluster's CIB when it joins. The status section is not read: in a large cluster it is many times
+    larger than the configuration, and it does not show whether a node can be fenced.
 
-    One attempt gets at most a third of the time: pacemaker-based may be starting, or busy writing
-    to a slow disk, and a hung client must leave room for another one.
+    One attempt gets at most a third of the time, so that a hung client leaves time for a retry.
+    pacemaker-based may be starting, or busy writing to a slow disk.
 
     Raises CibUnreadable with the reason of the last attempt.
     """
@@ -68,32 +68,31 @@ def read(machine: Machine, timeout: float) -> Cib:
         left = deadline - machine.clock.monotonic()
         try:
             share = min(left, max(_SHORTEST_ATTEMPT, timeout / 3))
-            # Whole tenths, rounded down: the time stands in the message of a child that is late.
+            # Rounded down to tenths, because the value appears in the timeout message.
             data = pacemaker.ask(machine, QUERY, max(0.1, int(share * 10) / 10))
             if len(data) >= LARGEST:
                 raise CibUnreadable(
                     f"the configuration has {LARGEST} bytes or more, which is more than mailha "
-                    "reads", remedy="remove what is not needed from it")
+                    "reads", remedy="remove unused entries from it")
             return parse(data)
         except errors.MailhaError as error:
             left = deadline - machine.clock.monotonic()
             if left <= pause:
                 raise CibUnreadable(
                     f"cannot read the local CIB: {error.reason}",
-                    remedy=error.remedy or "see whether pacemaker-based runs on this node"
+                    remedy=error.remedy or "check that pacemaker-based runs on this node"
                 ) from None
         machine.clock.sleep(pause)
         pause = min(pause * 2, _LONGEST_PAUSE)
 
 
 def parse(data: bytes) -> Cib:
-    """Return the configuration in what cibadmin printed, or in what Pacemaker has recorded.
+    """Parse the output of cibadmin, or a file that Pacemaker has saved.
 
-    That is the configuration alone, or a whole CIB.
-
-    Raises CibUnreadable for anything that is not one complete configuration with at least one node.
+    data: the configuration section or a whole CIB. Raises CibUnreadable unless it contains one
+    complete configuration with at least one node.
     """
-    remedy = f"look at the output of '{' '.join(QUERY)}'"
+    remedy = f"check the output of '{' '.join(QUERY)}'"
     root = document(data, remedy)
     configuration = root.find("configuration") if root.tag == "cib" else root
     if configuration is None or configuration.tag != "configuration":
@@ -101,20 +100,20 @@ def parse(data: bytes) -> Cib:
                             remedy=remedy)
     cib = Cib(configuration)
     if not cib.nodes():
-        raise CibUnreadable("the CIB names no node, so it is not yet the cluster's",
+        raise CibUnreadable("the CIB lists no node, so this node has not joined the cluster yet",
                             remedy="wait until 'crm_mon -1' shows this node online")
     return cib
 
 
 def document(data: bytes, remedy: str = "") -> Element:
-    """Return the root of a CIB in XML. Raises CibUnreadable, with the remedy.
+    """Return the root element of a CIB. Raises CibUnreadable with the given remedy.
 
-    A document type is refused before parsing: a CIB never has one, and entities are how a small
-    document eats all memory.
+    A document type is refused before parsing. A CIB never has one, and entity expansion lets a
+    small document use up all memory.
     """
-    # No NUL: in UTF-16 or UTF-32 the search for a document type would look past it.
+    # NUL is refused, because the search for a document type would miss one in UTF-16 or UTF-32.
     if b"\0" in data or b"<!DOCTYPE" in data or b"<!ENTITY" in data:
-        raise CibUnreadable("the CIB holds a document type or bytes that no CIB has", remedy=remedy)
+        raise CibUnreadable("the CIB contains a document type or invalid bytes", remedy=remedy)
     try:
         return ElementTree.fromstring(data)
     except (ElementTree.ParseError, ValueError, LookupError, RecursionError) as error:
@@ -122,22 +121,19 @@ def document(data: bytes, remedy: str = "") -> Element:
 
 
 class Cib:
-    """A parsed configuration.
-
-    configuration: the element of that name.
-    """
+    """A parsed configuration. configuration: the <configuration> element."""
 
     def __init__(self, configuration: Element) -> None:
         self._configuration = configuration
         self._by_id: dict[str, Element] = {}
         for element in configuration.iter():
             identifier = element.get("id")
-            # These carry the id of what they refer to and must not hide it.
+            # These elements have the id of the element that they refer to, and must not hide it.
             if identifier and element.tag not in ("obj_ref", "resource_ref", "role"):
                 self._by_id.setdefault(identifier, element)
 
     def section(self, name: str) -> list[Element]:
-        """Return the children of one section of the configuration, none if it is absent."""
+        """Return the children of one section of the configuration; [] if the section is absent."""
         return self._configuration.findall(f"{name}/*")
 
     def elements(self, tag: str) -> list[Element]:
@@ -149,7 +145,7 @@ class Cib:
         return self._by_id.get(identifier)
 
     def resolved(self, element: Element) -> Element | None:
-        """Return what an ``id-ref`` refers to; an element without one is returned itself."""
+        """Return the element that an ``id-ref`` refers to, or the element itself without one."""
         reference = element.get("id-ref")
         if reference is None:
             return element
@@ -157,8 +153,8 @@ class Cib:
 
     def children(self, parent: Element, tag: str) -> list[Element]:
         """Return the children with that tag in document order, references resolved."""
-        found = (self.resolved(child) for child in parent.findall(tag))
-        return [element for element in found if element is not None]
+        elements = (self.resolved(child) for child in parent.findall(tag))
+        return [element for element in elements if element is not None]
 
     def nodes(self) -> list[Node]:
         """Return the nodes that the cluster knows, remote ones included."""
@@ -166,7 +162,7 @@ class Cib:
                 if element.tag == "node" and element.get("uname")]
 
     def members(self) -> list[Node]:
-        """Return the nodes that run Corosync. A remote node is fenced as its connection says."""
+        """Return the nodes that run Corosync. Remote nodes are fenced through their connection."""
         return [node for node in self.nodes() if node.kind == "member"]
 
 
@@ -183,25 +179,25 @@ class Node:
         self._element = element
 
     def attributes(self) -> list[tuple[str, str]]:
-        """Return the permanent node attributes. Transient ones are status, which is not read."""
+        """Return the permanent node attributes. Transient ones are in the unread status section."""
         return [pair for attributes in self._cib.children(self._element, "instance_attributes")
                 for pair in pairs(self._cib, attributes)]
 
 
 class Resource:
-    """One resource that an agent runs.
+    """One primitive resource.
 
-    identifier: its id. agent: "ocf:mailha:kopano", which is standard, provider and type.
-    containers: the ids of the groups and clones that it is in, the outermost first.
+    identifier: its id. agent: standard, provider and type, such as "ocf:mailha:kopano". containers:
+    the ids of the groups and clones that contain it, the outermost first.
     """
 
     def __init__(self, cib: Cib, primitive: Element, parents: list[Element]) -> None:
         template = cib.by_id(primitive.get("template", ""))
         self.identifier = primitive.get("id", "")
-        described = primitive if template is None else template
-        self.standard = described.get("class", "")
-        self.provider = described.get("provider", "")
-        self.type = described.get("type", "")
+        definition = primitive if template is None else template
+        self.standard = definition.get("class", "")
+        self.provider = definition.get("provider", "")
+        self.type = definition.get("type", "")
         self._kind = (self.standard, self.provider, self.type)
         self.agent = ":".join(part for part in self._kind if part)
         self.containers = [element.get("id", "") for element in parents]
@@ -213,7 +209,7 @@ class Resource:
     def values(self, parameter: str) -> frozenset[str | None]:
         """Return all values that a parameter can have, None for "not set".
 
-        There are several where a rule, the date or the order of two equal sets decides.
+        There are several if the value depends on a rule, the date, or the order of two equal sets.
         """
         return self._possible_values(self._layers, "instance_attributes", parameter)
 
@@ -231,30 +227,30 @@ class Resource:
     def meta(self, name: str) -> frozenset[str | None]:
         """Return all values that a meta-attribute can have, None for "not set".
 
-        The resource goes before its template, its group and its clone, and these before the
-        defaults.
+        The order of precedence is: resource, template, group, clone, resource defaults.
         """
         nearest = self._possible_values([*self._layers, *reversed(self._parents)],
                                         "meta_attributes", name)
         sets = map(self._cib.resolved, self._cib.section("rsc_defaults"))
-        defaults = [each for each in sets if each is not None and each.tag == "meta_attributes"]
+        defaults = [element
+                    for element in sets if element is not None and element.tag == "meta_attributes"]
         return join_layers([nearest, possible_values(self._cib, defaults, name, agent=self._kind)])
 
     @property
     def is_stopped(self) -> bool:
-        """Whether the administrator keeps it stopped (target-role)."""
+        """True if the administrator keeps the resource stopped (target-role)."""
         return any((value or "").lower() == "stopped" for value in self.meta("target-role"))
 
     @property
     def migration_threshold(self) -> int:
-        """After how many failures it has to leave a node; 0 for never, or if that is uncertain."""
+        """The number of failures after which it must leave a node; 0 for never or uncertain."""
         text = certain(self.meta("migration-threshold"))
         return int(text) if text.isdigit() else 0
 
     @property
     def failure_timeout(self) -> float:
-        """Seconds after which its failures are forgotten; 0 for never, or if that is uncertain."""
-        if any(each.get("on-fail") == "block" for each in self.operations()):
+        """Seconds after which its failures expire; 0 for never or uncertain."""
+        if any(operation.get("on-fail") == "block" for operation in self.operations()):
             return 0.0
         try:
             return Seconds(maximum=math.inf).parse(certain(self.meta("failure-timeout")))
@@ -263,51 +259,51 @@ class Resource:
 
     @property
     def is_cloned(self) -> bool:
-        """Whether it can run on several nodes at once."""
+        """True if the resource can run on several nodes at once."""
         return bool(self._clones)
 
     @property
     def promoted_max(self) -> int:
-        """How many of its instances can be promoted at once, 0 if it has no such role."""
+        """How many instances can be promoted at once; 0 if the resource is not promotable."""
         def setting(name: str) -> str:
             return certain(self._possible_values(self._clones, "meta_attributes", name))
 
-        if not any(each.tag == "master" for each in self._clones) \
+        if not any(clone.tag == "master" for clone in self._clones) \
                 and not boolean(setting("promotable")):
             return 0
-        most = setting("promoted-max") or setting("master-max")
-        return int(most) if most.isascii() and most.isdigit() else 1
+        limit = setting("promoted-max") or setting("master-max")
+        return int(limit) if limit.isascii() and limit.isdigit() else 1
 
     def operations(self) -> list[Element]:
         """Return the elements <op>, those of the resource before those of its template."""
-        return [operation for layer in self._layers for each in self._cib.children(
-            layer, "operations") for operation in self._cib.children(each, "op")]
+        return [operation for layer in self._layers for section in self._cib.children(
+            layer, "operations") for operation in self._cib.children(section, "op")]
 
     def instance(self, name: str) -> str:
         """Return OCF_RESOURCE_INSTANCE for a name of this resource, with or without ":N".
 
-        crm_mon shows "mail:0" for every clone, but only the instances of a globally unique one are
-        called so.
+        crm_mon shows "mail:0" for every clone, but only the instances of a globally unique clone
+        have such a name.
 
-        Raises errors.Failed for an instance of what has none, and for a unique clone without one.
+        Raises errors.Failed if ":N" is given outside a clone, or is missing for a unique clone.
         """
         number = name[len(self.identifier):]
         if not self._clones:
             if number:
-                raise errors.Failed(f"'{self.identifier}' is in no clone, so there is no '{name}'",
-                                    remedy=f"name '{self.identifier}'")
+                raise errors.Failed(f"'{self.identifier}' is not in a clone, so '{name}' does not "
+                                    "exist", remedy=f"specify '{self.identifier}'")
             return self.identifier
         unique = self._possible_values(self._clones, "meta_attributes", "globally-unique")
         if not any(value is not None and boolean(value) for value in unique):
             return self.identifier
         if not number:
             raise errors.Failed(f"'{self.identifier}' is in a globally unique clone, whose "
-                                "instances are resources of their own",
-                                remedy=f"name one of them, as in '{name}:0'")
+                                "instances are separate resources",
+                                remedy=f"specify one instance, such as '{name}:0'")
         return name
 
     def _possible_values(self, layers: list[Element], tag: str, name: str) -> frozenset[str | None]:
-        """Return all values of an attribute, the first layer being the strongest."""
+        """Return all values of an attribute. Earlier layers take precedence."""
         return join_layers(
             possible_values(self._cib, self._cib.children(layer, tag), name, agent=self._kind)
             for layer in layers)
@@ -319,17 +315,17 @@ def certain(values: frozenset[str | None]) -> str:
 
 
 def every(cib: Cib) -> list[Resource]:
-    """Return all resources that an agent runs, in document order."""
-    found: list[Resource] = []
+    """Return all primitive resources in document order."""
+    resources: list[Resource] = []
     for element in cib.section("resources"):
-        _collect(cib, element, [], found)
-    return found
+        _collect(cib, element, [], resources)
+    return resources
 
 
 def find(cib: Cib, name: str) -> Resource | None:
-    """Return the resource of that name, with or without the number of an instance; else None."""
-    plain = without_instance(name)
-    return next((each for each in every(cib) if each.identifier == plain), None)
+    """Return the resource with this name, which may end in ":N"; None if there is none."""
+    identifier = without_instance(name)
+    return next((resource for resource in every(cib) if resource.identifier == identifier), None)
 
 
 def without_instance(name: str) -> str:
@@ -338,13 +334,13 @@ def without_instance(name: str) -> str:
     return stem if colon and stem and number.isascii() and number.isdigit() else name
 
 
-def _collect(cib: Cib, element: Element, parents: list[Element], found: list[Resource]) -> None:
-    """Append the resources in one element to found; parents: the containers that it is in."""
+def _collect(cib: Cib, element: Element, parents: list[Element], resources: list[Resource]) -> None:
+    """Append the primitives in an element to resources. parents: the element's containers."""
     if element.tag == "primitive":
-        found.append(Resource(cib, element, parents))
+        resources.append(Resource(cib, element, parents))
     elif element.tag in _CONTAINERS and len(parents) < _MOST_LEVELS:
         for child in element:
-            _collect(cib, child, [*parents, element], found)
+            _collect(cib, child, [*parents, element], resources)
 
 
 def property_values(cib: Cib, name: str) -> frozenset[str | None]:
@@ -356,10 +352,10 @@ def property_values(cib: Cib, name: str) -> frozenset[str | None]:
 
 
 def renamed_property_values(cib: Cib, new: str, old: str) -> frozenset[str | None]:
-    """Return all values of a property that Pacemaker 3.0.2 gave a new name.
+    """Return all values of a property that Pacemaker 3.0.2 has renamed.
 
-    From 3.0.2 on the new name wins over the old one; before, the new one means nothing. Where the
-    version of the controller is unknown both readings count.
+    Since 3.0.2 the new name overrides the old name. Earlier versions ignore the new name. If the
+    version of the designated controller is unknown, both interpretations count.
     """
     older = property_values(cib, old)
     is_known = knows_new_names(cib)
@@ -370,7 +366,7 @@ def renamed_property_values(cib: Cib, new: str, old: str) -> frozenset[str | Non
 
 
 def knows_new_names(cib: Cib) -> bool | None:
-    """Return whether the controller knows the names of Pacemaker 3.0.2; None if that is unknown."""
+    """Return True if the designated controller is Pacemaker 3.0.2 or later; None if unknown."""
     version = controller_version(cib)
     return None if version is None else version >= (3, 0, 2)
 
@@ -392,52 +388,52 @@ def possible_values(cib: Cib, sets: Iterable[Element], name: str, *,
                     ) -> frozenset[str | None]:
     """Return all values that name can have in these attribute sets, None for "not set".
 
-    sets: elements such as meta_attributes, references resolved. agent: class, provider and type of
-    the resource. first: the id of the set that goes before all others.
+    sets: elements such as meta_attributes, with references resolved. agent: class, provider and
+    type of the resource. first: the id of the set that takes precedence over all others.
     """
     ranks: dict[tuple[int, int], list[Element]] = {}
     for attributes in sets:
         ahead = 0 if first and attributes.get("id") == first else 1
         rank = (ahead, -score(attributes.get("score", "0")))
         ranks.setdefault(rank, []).append(attributes)
-    found: set[str | None] = set()
+    possible: set[str | None] = set()
     for rank in sorted(ranks):
-        certain = False
+        is_certain = False
         for attributes in ranks[rank]:
             values = [value for key, value in pairs(cib, attributes) if key == name]
             in_force = _in_force(cib, attributes, agent)
             if values and in_force is not False:
-                found.update(values)
-                certain = certain or in_force is True
-        if certain:
-            return frozenset(found)
-    return frozenset(found | {None})
+                possible.update(values)
+                is_certain = is_certain or in_force is True
+        if is_certain:
+            return frozenset(possible)
+    return frozenset(possible | {None})
 
 
 def _in_force(cib: Cib, attributes: Element, agent: tuple[str, str, str]) -> bool | None:
-    """Return whether the rule of a set holds; None if that depends on more than the agent.
+    """Return True if the rule of a set holds; None if that depends on more than the agent.
 
-    Only a rule that names agents is read, as defaults for one class of resources have it.
+    Only rules that match agents are evaluated. Defaults for one class of resources use such rules.
     """
     for rule in cib.children(attributes, "rule"):
-        answers = [all(each.get(name) in (None, have)
-                       for name, have in zip(("class", "provider", "type"), agent))
-                   for each in rule if each.tag == "rsc_expression"]
-        if len(answers) != 1 or len(rule) != 1:
+        matches = [all(expression.get(name) in (None, actual)
+                       for name, actual in zip(("class", "provider", "type"), agent))
+                   for expression in rule if expression.tag == "rsc_expression"]
+        if len(matches) != 1 or len(rule) != 1:
             return None
-        if not answers[0]:
+        if not matches[0]:
             return False
     return True
 
 
 def join_layers(layers: Iterable[frozenset[str | None]]) -> frozenset[str | None]:
-    """Return the values of layers, the strongest first: the next counts where one is not set."""
-    found: set[str | None] = set()
+    """Merge the values of layers. A later layer counts only if the earlier ones may be unset."""
+    possible: set[str | None] = set()
     for values in layers:
-        found |= values - {None}
+        possible |= values - {None}
         if None not in values:
-            return frozenset(found)
-    return frozenset(found | {None})
+            return frozenset(possible)
+    return frozenset(possible | {None})
 
 
 def pairs(cib: Cib, attributes: Element) -> Iterator[tuple[str, str]]:
@@ -459,7 +455,7 @@ def boolean(text: str) -> bool | None:
 
 
 def score(text: str) -> int:
-    """Return a score, limited to plus and minus INFINITY; what is no score counts as 0."""
+    """Return a score, limited to plus and minus INFINITY; 0 for an invalid score."""
     word = text.strip().lower()
     if word.lstrip("+-") == "infinity":
         return -INFINITY if word.startswith("-") else INFINITY
@@ -468,5 +464,5 @@ def score(text: str) -> int:
 
 
 def is_zero(duration: str) -> bool:
-    """Return whether a duration of Pacemaker ("0", "0s", "10s", "2min") is zero."""
+    """Return True if a Pacemaker duration ("0", "0s", "10s", "2min") is zero."""
     return re.match(r"\s*[+-]?0+\s*[a-z]*\s*$", duration.lower()) is not None

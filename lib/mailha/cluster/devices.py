@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Which fencing device fences whom, and whether the node is off when it says so.
+"""Find which fencing device fences which node, and whether its success proves a power off.
 
-Which devices this node would use is the answer of Pacemaker's fencer (:func:`usable_devices`). The
-configuration says what the fencer leaves out: the fencing topology, the watchdog, and agents that
-report success without switching anything off.
+Pacemaker's fencer reports which devices this node would use (:func:`usable_devices`). The rest
+comes from the configuration: the fencing topology, the watchdog, and agents that report success
+without powering anything off.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from mailha.node.machine import Machine
 FENCER = "/usr/sbin/stonith_admin"
 
 LONGEST = 5.0
-"""Seconds for one answer of the fencer, which may sleep for one before it asks a device again."""
+"""Seconds for one query of the fencer, which may sleep 1 s before it retries a device."""
 
 PAUSE = 1.0
-"""Seconds until the fencer is asked again."""
+"""Seconds between two queries of the fencer."""
 
 WATCHDOG_AGENT = "fence_watchdog"
-"""The agent that only lists the nodes that diskless SBD is for."""
+"""The agent that only lists the nodes that use diskless SBD."""
 
 _CHARACTER_CLASSES = {
     "alpha": "a-zA-Z", "digit": "0-9", "alnum": "a-zA-Z0-9", "lower": "a-z", "upper": "A-Z",
@@ -36,11 +36,11 @@ _CHARACTER_CLASSES = {
 
 
 class Device(NamedTuple):
-    """A fencing device as it is configured.
+    """A configured fencing device.
 
-    name: its id. agent: such as "fence_ipmi". nodes: those that it is for, in lower case; None if
-    only the device knows them. node: the parameter of that name, in lower case, of an agent that
-    acts for one node alone, else "". is_stopped: whether the administrator has disabled it.
+    name: its id. agent: such as "fence_ipmi". nodes: the nodes that it fences, in lower case; None
+    if only the device knows them. node: the parameter "node" in lower case if the agent fences only
+    one node, else "". is_stopped: True if the administrator has disabled it.
     """
 
     name: str
@@ -51,33 +51,34 @@ class Device(NamedTuple):
 
     @property
     def method(self) -> FencingMethod:
-        """How it fences."""
+        """How the device fences."""
         return method_of(self.agent)
 
     @property
     def flaw(self) -> str:
-        """Why its success proves no power off, "" if it does."""
+        """Why the device's success does not prove a power off; "" if it does."""
         return self.method.unproven
 
     def may_fence(self, node: str) -> bool:
-        """Return whether it is for a node, as far as that is known."""
+        """Return True unless the configuration excludes the node from this device."""
         return self.nodes is None or node.lower() in self.nodes
 
 
 def devices(cib: Cib) -> dict[str, Device]:
-    """Return the fencing devices by id, without the one that stands for the watchdogs."""
-    found = {}
-    for each in every(cib):
-        standard, _, agent = each.agent.partition(":")
+    """Return the fencing devices by id, except fence_watchdog."""
+    by_name = {}
+    for resource in every(cib):
+        standard, _, agent = resource.agent.partition(":")
         if standard.lower() == "stonith" and agent != WATCHDOG_AGENT:
-            own = each.value("node").lower() if method_of(agent).one_node else ""
-            found[each.identifier] = Device(each.identifier, agent, _nodes_of(each), own,
-                                            each.is_stopped)
-    return found
+            node = resource.value("node").lower() if method_of(agent).one_node else ""
+            by_name[resource.identifier] = Device(resource.identifier, agent, _nodes_of(resource),
+                                                  node,
+                                                  resource.is_stopped)
+    return by_name
 
 
 def _nodes_of(device: Resource) -> frozenset[str] | None:
-    """Return the nodes that a device is for, in lower case; None if only the device knows them."""
+    """Return the nodes that a device fences, in lower case; None if only the device knows them."""
     names = set(re.split(r"[\s,;]+", device.value("pcmk_host_list").lower()))
     names |= hosts_of_map(device.value("pcmk_host_map").lower()).keys()
     names.discard("")
@@ -92,108 +93,108 @@ def hosts_of_map(text: str) -> dict[str, str]:
 
 
 def shared_addresses(cib: Cib) -> Iterator[tuple[str, str, str]]:
-    """Yield two devices that are for different nodes and ask the same BMC, and its address."""
-    known = devices(cib)
-    seen: dict[tuple[str, ...], str] = {}
+    """Yield each two devices that use one BMC for different nodes, and the BMC's address."""
+    by_name = devices(cib)
+    by_address: dict[tuple[str, ...], str] = {}
     for resource in every(cib):
         name = resource.identifier
         address = next(filter(None, map(resource.value, ("ip", "ipaddr", "hostname"))), "")
-        if name not in known or not address or known[name].method.kind != CONTROLLER:
+        if name not in by_name or not address or by_name[name].method.kind != CONTROLLER:
             continue
-        other = seen.setdefault((address, *_machine_behind(resource, known[name])), name)
-        mine, theirs = known[name].nodes, known[other].nodes
-        if mine and theirs and mine.isdisjoint(theirs):
-            yield other, name, address
+        first = by_address.setdefault((address, *_machine_behind(resource, by_name[name])), name)
+        nodes, first_nodes = by_name[name].nodes, by_name[first].nodes
+        if nodes and first_nodes and nodes.isdisjoint(first_nodes):
+            yield first, name, address
 
 
 def _machine_behind(resource: Resource, device: Device) -> Iterator[str]:
-    """Yield what chooses one machine behind the address of a device."""
+    """Yield the parameters that select one machine behind the address of a device."""
     for parameter in (*device.method.addressed_by, *device.method.chosen_by):
         yield resource.value(parameter)
     if set(PLUG) <= set(device.method.chosen_by):
-        yield resource.value("pcmk_host_map")       # from which Pacemaker takes the plug
+        yield resource.value("pcmk_host_map")       # Pacemaker takes the plug from it
 
 
 # Which devices would be used for a node
 
 def usable_devices(machine: Machine, cib: Cib, node: Node, timeout: float) -> frozenset[str]:
-    """Return the ids of the devices that Pacemaker would use for another node.
+    """Return the ids of the devices that Pacemaker would use to fence another node.
 
-    The fencer names those of this node alone, so with three or more nodes those that may be for the
-    other one count, too. Raises errors.Failed if it gives no answer in the time.
+    The fencer lists only the devices that this node can use. With three or more nodes, the devices
+    that are configured for the target therefore count, too. Raises errors.Failed if the fencer does
+    not answer in time.
     """
-    known = devices(cib)
-    found = _ask_fencer(machine, node.name, timeout) if known else frozenset()
+    configured = devices(cib)
+    usable = _ask_fencer(machine, node.name, timeout) if configured else frozenset()
     if len(cib.members()) > 2:
-        return found | configured_devices(cib, node)
-    return found
+        return usable | configured_devices(cib, node)
+    return usable
 
 
 def configured_devices(cib: Cib, node: Node) -> frozenset[str]:
-    """Return the ids of the devices that some node may use for this one."""
+    """Return the ids of the devices that any node may use to fence the given node."""
     return frozenset(name for name, device in devices(cib).items()
                      if device.may_fence(node.name) and not device.is_stopped)
 
 
 def _ask_fencer(machine: Machine, node: str, timeout: float) -> frozenset[str]:
-    """Return the ids of the devices with which this node would fence another one.
+    """Return the ids of the devices with which this node would fence another node.
 
-    The state of a device is never asked for (``--query``): that would wait behind the device's
-    other actions, over 40 s with a controller that does not answer.
+    The state of a device is never queried (``--query``). That query waits behind the device's other
+    actions, which takes over 40 s if a BMC does not respond.
 
-    After an answer without devices the fencer is asked again, because it opens its socket before it
-    has read them. Raises errors.Failed if it gives no answer in the time.
+    An empty list is queried a second time, because the fencer opens its socket before it has loaded
+    the devices. Raises errors.Failed if the fencer does not answer in time.
     """
     command = (FENCER, "--output-as=xml", "--list", node, "--timeout", "3")
     deadline = machine.clock.monotonic() + timeout
-    asked = False
+    is_retry = False
     while True:
         left = deadline - machine.clock.monotonic()
         try:
             answer = pacemaker.ask_xml(machine, command, max(1.0, min(left, LONGEST)))
-            found = frozenset((item.text or "").strip() for item in answer.iter("item")
+            names = frozenset((item.text or "").strip() for item in answer.iter("item")
                               if item.get("name") == "device")
-            if found or asked:
-                return found
-            asked = True
+            if names or is_retry:
+                return names
+            is_retry = True
         except errors.MailhaError as error:
             left = deadline - machine.clock.monotonic()
             if left <= PAUSE:
                 raise errors.Failed(f"Pacemaker's fencer does not answer: {error.reason}",
-                                    remedy="see whether pacemaker-fenced runs on this node"
+                                    remedy="check that pacemaker-fenced runs on this node"
                                     ) from None
         machine.clock.sleep(PAUSE)
 
 
-# Whether they switch it off
+# Whether the devices really power the node off
 
 def ways_to_fence(cib: Cib, node: Node, usable: Collection[str]) -> list[list[Device]]:
-    """Return what counts as fencing the node: lists of devices that all have to succeed.
+    """Return the ways to fence the node. Each is a list of devices that must all succeed.
 
-    usable: the devices that would be used for the node if there were no topology. Of a level, all
-    devices have to be among them. The level "watchdog" has no device to call: see
-    :func:`has_watchdog`.
+    usable: the devices that would be used for the node without a topology. A level counts only if
+    all its devices are usable. The level "watchdog" has no device: see :func:`has_watchdog`.
     """
-    known = devices(cib)
+    by_name = devices(cib)
     topology = levels(cib, node)
     ways = [names for names in topology if names] if topology \
         else [[name] for name in sorted(usable)]
-    return [[known[name] for name in names] for names in ways
-            if all(name in usable and name in known for name in names)]
+    return [[by_name[name] for name in names] for names in ways
+            if all(name in usable and name in by_name for name in names)]
 
 
 def switches_off(way: list[Device]) -> bool:
-    """Return whether a node is really off when all these devices report success."""
+    """Return True if the node is really off after all these devices have reported success."""
     return any(not device.flaw for device in way)
 
 
 def obstacle(cib: Cib, node: Node, usable: Collection[str], failed: Mapping[str, str]) -> str:
-    """Return why nothing fences the node, as the end of a sentence.
+    """Return why the node cannot be fenced, as the end of a sentence.
 
-    usable: see :func:`ways_to_fence`. failed: devices that do not run, with their reason.
+    usable: see :func:`ways_to_fence`. failed: the devices that do not run, each with its reason.
     """
-    known = devices(cib)
-    for name, device in known.items():
+    by_name = devices(cib)
+    for name, device in by_name.items():
         if not device.may_fence(node.name):
             continue
         if name in failed:
@@ -207,55 +208,56 @@ def obstacle(cib: Cib, node: Node, usable: Collection[str], failed: Mapping[str,
             return f"no other node may use its device '{name}' (location constraints)"
     if [watchdog.LEVEL] in levels(cib, node):
         return f"its level '{watchdog.LEVEL}' needs a running sbd and stonith-watchdog-timeout"
-    if levels(cib, node) and known:
-        return "no level of its fencing topology has all its devices"
-    if known:
-        names = ", ".join(f"'{name}'" for name in known)
-        return f"none of the fencing devices ({names}) is for it"
+    if levels(cib, node) and by_name:
+        return "each level of its fencing topology lacks a device"
+    if by_name:
+        names = ", ".join(f"'{name}'" for name in by_name)
+        return f"none of the fencing devices ({names}) is configured for it"
     return "there is no fencing device"
 
 
 def wrong_names(cib: Cib) -> list[errors.Degraded]:
-    """Return a warning for each device that is for no node of the cluster, by a typing error."""
-    known = {node.name.lower() for node in cib.nodes()} | {each.identifier for each in every(cib)}
-    found = []
+    """Return a warning for each device that names no node of the cluster (a typing error)."""
+    valid_names = {node.name.lower() for node in cib.nodes()} | {resource.identifier
+                                                                 for resource in every(cib)}
+    warnings = []
     for device in devices(cib).values():
         named = {"node": {device.node} - {""}, "pcmk_host_list": device.nodes or frozenset()}
-        found += [errors.Degraded(
+        warnings += [errors.Degraded(
             f"fencing device '{device.name}' can fence nothing: {parameter} is "
-            f"'{' '.join(sorted(names))}', which is no node of this cluster",
-            remedy="write the name as 'crm_node --list' does")
-            for parameter, names in named.items() if names and known.isdisjoint(names)]
-    return found
+            f"'{' '.join(sorted(names))}', which is not a node of this cluster",
+            remedy="use the node name that 'crm_node --list' prints")
+               for parameter, names in named.items() if names and valid_names.isdisjoint(names)]
+    return warnings
 
 
 def levels(cib: Cib, node: Node) -> list[list[str]]:
-    """Return the devices of each level for the node in their order, empty without a topology.
+    """Return the devices of each topology level of the node, in order; [] without a topology.
 
-    Pacemaker merges elements of one target and index, as two calls of "pcs stonith level add"
-    make them. The node's own name goes before patterns and attributes.
+    Pacemaker merges elements with the same target and index, which two calls of "pcs stonith level
+    add" create. A level for the node's name takes precedence over patterns and attributes.
     """
-    found: dict[tuple[int, str], dict[int, list[str]]] = {}
+    by_target: dict[tuple[int, str], dict[int, list[str]]] = {}
     for level in cib.section("fencing-topology"):
         index = level.get("index", "")
         if not re.fullmatch("[1-9]", index):
             continue        # Pacemaker ignores it, too
         target, pattern = level.get("target"), level.get("target-pattern")
         if target is not None:
-            key, fits = (0, ""), target.lower() == node.name.lower()
+            key, applies = (0, ""), target.lower() == node.name.lower()
         elif pattern is not None:
-            key, fits = (1, pattern), _matches(pattern, node.name)
+            key, applies = (1, pattern), _matches(pattern, node.name)
         else:
-            wanted = (level.get("target-attribute", ""), level.get("target-value", ""))
-            key, fits = (2, "=".join(wanted)), wanted in node.attributes()
-        if fits:
-            names = found.setdefault(key, {}).setdefault(int(index), [])
+            attribute = (level.get("target-attribute", ""), level.get("target-value", ""))
+            key, applies = (2, "=".join(attribute)), attribute in node.attributes()
+        if applies:
+            names = by_target.setdefault(key, {}).setdefault(int(index), [])
             names += [name for name in re.split(r"[,\s]+", level.get("devices", "")) if name]
-    return [names for _, names in sorted(found[min(found)].items())] if found else []
+    return [names for _, names in sorted(by_target[min(by_target)].items())] if by_target else []
 
 
 def _matches(pattern: str, name: str) -> bool:
-    """Return whether an extended POSIX expression matches."""
+    """Return True if an extended POSIX regular expression matches the name."""
     for word, characters in _CHARACTER_CLASSES.items():
         pattern = pattern.replace(f"[:{word}:]", characters)
     try:
@@ -265,23 +267,23 @@ def _matches(pattern: str, name: str) -> bool:
 
 
 def has_watchdog(cib: Cib, node: str) -> bool:
-    """Return whether diskless SBD resets the node when it is lost.
+    """Return True if diskless SBD resets the node when it is lost.
 
-    It is in use where Pacemaker has seen SBD running (have-watchdog) and a watchdog timeout is set;
-    a negative one means "twice SBD's own", and so does one that cannot be read. A fence_watchdog
-    device limits it to the nodes that it lists.
+    Diskless SBD is in use if Pacemaker has detected SBD (have-watchdog) and a watchdog timeout is
+    set. A negative or invalid timeout means twice the timeout of SBD. A fence_watchdog device
+    limits SBD to the nodes that it lists.
     """
     if not uses_watchdog(cib):
         return False
-    seen = property_values(cib, "have-watchdog")
-    if any(value is None or boolean(value) is not True for value in seen):
+    values = property_values(cib, "have-watchdog")
+    if any(value is None or boolean(value) is not True for value in values):
         return False
-    limits = [_nodes_of(each) for each in every(cib)
-              if each.agent.endswith(f":{WATCHDOG_AGENT}") and not each.is_stopped]
+    limits = [_nodes_of(resource) for resource in every(cib)
+              if resource.agent.endswith(f":{WATCHDOG_AGENT}") and not resource.is_stopped]
     return not limits or not limits[0] or node.lower() in limits[0]
 
 
 def uses_watchdog(cib: Cib) -> bool:
-    """Return whether a watchdog timeout is set, without which diskless SBD is not in use."""
+    """Return True if a watchdog timeout is set, which diskless SBD requires."""
     return not any(value is None or is_zero(value) for value in renamed_property_values(
         cib, "fencing-watchdog-timeout", "stonith-watchdog-timeout"))

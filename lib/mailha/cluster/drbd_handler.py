@@ -1,11 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Keep Pacemaker from promoting an old copy of DRBD's disks.
+"""Keep Pacemaker from promoting an outdated DRBD copy.
 
-DRBD calls this on a node that has lost the copy of the other one ("fence-peer"), and suspends all
-writes until it ends. So no message is acknowledged on one disk alone before the other one is
-forbidden to take over. DRBD calls it again when both copies are the same ("unfence-peer").
+DRBD calls this handler ("fence-peer") on a node that has lost the connection to its peer, and
+suspends all writes until the handler exits. So no message is acknowledged on only one disk before
+the peer is barred from taking over. DRBD calls the handler again ("unfence-peer") when both copies
+are in sync.
 
-It works for DRBD 8.4 and 9, and for Pacemaker 2.0 to 3.0.
+It works with DRBD 8.4 and 9, and with Pacemaker 2.0 to 3.0.
 """
 
 from __future__ import annotations
@@ -23,125 +24,129 @@ from mailha.node import drbd
 from mailha.node.machine import Machine
 
 FAILED = 1
-"""DRBD suspends its writes until it sees the other node again, or refuses to be promoted."""
+"""With this exit code DRBD suspends writes until the peer is back, or refuses the promotion."""
 OUTDATED, GONE, SWITCHED_OFF = 4, 5, 7
-"""What DRBD takes for an answer to "fence-peer": the other copy may not be used; the other node is
-not there; it is off."""
+"""The exit codes of "fence-peer": the peer's copy is outdated; the peer is unreachable; the peer is
+powered off."""
 
 FENCING = 120.0
-"""Promise: seconds for which writes wait until a lost node is fenced. One that has lost its power,
-BMC included, must not stop the mail. One that lives has fenced this node by then, unless the BMCs
-are cut off, too: docs/guarantees.md has what is lost then."""
+"""Promise: seconds for which writes wait for the fencing of a lost node.
+
+A node that has lost power together with its BMC must not stop the mail. A node that still runs has
+fenced this node within that time, unless the BMCs are unreachable, too. docs/guarantees.md
+describes what is lost in that case.
+"""
 PROMOTION = 60.0
-"""The same for a promotion, to which Pacemaker gives 90 s. It fences a node that is lost meanwhile
-only after the promotion, and starts nothing else before."""
+"""The same wait during a promotion, for which Pacemaker allows 90 s. If a node is lost meanwhile,
+Pacemaker fences it only after the promotion, and starts nothing else before."""
 LONGEST = 400.0
-"""Seconds after that for Pacemaker to take the constraint: drbdadm ends a handler after 600."""
+"""Further seconds for Pacemaker to accept the constraint. drbdadm ends a handler after 600 s."""
 LONGEST_REMOVAL = 30.0
-"""Seconds for taking it away: DRBD sends nothing meanwhile."""
+"""Seconds for removing the constraint. DRBD sends nothing meanwhile."""
 PAUSE = 1.0
 QUESTION = 30.0
-"""Seconds for an answer of Pacemaker or DRBD: the node may be busy."""
+"""Seconds for one query of Pacemaker or DRBD. The node may be busy."""
 ANSWER = 5.0
-"""Seconds for another node. A dead one has none, and is fenced while it is asked."""
+"""Seconds for another node to reply. A dead node does not reply, and is fenced meanwhile."""
 
 
 def fence(machine: Machine, resource: str, peers: set[str]) -> int:
-    """Return DRBD's answer as soon as no other node can be promoted.
+    """Return the exit code for DRBD as soon as no other node can be promoted.
 
-    resource: of DRBD. peers: the nodes with the other copies, as DRBD calls them.
+    resource: the DRBD resource. peers: DRBD's names of the nodes with the other copies.
     """
-    patience = PROMOTION if _is_secondary(machine, resource) else FENCING
+    timeout = PROMOTION if _is_secondary(machine, resource) else FENCING
     step = functools.partial(_fence, machine, resource, peers, FencedPeers(machine))
-    return _try(machine, resource, patience, step) \
-        or _try(machine, resource, LONGEST, lambda: step(sure=False)) or FAILED
+    return _retry(machine, resource, timeout, step) \
+        or _retry(machine, resource, LONGEST, lambda: step(sure=False)) or FAILED
 
 
 def unfence(machine: Machine, resource: str) -> int:
-    """Let other nodes be promoted again, if their copies are the same."""
-    code = _try(machine, resource, LONGEST_REMOVAL, lambda: _unfence(machine, resource))
+    """Allow the promotion of other nodes again if their copies are in sync."""
+    code = _retry(machine, resource, LONGEST_REMOVAL, lambda: _unfence(machine, resource))
     return FAILED if code is None else code
 
 
-def _try(machine: Machine, resource: str, seconds: float, step: Callable[[], int]) -> int | None:
-    """Repeat a step until it does not fail; return None after some seconds."""
+def _retry(machine: Machine, resource: str, seconds: float, step: Callable[[], int]) -> int | None:
+    """Repeat a step until it succeeds. Return None after the given number of seconds."""
     deadline = machine.clock.monotonic() + seconds
-    last = ""
+    last_error = ""
     while machine.clock.monotonic() < deadline:
         try:
             return step()
         except (errors.MailhaError, OSError) as error:
-            if str(error) != last:
-                last = str(error)
-                _log(resource, f"waits: {last}")
+            if str(error) != last_error:
+                last_error = str(error)
+                _log(resource, f"is waiting: {last_error}")
         machine.clock.sleep(PAUSE)
     return None
 
 
 def _fence(machine: Machine, resource: str, peers: set[str], fenced: FencedPeers, *,
            sure: bool = True) -> int:
-    """Try it once. Raises errors.Failed where it has to be tried again.
+    """Make one attempt to bar the peers. Raises errors.Failed if it must be retried.
 
-    sure: whether a node that does not answer has to be off.
+    sure: True if an unresponsive node must be known to be off.
     """
     configuration = cib.read(machine, QUESTION)
     if not mirrors.clone_of(configuration, resource):
-        _log(resource, "is no resource of the cluster, which promotes no other copy of it")
+        _log(resource, "is not a cluster resource, so the cluster promotes no other copy of it")
         return GONE
-    own, states = pacemaker.own_name(machine, QUESTION), pacemaker.node_states(machine, QUESTION)
+    this_node, states = pacemaker.own_name(machine, QUESTION), pacemaker.node_states(machine,
+                                                                                     QUESTION)
     if sure:
-        fenced.require_off(configuration, own, QUESTION)
-    others = [each.name for each in configuration.members() if each.name != own]
-    # The cluster may call its nodes otherwise than DRBD does: then all of them count.
+        fenced.require_off(configuration, this_node, QUESTION)
+    others = [member.name for member in configuration.members() if member.name != this_node]
+    # If the cluster and DRBD use different node names, all other nodes count.
     others = [node for node in others if _short(node) in map(_short, peers)] or others
     alive = [node for node in others if states.get(node.lower()) != pacemaker.OFF] if sure else []
     # A Pacemaker that was stopped promotes nothing, and gets the constraint when it starts.
     online = [node for node in alive if states.get(node.lower()) != pacemaker.STOPPED]
-    # Pacemaker notices a dead node later than DRBD: it is online when it has answered.
+    # Pacemaker notices a dead node later than DRBD, so a node counts as online only if it replies.
     for node in online:
         _require_answer(machine, node, states)
     with mirrors.locked(machine, resource):
-        known = mirrors.newest(cib.read(machine, QUESTION), resource)
-        if known not in ("", own):
-            _log(resource, f"is newer on {known}")
+        newest = mirrors.newest(cib.read(machine, QUESTION), resource)
+        if newest not in ("", this_node):
+            _log(resource, f"is newer on {newest}")
             return FAILED
         # OUTDATED and SWITCHED_OFF turn any Consistent disk into an UpToDate one, however old it
-        # is. The constraint is no proof on a node that is alone: its CIB may be old, too.
+        # is. On a node that is alone the constraint proves nothing, because its CIB may be old.
         mirror = drbd.status(machine, QUESTION).get(resource)
-        if not (mirror and mirror.is_up_to_date or known and alive == others):
-            _log(resource, "may be older here than on the other node: bring that one online, too")
-            # With one good disk of several, DRBD would go on after GONE.
+        if not (mirror and mirror.is_up_to_date or newest and alive == others):
+            _log(resource, "may be older here than on the other node: bring that node online, too")
+            # If only some of the disks are good, DRBD would continue after GONE.
             return FAILED if mirror and drbd.UP_TO_DATE in mirror.own else GONE
-        if not known:
-            mirrors.reserve(machine, configuration, resource, own, QUESTION)
-    # Messages of the cluster keep their order: who answers now has the constraint, too.
+        if not newest:
+            mirrors.reserve(machine, configuration, resource, this_node, QUESTION)
+    # Cluster messages arrive in order, so a node that replies now also has the constraint.
     for node in online:
         _require_answer(machine, node, states)
-    # DRBD may see the other copy again by now, and then never asks for the end of it.
+    # If DRBD has reconnected meanwhile, it never calls "unfence-peer".
     if mirrors.release(machine, resource, QUESTION):
-        _log(resource, f"is promoted on {own} alone, until the copies are the same again")
+        _log(resource, f"may be promoted only on {this_node} until the copies are in sync again")
     return GONE if not sure else OUTDATED if alive else SWITCHED_OFF
 
 
 def _unfence(machine: Machine, resource: str) -> int:
-    """Try it once. Raises errors.Failed where it has to be tried again."""
+    """Make one attempt to remove the constraint. Raises errors.Failed if it must be retried."""
     behind = mirrors.release(machine, resource, QUESTION)
-    _log(resource, f"is promoted nowhere else yet: {behind}" if behind else
-         "may be promoted on each node: the copies are the same")
+    _log(resource, f"may not be promoted elsewhere yet: {behind}" if behind else
+         "may be promoted on every node: the copies are in sync")
     return FAILED if behind else 0
 
 
 def _require_answer(machine: Machine, node: str, states: Mapping[str, str]) -> None:
-    """Raise errors.Failed unless the controller of a node answers."""
+    """Raise errors.Failed unless pacemaker-controld on the node replies."""
     if node.lower() not in states:
         raise errors.Failed(f"{node} is lost, and not fenced yet")
-    said = pacemaker.ask(machine, ["/usr/sbin/crmadmin", f"--status={node}"], ANSWER)
-    if b" S_" not in said:
+    output = pacemaker.ask(machine, ["/usr/sbin/crmadmin", f"--status={node}"], ANSWER)
+    if b" S_" not in output:
         raise errors.Failed(f"{node} does not answer")
 
 
 def _is_secondary(machine: Machine, resource: str) -> bool:
-    """Return whether DRBD calls for a promotion, and not for suspended writes."""
+    """Return True if DRBD called the handler for a promotion, not for suspended writes."""
     try:
         mirror = drbd.status(machine, QUESTION).get(resource)
     except errors.MailhaError:
@@ -155,21 +160,21 @@ def _short(name: str) -> str:
 
 
 def _log(resource: str, text: str) -> None:
-    """Write to the journal; nobody reads what a handler prints."""
+    """Write to the journal, because DRBD discards the output of a handler."""
     syslog.syslog(f"DRBD's '{resource}' {text}")
 
 
 def main() -> int:
-    """Do what DRBD asks for; return the exit code."""
-    given = os.environ
+    """Run the action that DRBD requests, and return the exit code."""
+    environment = os.environ
     syslog.openlog("mailha-drbd", syslog.LOG_PID, syslog.LOG_DAEMON)
-    resource, verb = given.get("DRBD_RESOURCE", ""), sys.argv[1:]
+    resource, verb = environment.get("DRBD_RESOURCE", ""), sys.argv[1:]
     if not resource or verb not in (["fence"], ["unfence"]):
-        print("DRBD calls this: see 'man mailha-drbd'", file=sys.stderr)
+        print("only DRBD should call this program: see 'man mailha-drbd'", file=sys.stderr)
         return 2
     if verb == ["unfence"]:
         return unfence(Machine(), resource)
     # DRBD 8.4 names the other node, and DRBD 9 all of them.
-    named = {value for name, value in given.items()
+    nodes = {value for name, value in environment.items()
              if name == "DRBD_PEER" or name.startswith("DRBD_NODE_ID_")}
-    return fence(Machine(), resource, named - {os.uname().nodename})
+    return fence(Machine(), resource, nodes - {os.uname().nodename})

@@ -2,13 +2,13 @@
 """ocf:mailha:fencing-guard: start a group only if fencing works and its disks are free.
 
 The guard is the first resource of every group, before the file system, the address and the service.
-So it starts before the disks are mounted, and stops after they have been unmounted. Its start asks
-Pacemaker whether every other node can be fenced, and waits for a node that may have outlived its
-watchdog. Then it unmounts the disks where they are still mounted, and writes a mark for this boot.
-The monitor reports what has become wrong since. It never fails for that.
+So it starts before the disks are mounted, and stops after they have been unmounted. start checks
+that Pacemaker can fence every other node, and waits for a node that may still run after fencing by
+its watchdog. It then unmounts any leftover mounts of the disks, and writes a state file. monitor
+reports later problems as "degraded", and never fails because of them.
 
-A guard holds no process, no address and no mount. Its mark is a file in /run, which is gone after a
-power loss, as is everything else that was started.
+A guard holds no process, no address and no mount. Its state file is in /run, so a power loss
+removes it together with everything else that was started.
 """
 
 from __future__ import annotations
@@ -28,31 +28,31 @@ from mailha.node.machine import Machine
 DIRECTORY = "/run/mailha/fencing-guard"
 
 LONGEST_QUESTION = 40.0
-"""Seconds for one answer of Pacemaker, which takes a tenth of one. More, where a start has more
-than the advertised 60 s, would only delay the report that it does not answer."""
+"""Seconds for one query of Pacemaker, which normally takes 0.1 s. A longer limit would only delay
+the error message if start has more than the advertised 60 s."""
 
 SHORT_QUESTION = 1.5
 """Seconds for reading the CIB in validate-all, where an administrator waits."""
 
 LONGEST_RELEASE = 8.0
-"""Promise: disks that others have mounted are unmounted within these seconds. Existing
-configurations give a stop 20."""
+"""Promise: foreign mounts of the disks are unmounted within this many seconds. Existing
+configurations give stop a timeout of 20 s."""
 
 PAUSE = 0.5
-"""Seconds between two looks at a node that was fenced by its watchdog."""
+"""Seconds between two checks of a node that was fenced by its watchdog."""
 
-_DISKS_UNKNOWN = "whether a disk of the group is mounted elsewhere is unknown"
+_DISKS_UNKNOWN = "cannot check whether a disk of the group is mounted elsewhere"
 
 
 def start(call: Call, machine: Machine) -> None:
-    """Leave the mark if this node may run what only one node may run.
+    """Write the state file if this node may start a service that only one node may run.
 
-    Raises errors.NotAllowedHere if it may not, errors.Failed if that cannot be found out or the
-    mark cannot be left.
+    Raises errors.NotAllowedHere if it may not. Raises errors.Failed if the check cannot be made or
+    the state file cannot be written.
     """
     mark = Mark(machine, DIRECTORY, call.resource)
     if call.in_cluster:
-        # Two questions, and a fifth for the disks and the mark.
+        # 40 % of the time for each of two queries, and 20 % for the disks and the state file.
         warning = stonith.verdict(machine, node=call.node, resource=call.resource,
                                   manual_node=call.parameters["manual_node"],
                                   timeout=min(LONGEST_QUESTION, call.left() * 0.4))
@@ -63,28 +63,28 @@ def start(call: Call, machine: Machine) -> None:
         held = _release(call, machine, configuration)
         if held:
             raise errors.NotAllowedHere(
-                f"{held}, and would be damaged if the group mounted it, too",
+                f"{held}, and would be damaged if the group also mounted it",
                 remedy="unmount it there, then clean up the failure")
     else:
-        call.log.info("called by hand, outside a cluster: nothing fails over by itself here, so "
-                      "there is nothing to guard against")
+        call.log.info("called by hand, outside a cluster: there is no automatic failover, so "
+                      "fencing is not checked")
     if not mark.is_set():
         mark.write(pack([], end=False))
 
 
 def _wait_for_watchdogs(call: Call, machine: Machine, configuration: cib.Cib | None) -> None:
-    """Return when no node can have outlived its watchdog. Raises errors.Failed at the timeout."""
+    """Wait until each node fenced by its watchdog is off. Raises errors.Failed at the timeout."""
     if configuration is None:
         if machine.processes.find(watchdog.PROGRAM):
             raise errors.Failed("sbd runs and the CIB cannot be read, so a node that was fenced by "
                                 "its watchdog may still run",
-                                remedy="see whether pacemaker-based runs on this node")
+                                remedy="check that pacemaker-based runs on this node")
         return
     peers, reported = FencedPeers(machine), ""
     deadline = machine.clock.monotonic() + call.left() - LONGEST_RELEASE
     while True:
         try:
-            # Four questions, and time for the disks.
+            # Four queries, and time for the disks.
             peers.require_off(configuration, call.node, min(devices.LONGEST, call.left() / 5))
             return
         except errors.Failed as error:
@@ -97,10 +97,10 @@ def _wait_for_watchdogs(call: Call, machine: Machine, configuration: cib.Cib | N
 
 
 def monitor(call: Call, machine: Machine) -> None:
-    """Raise errors.NotRunning unless start has left its mark in this boot.
+    """Raise errors.NotRunning unless start has written the state file since the boot.
 
-    A recurring one also raises errors.Degraded with what has become wrong with fencing or the
-    disks. Where Pacemaker gives no answer for a moment, nothing is reported.
+    A recurring monitor also raises errors.Degraded for a problem with fencing or the disks. It
+    reports nothing while Pacemaker does not answer.
     """
     if not Mark(machine, DIRECTORY, call.resource).is_set():
         raise errors.NotRunning("the guard has not been started since this node booted")
@@ -108,24 +108,24 @@ def monitor(call: Call, machine: Machine) -> None:
         try:
             _check_fencing(call, machine)
         except errors.Failed as error:
-            call.log.debug(f"fencing was not looked at: {error}")
+            call.log.debug(f"fencing was not checked: {error}")
 
 
 def _check_fencing(call: Call, machine: Machine) -> None:
-    """Raise errors.Degraded with what is wrong, errors.Failed if Pacemaker does not answer."""
+    """Raise errors.Degraded for a problem, and errors.Failed if Pacemaker does not answer."""
     configuration = cib.read(machine, call.left() / 4)
-    # One question for each node, one for the resources, one for the state of the nodes.
+    # One query for each node, one for the resources, and one for the state of the nodes.
     share = call.left() / (len(configuration.members()) + 2)
     mirrors.watch(machine, configuration, call.resource, call.node)
     manual_node = call.parameters["manual_node"]
     failed = pacemaker.status(machine, share).failed
-    found = stonith.examine(machine, configuration, call.node, call.resource, share,
-                            _still_failed(call, machine, configuration, failed))
+    result = stonith.examine(machine, configuration, call.node, call.resource, share,
+                             _still_failed(call, machine, configuration, failed))
     try:
-        stonith.judge(found, node=call.node, manual_node=manual_node)
+        stonith.judge(result, node=call.node, manual_node=manual_node)
     except errors.NotAllowedHere as error:
         raise errors.Degraded(error.reason, remedy=error.remedy) from None
-    warning = (found.warning or _watchdog_warning(call, machine, configuration)
+    warning = (result.warning or _watchdog_warning(call, machine, configuration)
                or disks.conflict(machine, configuration, call.resource)
                or disks.damage(machine, configuration, call.resource))
     if warning is not None:
@@ -155,32 +155,32 @@ def _watchdog_warning(call: Call, machine: Machine, configuration: cib.Cib
 
 def _still_failed(call: Call, machine: Machine, configuration: cib.Cib, failed: dict[str, str]
                   ) -> dict[str, str]:
-    """Return the failed devices without those that answer now.
+    """Return the failed devices, except those that respond now.
 
-    Pacemaker repeats a failure for minutes, or until somebody cleans up, and fences with the device
-    all the same. Of the device for this node only the other nodes' answer counts.
+    Pacemaker keeps a failure for minutes or until a cleanup, but still fences with the device. The
+    device that fences this node is not tested, because only the other nodes' result counts for it.
     """
-    asked = [device for name, device in devices.devices(configuration).items()
-             if name in failed and power.can_be_called(device)
-             and device.nodes != frozenset({call.node.lower()})]
-    share = call.left() / (len(asked) + 1)
-    over = {device.name for device in asked
-            if power.answers(machine, configuration, device, share)}
-    return {name: reason for name, reason in failed.items() if name not in over}
+    candidates = [device for name, device in devices.devices(configuration).items()
+                  if name in failed and power.can_be_called(device)
+                  and device.nodes != frozenset({call.node.lower()})]
+    share = call.left() / (len(candidates) + 1)
+    recovered = {device.name for device in candidates
+                 if power.answers(machine, configuration, device, share)}
+    return {name: reason for name, reason in failed.items() if name not in recovered}
 
 
 def stop(call: Call, machine: Machine) -> None:
-    """Take the mark away. Raises errors.Failed only where a disk of the group is still mounted.
+    """Remove the state file. Raises errors.Failed only if a disk of the group stays mounted.
 
-    The other node is about to mount it. Without a mark nothing was started here, and there is
-    nothing to release.
+    The other node is about to mount that disk. Without a state file nothing was started here, so
+    nothing is unmounted.
     """
     mark = Mark(machine, DIRECTORY, call.resource)
     if call.in_cluster and _was_started(mark):
         held = _release(call, machine, _configuration(call, machine))
         if held:
             raise errors.Failed(f"{held}, and the next node would damage it",
-                                remedy="end what holds it; Pacemaker switches this node off")
+                                remedy="stop the process that uses it; Pacemaker fences this node")
         mirrors.leave(machine, call.resource, call.node)
     warning = mark.clear()
     if warning:
@@ -188,7 +188,7 @@ def stop(call: Call, machine: Machine) -> None:
 
 
 def _was_started(mark: Mark) -> bool:
-    """Return whether the mark is there; False if that cannot be found out."""
+    """Return True if the state file exists; False if it does not or cannot be checked."""
     try:
         return mark.is_set()
     except errors.Failed:
@@ -205,9 +205,9 @@ def _configuration(call: Call, machine: Machine) -> cib.Cib | None:
 
 
 def _release(call: Call, machine: Machine, configuration: cib.Cib | None) -> str:
-    """Unmount the group's disks where others have them mounted; return what is still held.
+    """Unmount foreign mounts of the group's disks. Return a message if a disk is still held.
 
-    The answer is empty if nothing is held, or if that cannot be found out.
+    The result is "" if no disk is held, or if the mounts cannot be checked.
     """
     if configuration is None:
         return ""
@@ -220,75 +220,76 @@ def _release(call: Call, machine: Machine, configuration: cib.Cib | None) -> str
 
 
 def reload_agent(call: Call, machine: Machine) -> None:
-    """Take over changed parameters, of which there is none that counts before the next start."""
+    """Accept changed parameters. They take effect at the next start."""
     node = call.parameters["manual_node"]
-    call.log.info(f"the next start will allow for manual_node={node or '(not set)'}; what runs "
-                  "stays as it is")
+    call.log.info(f"the next start will use manual_node={node or '(not set)'}; running resources "
+                  "are not affected")
 
 
 def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
-    """Yield what a start on this node would be refused for, if Pacemaker is in reach.
+    """Yield the reasons for which start would refuse this node, if Pacemaker is reachable.
 
-    An administrator may ask from a machine without a cluster or as a user who may not read the
-    CIB: that is no finding.
+    An unreadable CIB is not a finding, because the administrator may run validate-all on a machine
+    without a cluster, or as an unprivileged user.
     """
     manual_node = call.parameters["manual_node"]
     timeout = min(SHORT_QUESTION, call.left())
     try:
         configuration = cib.read(machine, timeout)
         node = call.node or pacemaker.own_name(machine, timeout)
-        found = stonith.examine(machine, configuration, node, call.resource, timeout)
+        result = stonith.examine(machine, configuration, node, call.resource, timeout)
     except errors.Failed as error:
-        call.log.debug(f"fencing was not looked at: {error}")
+        call.log.debug(f"fencing was not checked: {error}")
         return
     try:
-        # crm and pcs name no node: then the question is whether the named one might start.
-        stonith.judge(found, node=call.node or manual_node, manual_node=manual_node)
+        # crm and pcs pass no node name. In that case, check whether manual_node could start.
+        stonith.judge(result, node=call.node or manual_node, manual_node=manual_node)
     except errors.NotAllowedHere as error:
         yield error
 
 
 AGENT = Agent(
     "fencing-guard",
-    short="Lets a group start only where the other nodes can be fenced",
+    short="Allows a group to start only if the other nodes can be fenced",
     long="""
 Two nodes that run the same mail server on the same disk destroy the data (split brain). Fencing
-(STONITH) prevents that: before a node takes over, it switches the other one off. This resource lets
+(STONITH) prevents that: before a node takes over, it powers off the other node. This resource lets
 nothing start unless fencing is configured.
 
-Put it first into each group that may run on one node only, also into that of the database. With
-DRBD, let the promotion wait for it by an order and a colocation constraint. It has no data and no
-process.
+Put it first in each group that may run on only one node, including the group of the database. With
+DRBD, make the promotion depend on it with an order and a colocation constraint. It has no data and
+no process.
 
 start succeeds if STONITH is enabled (stonith-enabled, or fencing-enabled since Pacemaker 3.0.2),
-and if Pacemaker can fence every other node: by a device that this node may use, by all devices of a
-level of the fencing topology, or by a watchdog (diskless SBD). Agents that report success without
-switching anything off do not count. Else start refuses with "not installed" (5) and says what is
-missing. The node is then banned until a cleanup, or until failure-timeout is over. If Pacemaker
-does not answer, the result of the last start in this boot counts.
+and if Pacemaker can fence every other node: with a device that this node may use, with all devices
+of a level of the fencing topology, or with a watchdog (diskless SBD). Agents that report success
+without powering anything off do not count. Otherwise start fails with "not installed" (5) and
+reports what is missing. The node is then banned until a cleanup, or until failure-timeout expires.
+If Pacemaker does not answer, the result of the last start since the boot is used.
 
-A fencing by the watchdog is only a timer, and a node that stalls and rejoins outlives it. So after
-one, start waits until that node has been absent from Corosync for stonith-watchdog-timeout without
-a break, and fails (1) if its own timeout comes first. Give start 120 s in such a cluster. With
-mailha-vote(8) a dead node costs no further wait. Nor does a node that a device has fenced, that has
-shut down cleanly, or that Pacemaker has taken in again. monitor then also reports a witness without
-a vote, a fence-reaction other than panic, and timeouts that are too short for each other.
+Fencing by a watchdog is only a timer, and a node that stalls and rejoins survives it. After such a
+fencing, start therefore waits until the fenced node has been continuously absent from Corosync for
+stonith-watchdog-timeout. It fails (1) if its own timeout expires first, so give start 120 s in such
+a cluster. With mailha-vote(8), a dead node causes no additional wait. There is also no wait for a
+node that a device has fenced, that has shut down cleanly, or that has rejoined Pacemaker. With a
+watchdog, monitor also reports a witness that does not vote, a fence-reaction other than panic, and
+timeouts that are too short for each other.
 
 monitor reports later problems as "degraded" (190), which stops and moves nothing: STONITH was
-disabled, a fencing device has failed or is for no node, a setting lets Pacemaker start without
-fencing (requires=nothing, startup-fencing=false), a second resource mounts a disk of the group,
-ext4 has recorded errors on one. Before DRBD, it also shows why there is no second copy of the data,
-and until when: crm_mon -A has it as an attribute of the node, under the name of this resource.
-While the other node's disk has failed or is being copied, monitor and stop bar that node from the
-promotion; see mailha-drbd(8).
+disabled, a fencing device has failed or matches no node, a setting lets Pacemaker start without
+fencing (requires=nothing, startup-fencing=false), a second resource mounts a disk of the group, or
+ext4 has recorded errors on such a disk. If the guard is ordered before DRBD, it also shows why the
+second copy of the data is missing, and until when. crm_mon -A shows this as a node attribute with
+the name of this resource. While the other node's disk has failed or is being synced, monitor and
+stop prevent the promotion of that node; see mailha-drbd(8).
 
 Nothing else may mount a disk that starts after the guard, in its group or by order and colocation.
-start and stop unmount it if a container, a service with mounts of its own or a person still has it.
-If it is in use there, start refuses (5), and stop fails, so that the node is fenced before the next
-one mounts the disk.
+start and stop unmount the disk if a container, a service with a private mount namespace, or a
+manual mount still holds it. If the disk is busy, start refuses (5). stop fails in that case, so
+that the node is fenced before the next node mounts the disk.
 
-Failover by hand: without STONITH no node can know that the other one is down. So name the only node
-that may run the group in manual_node, in every guard of the cluster. For a failover, make sure that
+Manual failover: without STONITH, a node cannot know that the other node is down. Set manual_node to
+the only node that may run the group, in every guard of the cluster. For a failover, make sure that
 this node is off or that the group is stopped on it. Then change the name and clean up the failures.
 manual_node is not used while STONITH works.
 """,
@@ -297,10 +298,10 @@ manual_node is not used while STONITH works.
             "manual_node", Name(), reloadable=True,
             short="The only node that may start without STONITH",
             long="""
-Failover by hand: the only node that may start the group without STONITH. No effect while STONITH is
-enabled and covers all other nodes. For a failover, make sure that this node is off, or that the
-group is stopped on it. Then set the other name. Pacemaker 2.0 restarts the resource at this change,
-later releases do not.
+For manual failover: the only node that may start the group without STONITH. It has no effect while
+STONITH is enabled and covers all other nodes. For a failover, make sure that this node is off, or
+that the group is stopped on it. Then set the name of the other node. Pacemaker 2.0 restarts the
+resource after this change; later releases do not.
 """),
     ),
     actions=(

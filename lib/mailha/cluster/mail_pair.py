@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Whether `prove` and `why`, which serve every cluster, may name the commands for a mail pair.
+"""Recognise a mail pair, so that `prove` and `why` can suggest the commands for one.
 
-Their own package has no products, so the agents decide.
+Both commands work on any cluster and cannot import the products, so the test uses the agent names.
 """
 
 from __future__ import annotations
@@ -13,6 +13,6 @@ _HELPERS = ("fencing-guard", "config-sync", "mariadb", "postfix", "site-mounts")
 
 
 def is_mail_pair(cib: Cib) -> bool:
-    """Return whether the cluster has two nodes, and runs a mail server with an agent of mailha."""
+    """Return True if the cluster has two nodes and runs a mail server with a mailha agent."""
     return len(cib.nodes()) == 2 and any(
         resource.provider == "mailha" and resource.type not in _HELPERS for resource in every(cib))

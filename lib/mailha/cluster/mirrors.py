@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Disks that DRBD mirrors: which node has the newest data, and until when there is no second copy.
+"""Record which node has the newest DRBD data, and report a missing second copy.
 
-A constraint names the node with the newest data as long as the others may not be promoted. Why
-there is no second copy is an attribute of the active node. A resource that is "degraded" would stay
-so for ten minutes after the copy is complete, and would cause an alert at each failover.
+While the other nodes must not be promoted, a constraint names the node with the newest data. A node
+attribute of the active node shows why the second copy is missing. A "degraded" resource is not used
+for this, because it would stay degraded for ten minutes after the resync, and would cause an alert
+at each failover.
 """
 
 from __future__ import annotations
@@ -23,25 +24,25 @@ AGENT = "ocf:linbit:drbd"
 DIRECTORY = "/run/mailha"
 
 BRIEF = 1.5
-"""Seconds for each answer to the guard, whose monitor and stop have 20 in all. The next monitor
-tries again, and the handler refuses an old copy without the constraint, too."""
+"""Seconds for each query by the guard, whose monitor and stop have 20 s in total. The next monitor
+retries, and the handler refuses an outdated copy even without the constraint."""
 
 
 # Which node has the newest data
 
 def constraint(resource: str) -> str:
-    """Return the id of the constraint for a resource of DRBD."""
+    """Return the id of the constraint for a DRBD resource."""
     return f"drbd-newest-{resource}"
 
 
 def newest(configuration: Cib, resource: str) -> str:
-    """Return the node that alone may be promoted, "" without such a constraint."""
-    found = configuration.by_id(f"{constraint(resource)}-node")
-    return "" if found is None else found.get("value", "")
+    """Return the only node that may be promoted; "" if there is no such constraint."""
+    expression = configuration.by_id(f"{constraint(resource)}-node")
+    return "" if expression is None else expression.get("value", "")
 
 
 def clone_of(configuration: Cib, resource: str) -> str:
-    """Return the clone in which the cluster has a resource of DRBD, "" if it has none."""
+    """Return the id of the clone that manages a DRBD resource; "" if there is none."""
     return next((primitive.containers[0] for primitive in every(configuration)
                  if primitive.agent == AGENT and primitive.is_cloned
                  and primitive.value("drbd_resource") == resource), "")
@@ -49,7 +50,7 @@ def clone_of(configuration: Cib, resource: str) -> str:
 
 @contextlib.contextmanager
 def locked(machine: Machine, resource: str) -> Iterator[None]:
-    """Let no other process on this node change the constraint. Raises errors.Failed if one does."""
+    """Lock the constraint against other local processes. Raises errors.Failed if it is locked."""
     machine.files.make_directory(DIRECTORY, 0o755)
     lock = machine.files.lock(f"{DIRECTORY}/drbd-{resource}")
     if lock is None:
@@ -61,7 +62,7 @@ def locked(machine: Machine, resource: str) -> Iterator[None]:
 
 
 def reserve(machine: Machine, configuration: Cib, resource: str, node: str, timeout: float) -> None:
-    """Let only one node be promoted. The caller holds the lock. Raises errors.Failed."""
+    """Allow the promotion of only one node. The caller holds the lock. Raises errors.Failed."""
     name = constraint(resource)
     version = cib.certain(cib.property_values(configuration, "dc-version"))
     role = "Master" if version.startswith("2.0.") else "Promoted"
@@ -72,7 +73,7 @@ def reserve(machine: Machine, configuration: Cib, resource: str, node: str, time
 
 
 def release(machine: Machine, resource: str, timeout: float) -> str:
-    """Let every node be promoted again if the copies are the same; else return why they are not.
+    """Remove the constraint if the copies are in sync; else return why they are not.
 
     Raises errors.Failed.
     """
@@ -94,36 +95,38 @@ def _change(machine: Machine, verb: str, timeout: float, element: str) -> None:
 # For the guard
 
 def watch(machine: Machine, configuration: Cib, guard: str, node: str) -> None:
-    """Keep constraint and attribute right for the disks that are promoted after a guard.
+    """Update the constraint and the attribute for the disks that are promoted after a guard.
 
-    DRBD calls no handler when the other node's disk fails, because the connection lives. And it
-    does not ask for the removal if it sees the other copy again while the constraint is made.
+    DRBD calls no handler when the peer's disk fails, because the connection stays up. It also does
+    not call "unfence-peer" if it reconnects while the constraint is being created.
     """
     with contextlib.suppress(errors.Failed):
-        mirrors = _behind_guard(machine, configuration, guard)
+        mirrors = _promoted_after_guard(machine, configuration, guard)
         _bar_bad_copies(machine, configuration, mirrors, node)
         if mirrors:
-            trouble = next(filter(None, (drbd.trouble(machine, mirror)
+            problem = next(filter(None, (drbd.trouble(machine, mirror)
                                          for mirror in mirrors.values())), "")
-            _update(machine, guard, ["--update", trouble] if trouble else ["--delete"])
+            _update(machine, guard, ["--update", problem] if problem else ["--delete"])
         for name, mirror in mirrors.items():
             if not mirror.behind and newest(configuration, name):
                 release(machine, name, BRIEF)
 
 
 def leave(machine: Machine, guard: str, node: str) -> None:
-    """Bar a copy that has gone bad since the last monitor, and remove the attribute."""
+    """Bar a copy that became outdated since the last monitor, and remove the attribute."""
     if not machine.files.exists(drbd.PROGRESS):
         return
     with contextlib.suppress(errors.Failed):
         configuration = cib.read(machine, BRIEF)
-        _bar_bad_copies(machine, configuration, _behind_guard(machine, configuration, guard), node)
+        _bar_bad_copies(machine, configuration,
+                        _promoted_after_guard(machine, configuration, guard), node)
     with contextlib.suppress(errors.Failed):
         _update(machine, guard, ["--delete"])
 
 
-def _behind_guard(machine: Machine, configuration: Cib, guard: str) -> dict[str, drbd.Mirror]:
-    """Return the resources of DRBD that are promoted after a guard. Raises errors.Failed."""
+def _promoted_after_guard(machine: Machine, configuration: Cib, guard: str) -> dict[str,
+                                                                                    drbd.Mirror]:
+    """Return the DRBD resources that are promoted after a guard. Raises errors.Failed."""
     after = started_after(configuration, guard)
     names = [primitive.value("drbd_resource") for primitive in every(configuration)
              if primitive.agent == AGENT and primitive.identifier in after]
@@ -133,11 +136,11 @@ def _behind_guard(machine: Machine, configuration: Cib, guard: str) -> dict[str,
 
 def _bar_bad_copies(machine: Machine, configuration: Cib, mirrors: Mapping[str, drbd.Mirror],
                     node: str) -> None:
-    """Make the constraint for each resource whose only good copy is on this node."""
+    """Create the constraint for each resource whose only good copy is on this node."""
     for name, mirror in mirrors.items():
         if mirror.is_ahead and not newest(configuration, name):
             with contextlib.suppress(errors.Failed), locked(machine, name):
-                # A synchronisation may have ended, and its handler found nothing to remove.
+                # A resync may have just ended, and its handler found no constraint to remove.
                 if drbd.status(machine, BRIEF).get(name, mirror).is_ahead:
                     reserve(machine, configuration, name, node, BRIEF)
 

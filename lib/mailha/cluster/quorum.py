@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""How the nodes vote, as Corosync's configuration says."""
+"""The quorum settings in corosync.conf, and the votes that corosync-quorumtool reports."""
 
 from __future__ import annotations
 
@@ -14,17 +14,18 @@ _MEMBER = re.compile(r"(?m)^ *[1-9]\d* +\d+ +(?:(NR|N?A,N?V,N?MW) +)?(\S+)")
 _DEVICE_WITH_VOTE = re.compile(r"(?m)^\s*0\s+[1-9]\d*\s+Qdevice\s*$")
 
 LOWEST, HIGHEST = "lowest", "highest"
-"""Values of auto_tie_breaker_node. Any other one is a list of node ids."""
+"""Values of auto_tie_breaker_node. Any other value is a list of node ids."""
 
 
 class Quorum(NamedTuple):
-    """Who may go on alone.
+    """The quorum settings of a cluster.
 
-    two_node: one of two may. wait_for_all: a node that has just booted waits until it has seen all.
-    last_man_standing: whether the votes are recounted some time after a loss. device_votes: of a
-    quorum device, 0 without one. nodes: the id of each named node, "" if it has none. tie_breaker:
-    auto_tie_breaker_node, "" without auto_tie_breaker. known: whether it was read, and not assumed.
-    notes: where Corosync would read the file differently, in sentences without an end.
+    two_node: one of two nodes has quorum. wait_for_all: a node that has just booted waits until it
+    has seen all nodes. last_man_standing: the votes are recounted some time after a node is lost.
+    device_votes: the votes of the quorum device, 0 without one. nodes: the id of each named node,
+    "" if it has none. tie_breaker: auto_tie_breaker_node, "" without auto_tie_breaker. known: True
+    if the settings were read, not assumed. notes: sentences without a full stop about lines that
+    Corosync interprets differently than they are written.
     """
 
     two_node: bool = True
@@ -37,9 +38,10 @@ class Quorum(NamedTuple):
     notes: Sequence[str] = ()
 
     def reached(self, members: int, nodes: int, *, device: bool, wins_tie: bool = False) -> bool:
-        """Tell whether so many of the nodes may go on.
+        """Return True if a partition of `members` out of `nodes` nodes has quorum.
 
-        device: whether they have its votes. wins_tie: whether the tie breaker is among them.
+        device: the partition has the votes of the quorum device. wins_tie: it contains the tie
+        breaker.
         """
         if nodes == 2 and self.two_node and not self.device_votes:
             return members > 0
@@ -47,9 +49,9 @@ class Quorum(NamedTuple):
         return 2 * votes > nodes + self.device_votes or wins_tie and 2 * votes == nodes
 
     def tie_breakers(self, nodes: Mapping[str, str]) -> list[str]:
-        """Return the nodes that can break a tie; the first of the last membership does it.
+        """Return the nodes that can break a tie. The first one in the last membership decides.
 
-        nodes: the id of each node in the CIB, which counts where corosync.conf has none.
+        nodes: the id of each node in the CIB. It is used if corosync.conf has no id for the node.
         """
         ids = {name: self.nodes.get(name) or number for name, number in nodes.items()}
         names = {int(number): name for name, number in ids.items() if number.isdecimal()}
@@ -59,28 +61,28 @@ class Quorum(NamedTuple):
 
 
 def parse(text: str) -> Quorum:
-    """Return what corosync.conf says of votes. Raises errors.Failed if it says nothing."""
+    """Return the quorum settings in corosync.conf. Raises errors.Failed if there are none."""
     votes = parse_partial(text)
     if not votes.known:
         raise errors.Failed("the file has no section 'quorum' with a provider",
-                            remedy="give the file corosync.conf of the cluster")
+                            remedy="specify the cluster's corosync.conf")
     return votes
 
 
 def parse_partial(text: str) -> Quorum:
-    """Return the same for any text. What is missing has Corosync's default."""
-    said, nodes, notes = settings(text)
-    two_node = said.get("quorum.two_node") == "1"
-    wait_for_all = said.get("quorum.wait_for_all", str(int(two_node))) == "1"
+    """Return the quorum settings in any text, with Corosync's default for each missing one."""
+    values, nodes, notes = settings(text)
+    two_node = values.get("quorum.two_node") == "1"
+    wait_for_all = values.get("quorum.wait_for_all", str(int(two_node))) == "1"
     votes = 0
-    if "quorum.device.model" in said:
-        # By its default algorithm a device has one vote; with "lms" as many as let one node go on.
-        least = len(nodes) - 1 if said.get("quorum.device.net.algorithm") == "lms" else 1
-        given = said.get("quorum.device.votes", "")
-        votes = int(given) if given.isdecimal() else max(1, least)
+    if "quorum.device.model" in values:
+        # A device has one vote by default. With "lms" it has enough to give one node quorum.
+        default = len(nodes) - 1 if values.get("quorum.device.net.algorithm") == "lms" else 1
+        configured = values.get("quorum.device.votes", "")
+        votes = int(configured) if configured.isdecimal() else max(1, default)
     tie_breaker = ""
-    if said.get("quorum.auto_tie_breaker") == "1":
-        tie_breaker = said.get("quorum.auto_tie_breaker_node", LOWEST)
+    if values.get("quorum.auto_tie_breaker") == "1":
+        tie_breaker = values.get("quorum.auto_tie_breaker_node", LOWEST)
         if tie_breaker not in (LOWEST, HIGHEST) and not _ids(tie_breaker):
             notes.append("auto_tie_breaker is off, because auto_tie_breaker_node is neither "
                          f"{LOWEST}, {HIGHEST} nor a list of node ids")
@@ -92,15 +94,15 @@ def parse_partial(text: str) -> Quorum:
         elif two_node:
             notes.append("two_node is off, because auto_tie_breaker overrides it")
             two_node = False
-    return Quorum(two_node, wait_for_all, said.get("quorum.last_man_standing") == "1", votes,
+    return Quorum(two_node, wait_for_all, values.get("quorum.last_man_standing") == "1", votes,
                   {node["name"]: node.get("nodeid", "") for node in nodes if "name" in node},
-                  tie_breaker, known="quorum.provider" in said, notes=notes)
+                  tie_breaker, known="quorum.provider" in values, notes=notes)
 
 
 def settings(text: str) -> tuple[dict[str, str], list[dict[str, str]], list[str]]:
     """Return the values by their dotted names, those of each node, and notes on the syntax."""
     section: list[str] = []
-    said: dict[str, str] = {}
+    values: dict[str, str] = {}
     nodes: list[dict[str, str]] = []
     notes: list[str] = []
     for number, line in enumerate(text.splitlines(), 1):
@@ -109,8 +111,8 @@ def settings(text: str) -> tuple[dict[str, str], list[dict[str, str]], list[str]
         if not match:
             continue
         if clean != line.strip() and section[:1] in (["quorum"], ["nodelist"]):
-            notes = notes or [f"line {number} of corosync.conf is read without its quotes or "
-                              "comment, although Corosync does not remove them"]
+            notes = notes or [f"line {number} of corosync.conf has quotes or a comment, which "
+                              "mailha ignores but Corosync does not"]
         if match[1]:
             section.append(match[1])
             if section == ["nodelist", "node"]:
@@ -120,8 +122,8 @@ def settings(text: str) -> tuple[dict[str, str], list[dict[str, str]], list[str]
         elif section == ["nodelist", "node"]:
             nodes[-1][match[3]] = match[4].strip()
         else:
-            said[".".join([*section, match[3]])] = match[4].strip()
-    return said, nodes, notes
+            values[".".join([*section, match[3]])] = match[4].strip()
+    return values, nodes, notes
 
 
 def _ids(text: str) -> list[int]:
@@ -149,8 +151,8 @@ class Ballot(NamedTuple):
         """A clause that names the nodes without the witness's vote; "" if all have it."""
         without = [node for node, has_vote in self.members.items() if not has_vote]
         if len(without) == len(self.members):
-            return "the witness is away"
-        return f"the witness is away for {errors.listed(without)}" if without else ""
+            return "the witness does not vote"
+        return f"the witness does not vote for {errors.listed(without)}" if without else ""
 
     @property
     def can_spare_a_node(self) -> bool:

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The status in a CIB: what a node is, and how the operations on it ended.
+"""The status section of a CIB: the state of each node and the results of its operations.
 
-The functions take the element node_state of a node, or what is in it.
+The functions take the node_state element of a node, or one of its children.
 """
 
 from __future__ import annotations
@@ -13,14 +13,14 @@ from mailha.cluster.cib import INFINITY, score
 from mailha.cluster.pacemaker import DEGRADED
 
 ONLINE, COMING, LOST, DEAF, LEFT = "online", "coming", "lost", "deaf", "left"
-"""What a node can be. LOST: gone without a word, and to be fenced. DEAF: Corosync answers there,
-Pacemaker does not. LEFT: shut down, or fenced."""
+"""The states of a node. LOST: it left without notice and must be fenced. UNRESPONSIVE: its Corosync
+answers, but its Pacemaker does not. LEFT: it was shut down or fenced."""
 
 COUNTERS = ("fail-count-", "last-failure-")
-"""How the attributes begin that follow from failures."""
+"""The prefixes of the node attributes that record failures."""
 
 PAIRS = "transient_attributes/instance_attributes"
-"""Where the transient attributes of a node are."""
+"""The XPath of a node's transient attributes."""
 
 _AS_ONLINE = {"in_ccm": "true", "crmd": "online", "join": "member", "expected": "member"}
 
@@ -39,16 +39,16 @@ class FailedRun(NamedTuple):
 
 
 def use_old_words(state: Element) -> None:
-    """Say of a node what it is in the words that every release of Pacemaker understands.
+    """Rewrite in_ccm and crmd with the values that every Pacemaker version understands.
 
-    From 2.1.7 on two of them are the times of joining.
+    Since 2.1.7 these two attributes contain the time of joining.
     """
     for name, yes, no in (("in_ccm", "true", "false"), ("crmd", "online", "offline")):
         state.set(name, no if state.get(name, no) in ("0", no) else yes)
 
 
 def membership(state: Element | None) -> str:
-    """Return what a node is: ONLINE, COMING, LOST, DEAF or LEFT."""
+    """Return the state of a node: ONLINE, JOINING, LOST, UNRESPONSIVE or LEFT."""
     expected = state is not None and state.get("expected") == "member"
     if state is None or state.get("in_ccm") != "true":
         return LOST if expected else LEFT
@@ -58,28 +58,28 @@ def membership(state: Element | None) -> str:
 
 
 def revive(state: Element) -> None:
-    """Let a lost node be online, with all that it had by then."""
+    """Mark a lost node as online again. Its resource history is kept."""
     state.attrib.update(_AS_ONLINE)
 
 
 def attributes(state: Element) -> dict[str, str]:
     """Return the transient attributes of a node."""
-    return {each.get("name", ""): each.get("value", "")
-            for each in state.iterfind(f"{PAIRS}/nvpair")}
+    return {pair.get("name", ""): pair.get("value", "")
+            for pair in state.iterfind(f"{PAIRS}/nvpair")}
 
 
 def fail_counts(state: Element) -> dict[str, tuple[int, int]]:
-    """Return how often each resource has failed on a node, and when it did so last."""
-    found: dict[str, tuple[int, int]] = {}
+    """Return the fail count and the time of the last failure for each resource on a node."""
+    counts: dict[str, tuple[int, int]] = {}
     values = attributes(state)
     for name, value in values.items():
         if name.startswith(COUNTERS[0]):
             operation = name[len(COUNTERS[0]):]
             resource = operation.partition("#")[0]
-            count, last = found.get(resource, (0, 0))
-            found[resource] = (min(INFINITY, count + score(value)),
-                               max(last, int(values.get(COUNTERS[1] + operation, "0"))))
-    return found
+            count, last = counts.get(resource, (0, 0))
+            counts[resource] = (min(INFINITY, count + score(value)),
+                                max(last, int(values.get(COUNTERS[1] + operation, "0"))))
+    return counts
 
 
 def histories(state: Element) -> Iterator[Element]:
@@ -88,38 +88,38 @@ def histories(state: Element) -> Iterator[Element]:
 
 
 def number(element: Element, name: str) -> int:
-    """Return a whole number of an element, 0 if there is none."""
+    """Return an integer attribute of an element; 0 if it is missing."""
     text = element.get(name, "")
     return int(text) if text.isdigit() else 0
 
 
 def has_failed(operation: Element) -> bool:
-    """Tell whether an operation came out otherwise than Pacemaker expected."""
+    """Return True if the result of an operation is not the one that Pacemaker expected."""
     status, code = operation.get("op-status", _PENDING), operation.get("rc-code")
     if status == _PENDING or code in DEGRADED:
         return False
     if operation.get("operation") == "monitor" and operation.get("interval") == "0" \
             and code in ("0", "7", "8"):
-        return False                # a probe may find it either way
+        return False                # a probe may find the resource running or stopped
     expected = (operation.get("transition-key") or "::0:").split(":")[2]
     return status not in (_DONE, _NOT_SUPPORTED) or code != expected
 
 
 def failures(state: Element) -> dict[str, FailedRun]:
     """Return the last failure of each resource on a node."""
-    found = {}
+    by_resource = {}
     for resource in histories(state):
-        last = max(filter(has_failed, resource), default=None, key=lambda each: (
-            number(each, "last-rc-change"), number(each, "call-id")))
+        last = max(filter(has_failed, resource), default=None, key=lambda operation: (
+            number(operation, "last-rc-change"), number(operation, "call-id")))
         if last is not None:
-            found[resource.get("id", "")] = FailedRun(
+            by_resource[resource.get("id", "")] = FailedRun(
                 last.get("operation", ""), last.get("rc-code", ""), last.get("op-status") == "2",
                 last.get("exit-reason", ""), number(last, "last-rc-change"))
-    return found
+    return by_resource
 
 
 def heal(history: Element, before: Iterable[Element] = ()) -> None:
-    """Let no operation of a resource have failed: what was there before takes its place."""
-    had = {each.get("id"): each for each in before if not has_failed(each)}
-    history[:] = [each for operation in history for each in [
-        had.get(operation.get("id")) if has_failed(operation) else operation] if each is not None]
+    """Remove the failed operations of a resource, or replace them by their entries in before."""
+    earlier = {entry.get("id"): entry for entry in before if not has_failed(entry)}
+    entries = [earlier.get(entry.get("id")) if has_failed(entry) else entry for entry in history]
+    history[:] = [entry for entry in entries if entry is not None]

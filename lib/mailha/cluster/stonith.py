@@ -1,16 +1,17 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Fencing: may this node start a service that only one node may run?
+"""Decide whether fencing allows this node to start a service that only one node may run.
 
-Yes where Pacemaker switches off a lost node before it starts anything here. Otherwise only by hand:
-on the one node that the administrator has named, so that nothing ever fails over by itself.
+The start is allowed if Pacemaker powers off a lost node before it starts anything here. Otherwise
+only the node that the administrator has named (manual_node) may start, so there is no automatic
+failover.
 
-Which device fences whom stands in :mod:`mailha.cluster.devices`. Here the configuration says
-whether there is fencing at all (``stonith-enabled``), and what lets a resource start without it
+:mod:`mailha.cluster.devices` finds which device fences which node. This module checks whether
+fencing is enabled (``stonith-enabled``), and whether a setting lets a resource start without it
 (``requires``, ``startup-fencing``).
 
-A start is refused where a node may still run, or where nothing would ever fence it. Anything else
-that is wrong is a warning, and a finding of the guard's monitor: a refusal would first be seen by
-the node that takes over, at night.
+A start is refused if another node may still run, or could never be fenced. Any other problem is
+only a warning and a finding of the guard's monitor, because a refusal would first show during a
+failover, at night.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ COROSYNC = "/etc/corosync/corosync.conf"
 RECORD = "/run/mailha/fencing-verdict"
 
 PAUSE = 1.0
-"""Seconds until it is looked again whether a lost node has been fenced."""
+"""Seconds between two checks whether a lost node has been fenced."""
 
 _NEW, _OLD = "fencing-enabled", "stonith-enabled"
 """The names of the property that enables fencing, since Pacemaker 3.0.2 and before."""
@@ -42,12 +43,11 @@ _CREATE = "'crm configure primitive NAME stonith:AGENT ...' or 'pcs stonith crea
 
 
 class FencingVerdict(NamedTuple):
-    """What was found about fencing, apart from any manual_node.
+    """The result of the fencing check. manual_node is not considered.
 
-    nodes: the names of all nodes of the cluster. reason: why this node may not start, empty if it
-    may; remedy: what to do about it. warning: what is wrong with fencing although the node may
-    start, with its remedy. may_pass: whether Pacemaker may be about to fence the node in the
-    reason.
+    nodes: the names of all nodes of the cluster. reason: why this node may not start; empty if it
+    may. remedy: what to do about the reason. warning: a fencing problem that does not prevent the
+    start. may_pass: True if Pacemaker may be about to fence the node that the reason names.
     """
 
     nodes: list[str]
@@ -59,54 +59,54 @@ class FencingVerdict(NamedTuple):
 
 def verdict(machine: Machine, *, node: str, manual_node: str, resource: str, timeout: float
             ) -> errors.Degraded | None:
-    """Record whether this node may start, and return the warning about fencing, if there is one.
+    """Check and record whether this node may start. Return a warning about fencing, or None.
 
-    node: our name in the cluster (OCF_RESKEY_CRM_meta_on_node). manual_node: the parameter, empty
-    if unset. resource: the name of the resource that is to start. timeout: seconds for each of the
-    questions to Pacemaker's configuration and to its fencer.
+    node: this node's name in the cluster (OCF_RESKEY_CRM_meta_on_node). manual_node: the parameter,
+    empty if unset. resource: the resource to start. timeout: seconds for each query of the CIB and
+    of the fencer.
 
-    Raises errors.NotAllowedHere with the finding if it may not, and errors.Failed if Pacemaker does
-    not answer and nothing has been recorded since the node booted.
+    Raises errors.NotAllowedHere if the node may not start. Raises errors.Failed if Pacemaker does
+    not answer and no result was recorded since the boot.
     """
     try:
         configuration = read(machine, timeout)
         deadline = machine.clock.monotonic() + timeout
-        found = examine(machine, configuration, node, resource, timeout)
-        while found.may_pass and machine.clock.monotonic() + PAUSE < deadline:
+        result = examine(machine, configuration, node, resource, timeout)
+        while result.may_pass and machine.clock.monotonic() + PAUSE < deadline:
             machine.clock.sleep(PAUSE)
-            found = examine(machine, configuration, node, resource, timeout)
+            result = examine(machine, configuration, node, resource, timeout)
     except errors.Failed as error:
         recorded = _recorded(machine)
         if recorded is None:
             raise errors.Failed(
-                f"whether STONITH protects this cluster is unknown: {error.reason}, and nothing "
-                "was recorded since this node booted", remedy=error.remedy) from None
-        found = recorded
+                f"cannot check whether STONITH protects this cluster: {error.reason}, and no "
+                "result was recorded since this node booted", remedy=error.remedy) from None
+        result = recorded
     else:
-        _record(machine, found)
-    judge(found, node=node, manual_node=manual_node)
-    return found.warning
+        _record(machine, result)
+    judge(result, node=node, manual_node=manual_node)
+    return result.warning
 
 
-def judge(found: FencingVerdict, *, node: str, manual_node: str) -> None:
-    """Raise errors.NotAllowedHere unless a node may start under a finding.
+def judge(result: FencingVerdict, *, node: str, manual_node: str) -> None:
+    """Raise errors.NotAllowedHere unless the result, or manual_node, allows the node to start.
 
-    Upper and lower case in names mean nothing, as in Pacemaker.
+    Node names are case-insensitive, as in Pacemaker.
     """
-    if not found.reason:
+    if not result.reason:
         return
     if not manual_node:
         raise errors.NotAllowedHere(
-            found.reason, remedy=f"{found.remedy}, or, for a failover by hand only, name the one "
-                                 "node that may run it in manual_node")
-    if manual_node.lower() not in [name.lower() for name in found.nodes]:
+            result.reason, remedy=f"{result.remedy}; or, for manual failover only, set manual_node "
+                                  "to the one node that may run the resource")
+    if manual_node.lower() not in [name.lower() for name in result.nodes]:
         raise errors.NotAllowedHere(
-            f"manual_node names '{manual_node}', which is no node of this cluster "
-            f"({', '.join(found.nodes)})", remedy="set manual_node to the name of one of them")
+            f"manual_node is '{manual_node}', which is not a node of this cluster "
+            f"({', '.join(result.nodes)})", remedy="set manual_node to the name of one of them")
     if manual_node.lower() != node.lower():
         raise errors.NotAllowedHere(
-            f"failover is by hand, and only '{manual_node}' may run this (manual_node), not "
-            f"'{node}', because {found.reason}",
+            f"failover is manual, and only '{manual_node}' may run this (manual_node), not "
+            f"'{node}', because {result.reason}",
             remedy=f"for a failover, make sure that '{manual_node}' is off, then set "
                    f"manual_node to '{node}' with 'crm resource param RESOURCE set manual_node "
                    f"{shlex.quote(node)}' or 'pcs resource update RESOURCE "
@@ -115,116 +115,118 @@ def judge(found: FencingVerdict, *, node: str, manual_node: str) -> None:
 
 def examine(machine: Machine, cib: Cib, node: str, resource: str, timeout: float,
             failed: Mapping[str, str] = {}) -> FencingVerdict:
-    """Return what lets this node start the resource or not, and what is wrong with fencing.
+    """Check whether fencing allows this node to start the resource, and collect any problems.
 
-    failed: fencing devices that do not run, with the reason. A start does not count them, because
-    Pacemaker tries them all the same. Raises errors.Failed if Pacemaker does not answer.
+    failed: the fencing devices that do not run, each with its reason. A start passes none, because
+    Pacemaker tries failed devices anyway. Raises errors.Failed if Pacemaker does not answer.
     """
-    names = [known.name for known in cib.nodes()]
+    names = [member.name for member in cib.nodes()]
     reason, remedy = fencing_disabled(cib)
     if reason:
         return FencingVerdict(names, reason, remedy)
     warnings: list[errors.Degraded] = []
-    others = [other for other in cib.members() if other.name.lower() != node.lower()]
+    peers = [peer for peer in cib.members() if peer.name.lower() != node.lower()]
     gap = _start_without_fencing(cib, resource)
     if gap is not None:
         nodes = pacemaker.node_states(machine, timeout)
-        for other in others:
-            if other.name.lower() not in nodes:
+        for peer in peers:
+            if peer.name.lower() not in nodes:
                 confirm = "mailha takeover" if is_mail_pair(cib) \
-                    else f"stonith_admin --confirm {shlex.quote(other.name)}"
+                    else f"stonith_admin --confirm {shlex.quote(peer.name)}"
                 return FencingVerdict(
-                    names, f"node '{other.name}' is lost and not fenced, and {gap.reason}",
-                    f"make certain that '{other.name}' is off and say so with '{confirm}'; "
+                    names, f"node '{peer.name}' is lost and not fenced, and {gap.reason}",
+                    f"make sure that '{peer.name}' is off and confirm it with '{confirm}'; "
                     f"{gap.remedy}",
                     may_pass=True)
         warnings.append(gap)
-    for other in others:
-        usable = devices.usable_devices(machine, cib, other, timeout)
-        ways = ways_to_fence(cib, other, usable.difference(failed))
+    for peer in peers:
+        usable = devices.usable_devices(machine, cib, peer, timeout)
+        ways = ways_to_fence(cib, peer, usable.difference(failed))
         ineffective = [way for way in ways if not switches_off(way)]
         if len(ineffective) < len(ways):
             warnings += [errors.Degraded(
-                f"node '{other.name}' can count as fenced while it runs: device '{way[0].name}' "
-                f"({way[0].agent}) {way[0].flaw}", remedy="delete it, or put it into one level of "
-                "the fencing topology with a real device") for way in ineffective]
-        elif has_watchdog(cib, other.name):
+                f"node '{peer.name}' can count as fenced while it runs: device '{way[0].name}' "
+                f"({way[0].agent}) {way[0].flaw}", remedy="delete the device, or put it into the "
+                "same fencing level as a real device") for way in ineffective]
+        elif has_watchdog(cib, peer.name):
             warnings += _only_watchdogs(machine, cib)
         else:
-            reason = (f"node '{other.name}' cannot be fenced: "
-                      f"{obstacle(cib, other, usable, failed)}")
+            reason = (f"node '{peer.name}' cannot be fenced: "
+                      f"{obstacle(cib, peer, usable, failed)}")
             remedy = "repair that device" if usable.intersection(failed) else \
                 f"give every node a fencing device that another node may use: {_CREATE}"
-            # Pacemaker starts nothing before a lost node is off, so without any device a person has
-            # confirmed it. The success of an ineffective device proves nothing.
+            # Pacemaker starts nothing before a lost node is off. Without any device, OFF means that
+            # the administrator has confirmed it. With an ineffective device, OFF proves nothing.
             if ineffective or pacemaker.node_states(machine, timeout).get(
-                    other.name.lower()) != pacemaker.OFF:
+                    peer.name.lower()) != pacemaker.OFF:
                 return FencingVerdict(names, reason, remedy)
             warnings.append(errors.Degraded(reason, remedy=remedy))
     warnings += devices.wrong_names(cib)
-    warnings += _no_takeover(cib, node, failed) if others else []
+    warnings += _no_takeover(cib, node, failed) if peers else []
     return FencingVerdict(names, warning=warnings[0] if warnings else None)
 
 
 def fencing_disabled(cib: Cib) -> tuple[str, str]:
-    """Return why Pacemaker fences nothing at all, and what to do; both empty if it does fence."""
+    """Return why fencing is disabled, and the remedy; both are empty if it is enabled."""
     values = renamed_property_values(cib, _NEW, _OLD)
     for value in sorted(value for value in values if value is not None):
         name = fencing_option(cib) if value in property_values(cib, _NEW) else _OLD
-        # Pacemaker's daemons do not agree on a word that is no boolean, so it is not relied on.
+        # Pacemaker's daemons interpret an invalid boolean differently, so it is refused.
         if boolean(value) is None:
             return (f"the cluster property {name} is '{value}', which is neither true nor false",
                     f"set it with {_ENABLE.format(name)}")
         if boolean(value) is False:
-            doubt = " or may be, by a rule or a second set," if len(values) > 1 else ""
-            return (f"STONITH is{doubt} off (cluster property {name}={value})",
-                    f"switch it on with {_ENABLE.format(name)}")
+            state = "may be off, depending on a rule or a second set" if len(values) > 1 \
+                else "is off"
+            return (f"STONITH {state} (cluster property {name}={value})",
+                    f"enable it with {_ENABLE.format(name)}")
     return "", ""
 
 
 def fencing_option(cib: Cib) -> str:
-    """Return the name of the property that must become true where fencing is off."""
+    """Return the name of the property that must be set to true to enable fencing."""
     is_off = any(value is not None and not boolean(value) for value in property_values(cib, _NEW))
     return _NEW if is_off and knows_new_names(cib) is not False else _OLD
 
 
 def _start_without_fencing(cib: Cib, resource: str) -> errors.Degraded | None:
-    """Return what lets Pacemaker start the resource before a lost node has been fenced."""
+    """Return a finding if a setting lets the resource start before a lost node is fenced."""
     for value in property_values(cib, "startup-fencing"):
         if value is not None and boolean(value) is not True:
             return errors.Degraded(
-                f"startup-fencing={value} lets Pacemaker take a node that it never saw for off",
+                f"startup-fencing={value} lets Pacemaker assume that a node it never saw is off",
                 remedy="remove it with 'crm configure property startup-fencing=true' or "
                        "'pcs property set startup-fencing=true'")
-    found = find(cib, resource)
-    for value in found.meta("requires") if found else ():
+    primitive = find(cib, resource)
+    for value in primitive.meta("requires") if primitive else ():
         if value is not None and value.lower() in ("nothing", "quorum"):
             return errors.Degraded(
                 f"requires={value} lets Pacemaker start '{resource}' before a lost node is fenced",
-                remedy="take the meta-attribute away from the resource, its template, its group "
-                       "and the resource defaults")
+                remedy="remove the meta-attribute from the resource, its template, its group and "
+                       "the resource defaults")
     return None
 
 
 def _no_takeover(cib: Cib, node: str, failed: Mapping[str, str]) -> list[errors.Degraded]:
-    """Return why the other nodes cannot fence this one, and so never take over from it."""
-    own = next((each for each in cib.members() if each.name.lower() == node.lower()), None)
-    if own is None or has_watchdog(cib, node):
+    """Return a finding if the other nodes cannot fence this node, and so can never take over."""
+    this_node = next((member for member in cib.members() if member.name.lower() == node.lower()),
+                     None)
+    if this_node is None or has_watchdog(cib, node):
         return []
-    usable = devices.configured_devices(cib, own)
-    if any(map(switches_off, ways_to_fence(cib, own, usable.difference(failed)))):
+    usable = devices.configured_devices(cib, this_node)
+    if any(map(switches_off, ways_to_fence(cib, this_node, usable.difference(failed)))):
         return []
     return [errors.Degraded(
-        f"no other node can take over from '{own.name}', which cannot be fenced: "
-        f"{obstacle(cib, own, usable, failed)}",
-        remedy="look at 'crm_mon' and at the journal of the fence agent")]
+        f"no other node can take over from '{this_node.name}', which cannot be fenced: "
+        f"{obstacle(cib, this_node, usable, failed)}",
+        remedy="check 'crm_mon' and the journal of the fence agent")]
 
 
 def _only_watchdogs(machine: Machine, cib: Cib) -> list[errors.Degraded]:
-    """Return the warning that two nodes have no fencing but their watchdogs, if that is so.
+    """Return a warning if two nodes have only their watchdogs for fencing, and no witness.
 
-    SBD on the survivor resets that one, too, as long as Corosync has no quorum device
-    (sbd-cluster.c: "requires both nodes present"), unless the survivor is the tie breaker.
+    Without a quorum device, SBD also resets the surviving node (sbd-cluster.c: "requires both nodes
+    present"), unless the survivor is the tie breaker.
     """
     try:
         votes = quorum.parse_partial(text_files.decode(machine.files.read(COROSYNC)))
@@ -232,25 +234,25 @@ def _only_watchdogs(machine: Machine, cib: Cib) -> list[errors.Degraded]:
         return []
     if len(cib.members()) != 2 or votes.device_votes:
         return []
-    deciding = votes.tie_breakers({node.name: node.identifier for node in cib.members()})
+    tie_breakers = votes.tie_breakers({node.name: node.identifier for node in cib.members()})
     return [errors.Degraded(
-        f"no node takes over from '{deciding[0]}' (auto_tie_breaker): the other one then resets"
-        if deciding else
-        "no node ever takes over: two nodes that are fenced by their watchdogs alone both reset",
+        f"no node can take over from '{tie_breakers[0]}' (auto_tie_breaker): the other node "
+        "resets itself when that node is lost" if tie_breakers else
+        "no node can ever take over: with only watchdogs for fencing, both nodes reset themselves",
         remedy="add a quorum device (corosync-qdevice), or a fencing device for each node")]
 
 
-# The last finding of this boot, for a start that cannot read the CIB
+# The last result since the boot, for a start that cannot read the CIB
 
-def _record(machine: Machine, found: FencingVerdict) -> None:
-    """Write down what was found, for a start in this boot that cannot read the CIB.
+def _record(machine: Machine, result: FencingVerdict) -> None:
+    """Save the result for a later start in this boot that cannot read the CIB.
 
-    A failure to write is no reason to refuse a start that the CIB itself allows.
+    A write error is ignored, because it is no reason to refuse a start that the CIB allows.
     """
-    lines = ["nodes " + " ".join(found.nodes)]
-    if found.reason:
-        # A node name in a CIB could bring in a line break.
-        lines += [f"reason {errors.plain(found.reason)}", f"remedy {errors.plain(found.remedy)}"]
+    lines = ["nodes " + " ".join(result.nodes)]
+    if result.reason:
+        # A node name in a CIB could contain a line break.
+        lines += [f"reason {errors.plain(result.reason)}", f"remedy {errors.plain(result.remedy)}"]
     try:
         machine.files.make_directory("/run/mailha", 0o755)
         machine.files.write_atomic(RECORD, pack(lines))
@@ -259,7 +261,7 @@ def _record(machine: Machine, found: FencingVerdict) -> None:
 
 
 def _remove_record(machine: Machine) -> None:
-    """Remove a record that is out of date, as far as that is possible."""
+    """Remove an outdated record, and ignore errors."""
     try:
         machine.files.remove(RECORD)
     except errors.MailhaError:
@@ -267,9 +269,9 @@ def _remove_record(machine: Machine) -> None:
 
 
 def _recorded(machine: Machine) -> FencingVerdict | None:
-    """Return what was found last in this boot; None if nothing was, or if it cannot be read whole.
+    """Return the last result since the boot; None if there is none or it is incomplete.
 
-    /run is empty after a boot, so the record needs no other mark of its time.
+    The record needs no timestamp, because /run is empty after a boot.
     """
     try:
         lines = unpack(machine.files.read(RECORD))

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Fencing by a watchdog (sbd): the settings that setup writes, and those that a node has.
+"""Fencing by a watchdog (sbd): the settings that setup writes, and checks of a node's settings.
 
-A lost node resets itself, and the other one only waits. So each time must be longer than the one
-that it waits for. No default of sbd, Pacemaker or corosync-qdevice is safe for a pair.
+A lost node resets itself, and the other node only waits. Each timeout must therefore be longer than
+the event that it waits for. No default of sbd, Pacemaker or corosync-qdevice is safe for a pair.
 """
 
 from __future__ import annotations
@@ -20,8 +20,9 @@ TIMEOUT = 10
 """Promise: seconds after which a watchdog that is not fed resets its node."""
 
 HEARTBEAT, SYNC = 3, 5
-"""Seconds between two signs of life for the witness, and for its vote after a new membership. The
-witness needs 1.2 heartbeats to drop a dead node, and the heuristic runs meanwhile."""
+"""Seconds between two heartbeats to the witness, and seconds to wait for its vote after a
+membership change. The witness needs 1.2 heartbeats to drop a dead node; the heuristic runs
+meanwhile."""
 
 MARGIN = 5
 """Seconds for sbd to notice that its node has no quorum."""
@@ -30,28 +31,29 @@ FENCING = SYNC + TIMEOUT + MARGIN
 """Promise: with a witness, seconds after which a lost node counts as off."""
 
 MESSAGE_WAIT = 2 * TIMEOUT
-"""The same with a disk for sbd (msgwait)."""
+"""Seconds after which a lost node counts as off if sbd uses a disk (msgwait)."""
 
 GUARD_START = 120
 """Seconds for the start of a fencing-guard, which may have to wait for a node that has rejoined."""
 
 LEVEL = "watchdog"
-"""The name of the watchdog in a fencing topology. It is no resource."""
+"""The name of the watchdog in a fencing topology. It is not a resource."""
 
 PROPERTIES = {"stonith-watchdog-timeout": f"{FENCING}s", "no-quorum-policy": "suicide",
               "fence-reaction": "panic"}
-"""Of a pair with a witness. With "freeze", a quorum that comes back could give two writers."""
+"""The cluster properties of a pair with a witness. With no-quorum-policy=freeze, two nodes could
+write when quorum returns."""
 
 FILES = ("/etc/default/sbd", "/etc/sysconfig/sbd")
-"""Debian has the first one, RHEL and SUSE the second."""
+"""The configuration file of sbd: in Debian, and in RHEL and SUSE."""
 
 HEURISTIC = "/usr/sbin/mailha-vote"
-"""Succeeds where the directory in its argument is mounted, so the mail's node wins a split."""
+"""Succeeds if the directory in its argument is mounted, so the active node wins a split."""
 
 PROGRAM = "/usr/sbin/sbd"
 
 LINK = "/etc/systemd/system/corosync.service.requires/sbd.service"
-"""Exists where sbd is enabled."""
+"""This link exists if sbd is enabled."""
 
 VOTES = ("/usr/sbin/corosync-quorumtool", "-s")
 
@@ -60,7 +62,7 @@ _UNITS = {"": 1.0, "s": 1.0, "sec": 1.0, "ms": 0.001, "msec": 0.001, "m": 60.0, 
 
 
 class SbdSettings(NamedTuple):
-    """The settings of sbd on one node, with the defaults of sbd. disks: none with a witness."""
+    """The sbd settings of one node, with the defaults of sbd. disks: empty with a witness."""
 
     device: str = "/dev/watchdog"
     timeout: int = 5
@@ -68,7 +70,7 @@ class SbdSettings(NamedTuple):
     delays_start: bool = False
 
     def to_text(self) -> str:
-        """Return the file. The boot delay of mailha holds back Corosync, so sbd needs none."""
+        """Return the file's text. SBD_DELAY_START is off, because mailha delays Corosync."""
         return "".join(f"{line}\n" for line in (
             "# Made by 'mailha setup'.",
             *[f'SBD_DEVICE="{";".join(self.disks)}"'] * bool(self.disks),
@@ -81,16 +83,16 @@ def parse(text: str) -> SbdSettings:
     """Return the settings in the text of one of FILES."""
     values = {name: text_files.value(value) for name, value in
               re.findall(r"(?m)^\s*(?:export\s+)?SBD_(\w+)=(.*)$", text)}
-    usual, timeout = SbdSettings(), values.get("WATCHDOG_TIMEOUT", "")
+    defaults, timeout = SbdSettings(), values.get("WATCHDOG_TIMEOUT", "")
     return SbdSettings(
-        values.get("WATCHDOG_DEV") or usual.device,
-        int(timeout) if timeout.isdecimal() else usual.timeout,
+        values.get("WATCHDOG_DEV") or defaults.device,
+        int(timeout) if timeout.isdecimal() else defaults.timeout,
         tuple(filter(None, map(str.strip, values.get("DEVICE", "").split(";")))),
         values.get("DELAY_START", "").lower() not in ("", "no", "n", "false", "off", "0"))
 
 
 def read(machine: Machine) -> SbdSettings | None:
-    """Return the settings of this node; None without the file."""
+    """Return the settings of this node; None if none of FILES can be read."""
     for path in FILES:
         try:
             return parse(text_files.decode(machine.files.read(path)))
@@ -128,7 +130,8 @@ quorum {{
 def fencing_time(cib: Cib, sbd: SbdSettings) -> float:
     """Return the seconds after which Pacemaker counts a lost node as off; 0 without a timeout.
 
-    A negative timeout means twice that of sbd. Of several values the longest one counts.
+    A negative timeout means twice the timeout of sbd. If several values are possible, the longest
+    counts.
     """
     def seconds(value: str) -> float:
         match = re.fullmatch(r"\s*\+?(\d+)\s*([a-z]*)\s*", value.lower())
@@ -141,11 +144,11 @@ def fencing_time(cib: Cib, sbd: SbdSettings) -> float:
 
 
 def message_wait(machine: Machine, disk: str, timeout: float) -> int:
-    """Return the msgwait on a disk of sbd. Raises errors.MailhaError if it cannot be read."""
+    """Return the msgwait of an sbd disk. Raises errors.MailhaError if it cannot be read."""
     header = machine.children.run([PROGRAM, "-d", disk, "dump"], timeout=timeout).stdout
     match = re.search(rb"\(msgwait\)\s*:\s*(\d+)", header)
     if not match:
-        raise errors.Failed(f"'sbd -d {disk} dump' shows no msgwait")
+        raise errors.Failed(f"'sbd -d {disk} dump' does not show msgwait")
     return int(match[1])
 
 
@@ -155,23 +158,25 @@ def witness_votes(quorumtool: str) -> bool:
 
 
 def ask_witness(machine: Machine, timeout: float) -> bool:
-    """Return the same for this node now. Raises errors.Failed if Corosync does not answer."""
-    # 2: no quorum.
-    said = machine.children.run(VOTES, timeout=timeout, accept=(0, 2)).stdout
-    return witness_votes(text_files.decode(said))
+    """Return True if the witness votes for this node. Raises errors.Failed if the query fails."""
+    # Exit code 2 means "no quorum".
+    output = machine.children.run(VOTES, timeout=timeout, accept=(0, 2)).stdout
+    return witness_votes(text_files.decode(output))
 
 
 def witness_away(corosync: str) -> errors.Degraded:
     """Return the finding for a witness without a vote. corosync: the text of corosync.conf."""
     host = quorum.settings(corosync)[0].get("quorum.device.net.host", "")
+    # check/watchdog.py recognises this reason by the words before the colon, also from an older
+    # release on the other node.
     return errors.Degraded(
         f"the witness {host} gives no vote: if one node stops now, the other one resets itself",
-        remedy="stop and reboot no node; check corosync-qnetd on the witness, and "
+        remedy="do not stop or reboot a node; check corosync-qnetd on the witness, and run "
                "'corosync-qdevice-tool -s' here")
 
 
 def wrong_reaction(cib: Cib) -> list[errors.Degraded]:
-    """Return a finding unless a node resets at once when it hears that it was fenced."""
+    """Return a finding unless a node resets at once when it learns that it was fenced."""
     values = renamed_property_values(cib, "fencing-reaction", "fence-reaction")
     if {(value or "").lower() for value in values} == {"panic"}:
         return []
@@ -181,9 +186,9 @@ def wrong_reaction(cib: Cib) -> list[errors.Degraded]:
 
 
 def wrong_timeouts(cib: Cib, corosync: str, sbd: SbdSettings) -> list[errors.Degraded]:
-    """Return a finding for each timeout that is too short for another one, the worst first.
+    """Return a finding for each timeout that is too short for another timeout, the worst first.
 
-    For a cluster with a watchdog timeout. corosync: the text of corosync.conf.
+    The cluster must have a watchdog timeout. corosync: the text of corosync.conf.
     """
     values = quorum.settings(corosync)[0]
     if "quorum.device.model" not in values:
@@ -197,14 +202,14 @@ def wrong_timeouts(cib: Cib, corosync: str, sbd: SbdSettings) -> list[errors.Deg
     # With another policy Pacemaker does not reset the node, and sbd needs 4 s more.
     resets = all((value or "").lower() in ("suicide", "fence")
                  for value in property_values(cib, "no-quorum-policy"))
-    least, fencing = sync + sbd.timeout + MARGIN + (0 if resets else 4), fencing_time(cib, sbd)
+    required, fencing = sync + sbd.timeout + MARGIN + (0 if resets else 4), fencing_time(cib, sbd)
     findings = []
-    if fencing < least:
+    if fencing < required:
         findings.append(errors.Degraded(
-            f"stonith-watchdog-timeout is {fencing:g} s, but a lost node can run for {least:g} s: "
-            "two nodes can mount the disk",
+            f"stonith-watchdog-timeout is {fencing:g} s, but a lost node can run for "
+            f"{required:g} s: two nodes can mount the disk",
             remedy=f"set it with 'crm_attribute --name stonith-watchdog-timeout --update "
-                   f"{math.ceil(least)}s'"))
+                   f"{math.ceil(required)}s'"))
     if sync > sbd.timeout:
         findings.append(errors.Degraded(
             f"sync_timeout of the quorum device is {sync:g} s, more than SBD_WATCHDOG_TIMEOUT "

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The vote of the witness (a quorum device), as Corosync on this node counts it.
+"""Check the vote of the witness (a quorum device), as Corosync on this node counts it.
 
-A pair with a witness needs two of three votes. While one vote is missing, the loss of a second one
-costs the quorum, and with a watchdog the active node then resets itself.
+A pair with a witness needs two of three votes. While one vote is missing, the cluster loses quorum
+if a second vote is lost. With a watchdog, the active node then resets itself.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ NOT_QUORATE = 2
 TIMEOUT = 10.0
 
 ALONE = "corosync-cmapctl -s quorum.device.votes u32 0; corosync-quorumtool -e 1"
-"""Gives one node a quorum. A second vote for it would do that, too, but cannot be taken back, and
-corosync-qdevice refuses to start with it."""
+"""The commands that give a single node quorum. A second vote for the node would also work, but it
+cannot be undone, and corosync-qdevice then refuses to start."""
 
 
 def parse(output: str) -> Ballot:
@@ -33,24 +33,24 @@ def parse(output: str) -> Ballot:
 
 
 def ask(machine: Machine, timeout: float) -> Ballot:
-    """Return the present votes. Raises errors.Failed."""
+    """Return the current votes. Raises errors.Failed."""
     answer = machine.children.run(watchdog.VOTES, timeout=timeout, accept=(0, 1, NOT_QUORATE))
     return parse(text_files.decode(answer.stdout))
 
 
 def repair(corosync: str) -> str:
-    """Return what to do about a witness that is away. corosync: the text of corosync.conf."""
+    """Return the remedy for a witness that does not vote. corosync: the text of corosync.conf."""
     host = quorum.settings(corosync)[0].get("quorum.device.net.host", "the witness")
-    return f"switch {host} on; start corosync-qnetd there, and corosync-qdevice on each node; " \
+    return f"power on {host}; start corosync-qnetd there, and corosync-qdevice on each node; " \
         "'corosync-qdevice-tool -s' shows the connection"
 
 
 def go_on_alone(corosync: str, other: str) -> str:
-    """Return what to do on one node of a pair that has neither the other node nor the witness."""
+    """Return the remedy for a node that has lost both the other node and the witness."""
     host = quorum.settings(corosync)[0].get("quorum.device.net.host", "")
-    return (f"start {other} or the witness {host}, and the mail starts by itself. If both are "
-            f"dead, unplug {other} so that it cannot boot, call '{ALONE}', and then 'mailha "
-            "takeover'. When both are back, call 'corosync-cfgtool -R', and restart "
+    return (f"start {other} or the witness {host}, and the mail starts automatically. If both are "
+            f"dead, unplug {other} so that it cannot boot, run '{ALONE}', and then 'mailha "
+            "takeover'. When both are back, run 'corosync-cfgtool -R', and restart "
             "corosync-qdevice")
 
 
@@ -58,7 +58,8 @@ def require_spare_vote(machine: Machine, action: str) -> None:
     """Raise errors.Failed if the loss of one more vote would cost the quorum.
 
     Call it before anything that stops or restarts a node, Corosync, corosync-qdevice or the
-    witness. action: its name, such as "a drill". A cluster without a witness always passes.
+    witness. action: the name of that operation, such as "a drill". A cluster without a witness
+    always passes.
     """
     try:
         corosync = text_files.decode(machine.files.read(COROSYNC))
