@@ -202,7 +202,7 @@ def test_a_setting_that_loses_letters_at_a_power_cut_is_named():
 
 def test_a_mistake_in_the_configuration_is_named_with_its_line():
     machine = FakeMachine()
-    with pytest.raises(errors.NotInstalled, match="no Dovecot on this node"):
+    with pytest.raises(errors.NotInstalled, match="Dovecot is not installed"):
         doveconf.read(machine, 5.0)
     machine.children.answer(["doveconf"], code=89, stderr=b"""\
 doveconf: Error: managesieve-login: dump-capability process returned 89

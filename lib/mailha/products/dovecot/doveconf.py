@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Dovecot's settings, as `doveconf` prints them: of 2.3, and of 2.4, which has new names for most.
+"""Parse the output of `doveconf` for Dovecot 2.3 and for 2.4, which has renamed most settings.
 
-The files are never read here: they include others, and doveconf knows the defaults.
+The configuration files are never read directly, because they include other files and only doveconf
+knows the defaults.
 """
 
 from __future__ import annotations
@@ -20,11 +21,11 @@ _FATAL = re.compile(r"^doveconf: Fatal: (.*)$", re.MULTILINE)
 
 _LOGINS = {"imap-login": "imap", "pop3-login": "pop3", "submission-login": "submission",
            "managesieve-login": "sieve", "lmtp": "lmtp"}
-"""The protocol without which Dovecot does not start a service."""
+"""For each service, the protocol that must be enabled for Dovecot to start it."""
 
 _PORTS = {"imap": 143, "imaps": 993, "pop3": 110, "pop3s": 995, "submission": 587,
           "submissions": 465}
-"""Dovecot 2.4 does not print them."""
+"""The default ports, which Dovecot 2.4 does not print."""
 
 
 class Certificate(NamedTuple):
@@ -36,9 +37,9 @@ class Certificate(NamedTuple):
 
 
 class Block:
-    """The settings between two braces, or all of them.
+    """The settings between two braces, or the whole configuration.
 
-    kind, name: as in "service lmtp {". blocks: those in it.
+    kind, name: as in "service lmtp {". blocks: the nested blocks.
     """
 
     def __init__(self, kind: str = "", name: str = "") -> None:
@@ -48,26 +49,26 @@ class Block:
         self.blocks: list[Block] = []
 
     def __getitem__(self, key: str) -> str:
-        """Return the value of a setting, "" where it is not set or this release has none."""
+        """Return the value of a setting; "" if it is not set or unknown to this release."""
         return self.settings.get(key, "")
 
     def below(self, kind: str) -> Iterator[Block]:
-        """Yield all blocks of a kind, however deep."""
-        for each in self.blocks:
-            if each.kind == kind:
-                yield each
-            yield from each.below(kind)
+        """Yield all nested blocks of a kind, at any depth."""
+        for block in self.blocks:
+            if block.kind == kind:
+                yield block
+            yield from block.below(kind)
 
     def every(self, key: str) -> Iterator[str]:
         """Yield each value that a setting has, here and in the blocks."""
         if self[key]:
             yield self[key]
-        for each in self.blocks:
-            yield from each.every(key)
+        for block in self.blocks:
+            yield from block.every(key)
 
 
 def parse(text: str) -> Block:
-    """Return the settings in what doveconf prints."""
+    """Parse the output of doveconf."""
     open_blocks = [Block()]
     for line in map(str.strip, text.splitlines()):
         key, equals, value = line.partition(" =")
@@ -92,25 +93,25 @@ def _unquoted(value: str) -> str:
 
 
 class Settings:
-    """All settings of the Dovecot of a node, with the same questions for both releases."""
+    """All settings of a node's Dovecot, with one interface for both releases."""
 
     def __init__(self, text: str) -> None:
         self.all = parse(text)
 
     def socket(self, name: str) -> str:
-        """Return the path of one of Dovecot's own sockets."""
+        """Return the path of a socket in Dovecot's base_dir."""
         return f"{self.all['base_dir'] or '/run/dovecot'}/{name}"
 
     def protocols(self) -> set[str]:
-        """Return what Dovecot speaks: "imap", "lmtp"..."""
-        found = set(self.all["protocols"].split())
-        for each in self.all.blocks:
-            if each.kind == "protocols":
-                found |= {name for name, value in each.settings.items() if value == "yes"}
-        return found
+        """Return the enabled protocols, such as "imap" and "lmtp"."""
+        names = set(self.all["protocols"].split())
+        for block in self.all.blocks:
+            if block.kind == "protocols":
+                names |= {name for name, value in block.settings.items() if value == "yes"}
+        return names
 
     def listens(self) -> list[Listening]:
-        """Return its TCP listeners. Those that send no banner first speak "tls" or "tcp"."""
+        """Return the TCP listeners. One that sends no banner has the protocol "tls" or "tcp"."""
         listens = []
         protocols = self.protocols()
         for service in self.all.below("service"):
@@ -121,7 +122,7 @@ class Settings:
                 port = int(listener["port"] or _PORTS.get(listener.name, 0))
                 tls = listener["ssl"] == "yes" or listener.name in ("imaps", "pop3s", "submissions")
                 if not port or tls and self.all["ssl"] == "no":
-                    continue        # doveconf prints it, and Dovecot does not open it
+                    continue        # doveconf prints it, but Dovecot does not open it
                 # In 2.4 a listener inherits the settings of its service.
                 haproxy = listener["haproxy"] or service["inet_listener_haproxy"] \
                     or self.all["inet_listener_haproxy"]
@@ -133,7 +134,7 @@ class Settings:
         return listens
 
     def unix_listeners(self) -> list[str]:
-        """Return the sockets that it makes outside of its own directory, mostly for Postfix."""
+        """Return the sockets that Dovecot creates outside its base_dir, mostly for Postfix."""
         return [path for service in self.all.below("service")
                 for kind in ("unix_listener", "fifo_listener") for path in _paths(service, kind)
                 if path.startswith("/")]
@@ -146,41 +147,43 @@ class Settings:
                 for path in _paths(service, "unix_listener")]
 
     def certificates(self) -> list[Certificate]:
-        """Return the certificates, none where TLS is switched off."""
+        """Return the certificates; [] if TLS is off."""
         if self.all["ssl"] == "no":
             return []
-        found: list[Certificate] = []
+        certificates: list[Certificate] = []
         for block in [self.all, *self.all.below("local_name"), *self.all.below("local"),
                       *self.all.below("protocol")]:
             for certificate, key in ("cert", "key"), ("alt_cert", "alt_key"):
                 # 2.3 has "ssl_cert = </FILE", 2.4 "ssl_server { cert_file = FILE }".
-                for file, own, password in [
+                for file, key_file, password in [
                         (block[f"ssl_{certificate}"], block[f"ssl_{key}"],
                          block["ssl_key_password"]),
-                        *((each[f"{certificate}_file"], each[f"{key}_file"], each["key_password"])
-                          for each in block.blocks if each.kind == "ssl_server")]:
-                    pair = Certificate(file.lstrip("<"), own.lstrip("<"), password)
-                    # Without "<" it may be the text itself.
+                        *((server[f"{certificate}_file"], server[f"{key}_file"],
+                           server["key_password"])
+                          for server in block.blocks if server.kind == "ssl_server")]:
+                    pair = Certificate(file.lstrip("<"), key_file.lstrip("<"), password)
+                    # Without "<" the value may be the certificate itself.
                     if pair.file.startswith("/") and pair.key.startswith("/"):
-                        found.append(pair)
-        return list(dict.fromkeys(found))
+                        certificates.append(pair)
+        return list(dict.fromkeys(certificates))
 
     def user_files(self) -> list[str]:
-        """Return the files with all users, none where another database has some of them.
+        """Return the files that contain all users.
 
-        Neither where each domain has a file of its own, as in "/etc/vmail/%d/users".
+        The result is [] if another database has some of the users, or if each domain has its own
+        file, as in "/etc/vmail/%d/users".
         """
         files = [_file_of(block) for block in self.all.below("userdb")]
         return [*dict.fromkeys(files)] if all(files) and "%" not in "".join(files) else []
 
     def sql_files(self) -> list[str]:
-        """Return the files in which Dovecot 2.3 has the settings for SQL."""
-        return [*dict.fromkeys(each["args"] for kind in ("userdb", "passdb")
-                               for each in self.all.below(kind) if each["driver"] == "sql")]
+        """Return the files with the SQL settings of Dovecot 2.3."""
+        return [*dict.fromkeys(block["args"] for kind in ("userdb", "passdb")
+                               for block in self.all.below(kind) if block["driver"] == "sql")]
 
 
 def _file_of(block: Block) -> str:
-    """Return the file of a database of users, "" if it is of another kind."""
+    """Return the file of a passwd-file user database; "" for any other driver."""
     if "passwd-file" not in (block["driver"], block.name):
         return ""
     # 2.3: "args = username_format=%u /etc/dovecot/users"
@@ -188,7 +191,7 @@ def _file_of(block: Block) -> str:
 
 
 def _paths(service: Block, kind: str) -> list[str]:
-    """Return the paths of a service's listeners of one kind. Mode 0 switches a listener off."""
+    """Return the paths of a service's listeners of one kind. Mode 0 disables a listener."""
     return [listener["path"] or listener.name for listener in service.below(kind)
             if int(listener["mode"] or "0600", 8)]
 
@@ -196,7 +199,7 @@ def _paths(service: Block, kind: str) -> list[str]:
 def _hosts(text: str) -> list[str]:
     """Return the addresses in a list; ANYWHERE for a host name, which only Dovecot resolves.
 
-    "::" counts only if it stands alone: Dovecot does without IPv6 where the machine has none.
+    "::" counts only if it is the only address, because Dovecot skips it on a machine without IPv6.
     """
     hosts = [host if host in ("*", "localhost") else canonical(host) or ANYWHERE
              for host in text.replace(",", " ").split()]
@@ -204,32 +207,32 @@ def _hosts(text: str) -> list[str]:
 
 
 def read(machine: Machine, timeout: float) -> Settings:
-    """Return the settings, with secrets in them: nothing of them may get into a log.
+    """Return the settings. They contain secrets, so they must never be logged.
 
-    Raises errors.NotInstalled, and errors.NotAllowedHere with file and line of a mistake.
+    Raises errors.NotInstalled, and errors.NotAllowedHere with the file and line of an error.
     """
     try:
-        done = machine.children.run(["doveconf", "-aP"], timeout=timeout, accept=range(256))
+        result = machine.children.run(["doveconf", "-aP"], timeout=timeout, accept=range(256))
     except ChildMissing:
-        raise errors.NotInstalled("there is no Dovecot on this node",
-                                  remedy="install the release that the other node has") from None
-    if done.code:
-        said = _FATAL.findall(done.stderr.decode("utf-8", "replace"))
-        raise errors.NotAllowedHere(
-            f"Dovecot refuses its configuration: {errors.plain(said[-1] if said else '?')}",
-            remedy="correct it; 'doveconf -n' shows whether Dovecot takes it")
-    return Settings(done.stdout.decode("utf-8", "surrogateescape"))
+        raise errors.NotInstalled("Dovecot is not installed on this node",
+                                  remedy="install the release of the other node") from None
+    if result.code:
+        messages = _FATAL.findall(result.stderr.decode("utf-8", "replace"))
+        reason = errors.plain(messages[-1] if messages else "?")
+        raise errors.NotAllowedHere(f"Dovecot refuses its configuration: {reason}",
+                                    remedy="correct it, and test it with 'doveconf -n'")
+    return Settings(result.stdout.decode("utf-8", "surrogateescape"))
 
 
 def version(machine: Machine, timeout: float) -> Version:
-    """Return which Dovecot is installed. Raises errors.NotInstalled, and errors.Failed."""
+    """Return the installed version of Dovecot. Raises errors.NotInstalled, and errors.Failed."""
     try:
         # "2.3.19.1 (9b53102964)"
-        said = machine.children.run(["dovecot", "--version"], timeout=timeout).stdout
+        output = machine.children.run(["dovecot", "--version"], timeout=timeout).stdout
     except ChildMissing:
-        raise errors.NotInstalled("there is no Dovecot on this node",
-                                  remedy="install the release that the other node has") from None
+        raise errors.NotInstalled("Dovecot is not installed on this node",
+                                  remedy="install the release of the other node") from None
     except ChildFailed as error:
-        raise errors.Failed(f"Dovecot does not tell its version: {error.reason}",
+        raise errors.Failed(f"cannot determine the version of Dovecot: {error.reason}",
                             remedy="run 'dovecot --version' by hand") from None
-    return Version(said.decode("ascii", "replace").partition(" ")[0].strip())
+    return Version(output.decode("ascii", "replace").partition(" ")[0].strip())

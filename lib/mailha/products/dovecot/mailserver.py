@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What is particular about Dovecot among the mail servers: it serves when it finds its users."""
+"""The Dovecot-specific parts of start, stop and monitor. Dovecot serves if it finds its users."""
 
 from __future__ import annotations
 
@@ -25,17 +25,17 @@ from mailha.services.release import VersionCheck
 from mailha.services.service import SYSTEMD, Group, Service
 
 KNOWN_DIRECTORY = "/run/mailha/dovecot-users"
-"""Holds a few users whom the start has found, for the monitor, one file for each resource."""
+"""Contains one file for each resource, with a few users that start has found, for the monitor."""
 KNOWN = 5
 
 USER_TIMEOUT = 10.0
-"""Seconds for one answer of the user database: behind it may be a server far away."""
+"""Seconds for one query of the user database, which may be on a remote server."""
 
 FATAL = "Fatal: "
-"""What a program of Dovecot says before it ends."""
+"""The prefix of the message that a Dovecot program logs before it exits."""
 
 CIB_TIMEOUT = 10.0
-"""Seconds for the configuration of the cluster."""
+"""Seconds for reading the cluster configuration."""
 
 
 class Dovecot(MailServer):
@@ -43,27 +43,27 @@ class Dovecot(MailServer):
 
     def __init__(self, call: Call, machine: Machine) -> None:
         super().__init__(call, machine)
-        self._examination = DovecotExamination(call, machine)
+        self._validation = DovecotExamination(call, machine)
         self._users: dict[str, dict[str, str]] = {}
 
     def bare_group(self) -> Group:
-        """Return the group of the one service, as its package has it."""
+        """Return the group of the one service, with the defaults of the package."""
         return Group(self.call.resource, SYSTEMD, [SERVICE])
 
     def examine(self) -> Group:
-        """Return the group as this node would run it, and keep its settings."""
-        self._examination = DovecotExamination(self.call, self.machine)
-        return self._examination.examine()
+        """Validate this node, keep the settings, and return the group."""
+        self._validation = DovecotExamination(self.call, self.machine)
+        return self._validation.examine()
 
     def release(self, group: Group) -> VersionCheck | None:
-        """Return the release to check, None where there is no cluster that names a disk."""
+        """Return the version check; None outside a cluster or if the cluster mounts no disk."""
         if not self.call.in_cluster:
             return None
         try:
             disk = disk_of(cib.read(self.machine, min(CIB_TIMEOUT, self.call.left() / 4)),
                            self.call.resource)
         except errors.Failed as error:
-            self.call.log.warning(f"nobody knows which Dovecot has run on this data: {error}")
+            self.call.log.warning(f"cannot check which Dovecot last ran on this data: {error}")
             return None
         if not disk:
             return None
@@ -71,131 +71,131 @@ class Dovecot(MailServer):
         return VersionCheck(self.call, self.machine, installed, product="Dovecot", software=NAME,
                             directory=disk)
 
-    # Its start
+    # start
 
     def make_room(self, group: Group) -> None:
-        """See that there is a directory for each socket, or else Dovecot ends.
+        """Make sure that each socket has its directory, because Dovecot exits otherwise.
 
-        Most are in Postfix's queue, which Postfix only makes when it first starts.
+        Most sockets are in Postfix's queue directory, which Postfix creates only at its first
+        start.
         """
         machine = self.machine
-        wanted = {os.path.dirname(path) for path in self._examination.settings.unix_listeners()}
-        if all(map(machine.files.exists, wanted)):
+        directories = {os.path.dirname(path) for path in self._validation.settings.unix_listeners()}
+        if all(map(machine.files.exists, directories)):
             return
         try:
             machine.children.run(["postfix", "check"], timeout=self.call.left() / 2,
                                  accept=range(256))
         except ChildFailed as error:
             self.call.log.warning(error.reason)
-        missing = [each for each in sorted(wanted) if not machine.files.exists(each)]
+        missing = [path for path in sorted(directories) if not machine.files.exists(path)]
         if missing:
             raise errors.NotAllowedHere(
-                f"there is no {missing[0]}, where Dovecot is to make a socket",
-                remedy="make it, or take the socket out of Dovecot's configuration")
+                f"{missing[0]} does not exist, and Dovecot must create a socket there",
+                remedy="create it, or remove the socket from Dovecot's configuration")
 
     def ask(self, service: Service, timeout: float) -> None:
-        """Raise errors.Failed as long as Dovecot does not serve.
+        """Raise errors.Failed until Dovecot answers and finds its users.
 
-        It serves when it finds its users. One who is unknown to LMTP never gets his letters:
-        Postfix returns them within a second. So Dovecot is ended at once where it refuses them.
+        If LMTP does not know a user, Postfix bounces that user's mail within a second. So Dovecot
+        is stopped at once if it rejects its users.
         """
         super().ask(service, timeout)
         try:
             self._users = self._find_users(_socket_of(service))
         except errors.NotAllowedHere:
-            self._end_at_once(service)
+            self._stop_now(service)
             raise
         except userdb.Unavailable as error:
-            said = self.explain(service, None)
-            if FATAL not in said:
+            logged = self.explain(service, None)
+            if FATAL not in logged:
                 raise
-            raise errors.Failed(f"{error.reason}; Dovecot says: {said}") from None
+            raise errors.Failed(f"{error.reason}; Dovecot logged: {logged}") from None
 
     def _find_users(self, socket: str) -> dict[str, dict[str, str]]:
-        """Return some users, each with what the user database knows of him.
+        """Return some users, each with its fields from the user database.
 
-        Raises userdb.Unavailable, and errors.NotAllowedHere if LMTP refuses all whom it lists.
+        Raises userdb.Unavailable, and errors.NotAllowedHere if LMTP rejects all listed users.
         """
         machine, timeout = self.machine, min(USER_TIMEOUT, max(1.0, self.call.left() / 4))
-        # The first answer about a missing file is "not found", too.
+        # If the user file is missing, the first reply is still "not found", so it is discarded.
         userdb.find(machine, socket, userdb.NOBODY, timeout)
         try:
             names = userdb.names(machine, socket, timeout)
         except userdb.Unavailable:
-            names = []      # it answers questions, and needs long to list thousands
+            names = []      # lookups work, but listing thousands of users may time out
         answers = {name: userdb.find(machine, socket, name, timeout) for name in names}
-        found = {name: user for name, user in answers.items() if user is not None}
-        refused = [name for name in names if name not in found]
-        if refused and not found:
+        users = {name: user for name, user in answers.items() if user is not None}
+        refused = [name for name in names if name not in users]
+        if refused and not users:
             raise errors.NotAllowedHere(
-                f"Dovecot refuses letters for {errors.listed(refused)}, whom its user database "
-                "lists, so that they would return to their senders", remedy="see "
-                "auth_username_format in 'doveconf -n', also in 'protocol lmtp', where Debian 13 "
-                "takes the domain away")
+                f"Dovecot rejects mail for {errors.listed(refused)}, although its user database "
+                "lists them, so that mail would bounce", remedy="check auth_username_format in "
+                "'doveconf -n', also in 'protocol lmtp', where Debian 13 strips the domain")
         if refused:
-            self.call.log.warning(f"Dovecot refuses letters for {errors.listed(refused)}, whom its "
-                                  "user database lists")
-        return found
+            self.call.log.warning(f"Dovecot rejects mail for {errors.listed(refused)}, although "
+                                  "its user database lists them")
+        return users
 
-    def _end_at_once(self, service: Service) -> None:
-        """Stop Dovecot before Postfix brings it letters; Pacemaker stops it a moment later."""
+    def _stop_now(self, service: Service) -> None:
+        """Stop Dovecot before Postfix delivers to it. Pacemaker's stop follows a moment later."""
         self.machine.systemd.stop(service.unit, timeout=max(1.0, self.call.left() / 4))
 
     def explain(self, service: Service, release: VersionCheck | None) -> str:
-        """Return the last line that Dovecot has logged, or the last one that says why it ended."""
+        """Return Dovecot's last fatal log message, or else its last log line."""
         lines = managers.lines(self.machine, service.unit, self.begin)
         fatal = [line for line in lines if FATAL in line]
         return next(filter(None, map(managers.plain, reversed(fatal or lines))), "")
 
     def end(self, group: Group) -> None:
-        """Refuse mail on a disk of this node, which the user database may name.
+        """Raise NotMounted if the user database puts mail on a system disk.
 
-        Lets the monitor look after these users, and after the disks with their mail. Raises
-        NotMounted.
+        Also record these users and the disks with their mail for the monitor.
         """
-        settings = self._examination.settings
+        settings = self._validation.settings
         users = self._users.values()
         try:
-            more = mounted(self.call, self.machine,
-                           [path for user in users for path in places.of_user(settings, user)],
-                           places.mailboxes(settings, users))
+            mount_points = mounted(self.call, self.machine,
+                                   [path for user in users
+                                    for path in places.of_user(settings, user)],
+                                   places.mailboxes(settings, users))
         except errors.MailhaError:
-            self._end_at_once(group.services[0])
+            self._stop_now(group.services[0])
             raise
         records.write(self.machine, group._replace(
-            mount_points=[*dict.fromkeys([*group.mount_points, *more])]))
+            mount_points=[*dict.fromkeys([*group.mount_points, *mount_points])]))
         self.machine.files.make_directory(KNOWN_DIRECTORY)
         self.machine.files.write_atomic(
             of_resource(KNOWN_DIRECTORY, self.call.resource),
             "".join(f"{name}\n" for name in [*self._users][:KNOWN]).encode())
 
-    # Its monitor
+    # monitor
 
-    def check_answers(self, group: Group, seen: list[Health]) -> None:
-        """Read the greetings, and ask for users.
+    def check_answers(self, group: Group, states: list[Health]) -> None:
+        """Read the banners, and look up users.
 
-        Without its user database Dovecot greets as ever. That has a server of its own, or is a file
-        that somebody has changed: a restart of Dovecot would only end everybody's session.
+        Dovecot still sends banners without its user database. That database is a separate server or
+        an edited file, so a restart of Dovecot would not help, and would end all sessions.
         """
-        super().check_answers(group, seen)
+        super().check_answers(group, states)
         socket = _socket_of(group.services[0])
         if not socket:
-            return          # nobody has recorded a start
+            return          # no start was recorded
         timeout = max(1.0, self.call.left() / 4)
-        names = self._known() or [userdb.NOBODY]
+        names = self._saved_users() or [userdb.NOBODY]
         try:
-            found = [userdb.find(self.machine, socket, name, timeout) for name in names]
+            users = [userdb.find(self.machine, socket, name, timeout) for name in names]
         except userdb.Unavailable as error:
-            raise errors.Degraded(f"{error.reason}: nobody can log in, and letters wait",
-                                  remedy="see the server behind it; Dovecot serves again by itself "
-                                         "when it is back") from None
-        if names != [userdb.NOBODY] and not any(user is not None for user in found):
+            raise errors.Degraded(f"{error.reason}: no user can log in, and mail is deferred",
+                                  remedy="check the database server; Dovecot recovers "
+                                         "automatically when it is back") from None
+        if names != [userdb.NOBODY] and not any(user is not None for user in users):
             raise errors.Degraded(
-                f"Dovecot does not find {errors.listed(names)} any more, and refuses their letters",
-                remedy="see its user database; letters return to their senders meanwhile")
+                f"Dovecot no longer finds {errors.listed(names)}, and rejects their mail",
+                remedy="check its user database; their mail bounces meanwhile")
 
-    def _known(self) -> list[str]:
-        """Return a few users whom the start has found."""
+    def _saved_users(self) -> list[str]:
+        """Return the users that start has saved."""
         try:
             return self.machine.files.read(
                 of_resource(KNOWN_DIRECTORY, self.call.resource)).decode().split("\n")[:-1]
@@ -203,22 +203,23 @@ class Dovecot(MailServer):
             return []
 
     def tidy_up(self, group: Group) -> None:
-        """Forget the users."""
+        """Remove the file with the saved users."""
         self.machine.files.remove(of_resource(KNOWN_DIRECTORY, self.call.resource))
 
 
 def _socket_of(service: Service) -> str:
-    """Return the socket of the user database, "" where it is not known."""
-    return next((each.host for each in service.asked if each.protocol == "connect"), "")
+    """Return the socket of the user database; "" if it is unknown."""
+    return next((endpoint.host for endpoint in service.asked if endpoint.protocol == "connect"), "")
 
 
-def disk_of(found: Cib, resource: str) -> str:
-    """Return where the cluster mounts the disk of the mail, "" if it does not.
+def disk_of(configuration: Cib, resource: str) -> str:
+    """Return the mount point of the mail disk; "" if the cluster mounts none.
 
-    That is the first one before Dovecot, on its node. Only the user database may know where on it
-    the mail is, and that cannot be asked before Dovecot runs.
+    The mail disk is the first Filesystem resource that starts before Dovecot on its node. The exact
+    mail directory may be known only to the user database, which cannot be queried before the start.
     """
-    near = on_same_node(found, resource)
-    return next((each.value("directory").rstrip("/") for each in filesystems(found)
-                 if each.identifier in near and resource in started_after(found, each.identifier)),
+    colocated = on_same_node(configuration, resource)
+    return next((disk.value("directory").rstrip("/") for disk in filesystems(configuration)
+                 if disk.identifier in colocated
+                 and resource in started_after(configuration, disk.identifier)),
                 "")

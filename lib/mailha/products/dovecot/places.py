@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Where the mail is: no single setting of Dovecot says it.
+"""Find the directories with mail. No single Dovecot setting names them.
 
-Mostly each user has a home that the user database names, and the settings say where in it the mail
-lies. Indexes, old mail and attachments may lie elsewhere. A path of a setting counts up to its
-first variable: of "/srv/index/%d/%n" it is /srv/index.
+Usually the user database gives each user a home, and the settings locate the mail in that home.
+Indexes, archived mail and attachments may be elsewhere. A path is used up to its first variable:
+"/srv/index/%d/%n" becomes /srv/index.
 """
 
 from __future__ import annotations
@@ -19,14 +19,15 @@ from mailha.products.dovecot.doveconf import Settings
 
 _PATHS = ("mail_path", "mail_inbox_path", "mail_index_path", "mail_index_private_path",
           "mail_control_path", "mail_alt_path", "mail_ext_attachment_path")
-"""Of Dovecot 2.4."""
+"""The settings of Dovecot 2.4."""
 
 _LOCATIONS = ("mail_location", "location")
-"""Of 2.3: "maildir:~/Maildir:INDEX=/srv/index/%u"; the second one is that of a namespace."""
+"""The settings of 2.3, such as "maildir:~/Maildir:INDEX=/srv/index/%u". "location" belongs to a
+namespace."""
 
 SYSTEM = ("/", "/home", "/srv", "/mnt", "/var", "/var/lib", "/var/spool", "/opt", "/usr", "/etc",
           "/root", "/run")
-"""Directories in which not only mail is."""
+"""System directories, which contain more than mail."""
 
 _IN_MEMORY = ("VOLATILEDIR", "ITERINDEX")
 
@@ -36,27 +37,28 @@ _NAMED_HOME = re.compile(r"(?:^|\s)home=(/\S*)")
 
 
 def of_settings(settings: Settings, home: str = "") -> list[str]:
-    """Return the directories that the settings name, those in a home where that is known."""
-    return _certain(_named(settings), home)
+    """Return the directories in the settings, including those below home if it is given."""
+    return _absolute(_configured(settings), home)
 
 
 def of_user(settings: Settings, user: Mapping[str, str]) -> list[str]:
-    """Return where a user's mail is or will be. user: what the user database says of him."""
+    """Return where a user's mail is or will be. user: the fields from the user database."""
     home = user.get("home") or _literal(settings.all["mail_home"])
-    # The database may name another place for some users.
-    own = [*_of_location(user.get("mail", "")), *(user.get(key, "") for key in _PATHS)]
-    # Without a setting Dovecot 2.3 looks for what there is.
-    return _certain([*own, *_named(settings)], home) or _certain(["~/Maildir", "~/mail"], home)
+    # The database may override the location for some users.
+    user_paths = [*_of_location(user.get("mail", "")), *(user.get(key, "") for key in _PATHS)]
+    # Without a setting, Dovecot 2.3 detects the location automatically.
+    return _absolute([*user_paths, *_configured(settings)],
+                     home) or _absolute(["~/Maildir", "~/mail"], home)
 
 
 def mailboxes(settings: Settings, users: Iterable[Mapping[str, str]]) -> list[str]:
-    """Return where the mail of users lies who are not the system's. The first letter makes it."""
+    """Return the mail directories of virtual users. The first delivery creates them."""
     return [path for user in users if userdb.OF_THE_SYSTEM not in user
             for path in of_user(settings, user)[:1]]
 
 
 class FoundPath(NamedTuple):
-    """What is found at a path. real: without links, up to the last part that exists."""
+    """A resolved path. real: its longest existing part, with symbolic links resolved."""
 
     path: str
     real: str
@@ -64,48 +66,48 @@ class FoundPath(NamedTuple):
 
 
 def look(machine: Machine, paths: Iterable[str], timeout: float) -> list[FoundPath]:
-    """Return what is found at paths. Raises errors.Failed if a disk does not answer in time."""
-    wanted = list(dict.fromkeys(paths))
+    """Resolve the paths. Raises errors.Failed if a disk does not answer in time."""
+    unique = list(dict.fromkeys(paths))
 
-    def answer() -> bytes:
+    def resolve_all() -> bytes:
         lines = []
-        for path in wanted:
-            there = path
-            while not os.path.exists(machine.root + there):
-                there = os.path.dirname(there)
-            real = os.path.realpath(machine.root + there)[len(machine.root):] or "/"
-            lines.append(f"{'+' if there == path else '-'}{real}")
+        for path in unique:
+            existing = path
+            while not os.path.exists(machine.root + existing):
+                existing = os.path.dirname(existing)
+            real = os.path.realpath(machine.root + existing)[len(machine.root):] or "/"
+            lines.append(f"{'+' if existing == path else '-'}{real}")
         return os.fsencode("\0".join(lines))
 
-    if not wanted:
+    if not unique:
         return []
-    found = os.fsdecode(touch(machine, ", ".join(wanted), answer, timeout)).split("\0")
-    return [FoundPath(path, said[1:], said[0] == "+") for path, said in zip(wanted, found)]
+    lines = os.fsdecode(touch(machine, ", ".join(unique), resolve_all, timeout)).split("\0")
+    return [FoundPath(path, line[1:], line[0] == "+") for path, line in zip(unique, lines)]
 
 
-def _named(settings: Settings) -> list[str]:
-    """Return the paths for mail as the settings have them."""
-    found = [path for key in _PATHS for path in settings.all.every(key)]
+def _configured(settings: Settings) -> list[str]:
+    """Return the mail paths in the settings, with their variables."""
+    paths = [path for key in _PATHS for path in settings.all.every(key)]
     for key in _LOCATIONS:
         for value in settings.all.every(key):
-            found += _of_location(value)
-    return [*found, *settings.all.every("mail_attachment_dir")]
+            paths += _of_location(value)
+    return [*paths, *settings.all.every("mail_attachment_dir")]
 
 
 def homes(settings: Settings) -> list[str]:
-    """Return the directories with homes that the settings of the user database name.
+    """Return the parent directories of the homes that the userdb settings define.
 
-    They say nothing where each user has his own there, or where it is asked by SQL or LDAP.
+    The settings do not have them if the homes are stored for each user, or in SQL or LDAP.
     """
-    found = []
+    paths = []
     for block in settings.all.below("userdb"):
         for key in ("args", "default_fields", "override_fields"):
-            found += _NAMED_HOME.findall(block[key])
+            paths += _NAMED_HOME.findall(block[key])
         for fields in block.below("fields"):
-            # "home:default" holds where the database has no other.
-            found += [value for key, value in fields.settings.items()
+            # "home:default" applies if the database has no value.
+            paths += [value for key, value in fields.settings.items()
                       if key.partition(":")[0] == "home"]
-    return _certain(found, "")
+    return _absolute(paths, "")
 
 
 def _of_location(value: str) -> Iterator[str]:
@@ -118,14 +120,14 @@ def _of_location(value: str) -> Iterator[str]:
             yield path
 
 
-def _certain(paths: Iterable[str], home: str) -> list[str]:
-    """Return the directories that are known, each once."""
+def _absolute(paths: Iterable[str], home: str) -> list[str]:
+    """Return the literal part of each absolute path, with home expanded, without duplicates."""
     literal = [_literal(_HOME.sub(lambda match: home, path) if home else path) for path in paths]
     return [path for path in dict.fromkeys(literal) if path.startswith("/") and path != "/"]
 
 
 def _literal(path: str) -> str:
-    """Return a path up to the part in which its first variable stands."""
+    """Return the components of a path before the first one with a variable."""
     if "%" not in path:
         return path.rstrip("/")
     return path.partition("%")[0].rpartition("/")[0]

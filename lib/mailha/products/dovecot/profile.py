@@ -10,11 +10,11 @@ NAME = "dovecot"
 CONFIGURATION = "/etc/dovecot/dovecot.conf"
 
 _HOMES = ("/usr/lib/dovecot", "/usr/libexec/dovecot")
-"""Where Debian and SUSE, and where Red Hat has its programs."""
+"""The program directory in Debian and SUSE, and in Red Hat."""
 
 _DAEMONS = ("imap", "pop3", "lmtp", "submission", "managesieve", "indexer-worker",
             "doveadm-server")
-"""What a master starts, and what has mailboxes open."""
+"""The programs that the master starts and that open mailboxes."""
 
 _TOOLS = ("dovecot-lda", "deliver")
 
@@ -23,6 +23,6 @@ SERVICE = Service(
     configuration=CONFIGURATION, default_configuration=CONFIGURATION,
     helpers=[f"{home}/{name}" for home in _HOMES for name in _DAEMONS],
     tools=["/usr/bin/doveadm", *(f"{home}/{name}" for home in _HOMES for name in _TOOLS)],
-    # Dovecot waits two minutes for a lock in a Maildir that a process of another host has. A node
-    # that takes over sees by the common name that the process is dead.
+    # Dovecot waits two minutes for a Maildir lock of a process on another host. With the same host
+    # name on all nodes, the node that takes over sees at once that the process is dead.
     environment="DOVECOT_HOSTNAME=mailha")

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Whether this node is fit to run Dovecot.
+"""Validate that this node can run Dovecot.
 
-Dovecot itself starts, and greets, without its users, with the certificate of another key, and on
-the empty directory below a disk that is not mounted.
+Dovecot itself starts and sends its banners even without users, with a certificate that does not
+match its key, or on the empty mount point of an unmounted disk.
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ from mailha.services.service import Listening, Service
 from mailha.services.validation import Examination
 
 OWN_DISKS = ("/", "/var")
-"""Where the disks of a node itself are mounted."""
+"""The mount points of a node's system disks."""
 
 OPENSSL = 5.0
-"""Seconds for openssl, which needs a hundredth of one."""
+"""Seconds for openssl, which normally takes 0.01 s."""
 
 
 def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
-    """Yield what would keep a start on this node from succeeding, the gravest first.
+    """Yield the problems that would fail a start on this node, the most serious first.
 
     Only root can read the settings.
     """
@@ -45,9 +45,9 @@ def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
 
 
 class DovecotExamination(Examination):
-    """The examination of this node: whether it can run Dovecot.
+    """One check of whether this node can run Dovecot.
 
-    settings: what doveconf says, once configuration() has asked it.
+    settings: the output of doveconf, after configuration() has run.
     """
 
     def __init__(self, call: Call, machine: Machine) -> None:
@@ -55,7 +55,7 @@ class DovecotExamination(Examination):
         self.settings = Settings("")
 
     def service(self, name: str) -> Service:
-        """Return Dovecot with the addresses on which it listens."""
+        """Return Dovecot as a service, with its listeners."""
         settings = self.settings
         return SERVICE._replace(listens=settings.listens(), asked=[
             *(Listening("lmtp", path, 0) for path in settings.lmtp_sockets()),
@@ -66,7 +66,7 @@ class DovecotExamination(Examination):
         return "dovecot-core (dovecot on Red Hat and SUSE)"
 
     def configuration(self) -> Iterator[errors.MailhaError]:
-        """Yield what is wrong with the settings, and with the files that they name."""
+        """Yield the errors in the settings, and in the files that they name."""
         try:
             self.settings = doveconf.read(self._machine, disk_timeout(self._call))
         except errors.MailhaError as error:
@@ -74,49 +74,49 @@ class DovecotExamination(Examination):
             return
         for warning in dangers(self.settings):
             self._call.log.warning(": ".join(warning))
-        yield from self._users()
-        for each in self.settings.certificates():
-            finding = self._wrong(each)
+        yield from self._check_user_files()
+        for certificate in self.settings.certificates():
+            finding = self._certificate_problem(certificate)
             if finding:
                 yield errors.NotAllowedHere(
-                    f"{finding}, so that Dovecot would cut off everyone who connects with TLS",
-                    remedy="bring certificate and key from the node where Dovecot ran")
+                    f"{finding}, so Dovecot would drop every TLS connection",
+                    remedy="copy the certificate and key from the node where Dovecot ran")
 
-    def _users(self) -> Iterator[errors.MailhaError]:
-        """Yield that all files with users are missing or empty.
+    def _check_user_files(self) -> Iterator[errors.MailhaError]:
+        """Yield an error if all user files are missing or empty.
 
-        Dovecot would say 550 to each letter, and Postfix return it to its sender.
+        Dovecot would reply 550 to every message, and Postfix would bounce it.
         """
         files = self.settings.user_files()
 
-        def look() -> bytes:
+        def has_users() -> bytes:
             return b"some" if any(os.path.isfile(path) and os.path.getsize(path) for path in (
                 self._machine.root + file for file in files)) else b""
 
-        if files and not paths.touch(self._machine, files[0], look, disk_timeout(self._call)):
+        if files and not paths.touch(self._machine, files[0], has_users, disk_timeout(self._call)):
             yield errors.NotAllowedHere(
-                f"{' and '.join(files)} has no users, so that every letter would return to its "
-                "sender", remedy="bring it from the node where Dovecot ran, or add a user")
+                f"{' and '.join(files)} has no users, so every message would bounce",
+                remedy="copy it from the node where Dovecot ran, or add a user")
 
-    def _wrong(self, each: Certificate) -> str:
-        """Return what is wrong with a certificate or its key, "" if they belong together."""
+    def _certificate_problem(self, pair: Certificate) -> str:
+        """Return what is wrong with a certificate or its key; "" if they match."""
         keys = []
-        for path, command in (each.file, ["x509", "-noout", "-pubkey"]), \
-                (each.key, ["pkey", "-pubout", "-passin", "stdin"]):
+        for path, command in (pair.file, ["x509", "-noout", "-pubkey"]), \
+                (pair.key, ["pkey", "-pubout", "-passin", "stdin"]):
             try:
                 keys.append(self._machine.children.run(
                     ["openssl", *command, "-in", path], timeout=OPENSSL,
-                    stdin=f"{each.password}\n".encode()).stdout)
+                    stdin=f"{pair.password}\n".encode()).stdout)
             except ChildFailed as error:
                 if error.exit_code is None:
-                    self._call.log.warning(f"nobody knows whether {path} is whole: {error.reason}")
+                    self._call.log.warning(f"cannot check {path}: {error.reason}")
                     return ""
-                what = "certificate" if path == each.file else "key"
-                return f"{path} holds no {what} that can be read"
-        return "" if keys[0] == keys[1] else f"{each.file} is not the certificate of {each.key}"
+                kind = "certificate" if path == pair.file else "key"
+                return f"{path} contains no readable {kind}"
+        return "" if keys[0] == keys[1] else f"{pair.file} is not the certificate of {pair.key}"
 
     def data(self) -> Iterator[errors.MailhaError]:
-        """Yield a directory with mail that lies on a disk of this node."""
+        """Yield an error if a mail directory is on a system disk."""
         try:
             self.mount_points = mounted(self._call, self._machine, [
                 *places.homes(self.settings), *places.of_settings(self.settings)])
@@ -126,38 +126,39 @@ class DovecotExamination(Examination):
 
 def mounted(call: Call, machine: Machine, directories: Iterable[str],
             mailboxes: Iterable[str] = ()) -> list[str]:
-    """Return where the disks are mounted that these directories with mail lie on.
+    """Return the mount points of the disks that hold these mail directories.
 
-    What does not exist holds no mail: services of the system are users, too, and have none. Where
-    nothing of it exists, the mail may be on a disk that is away, and what is above it counts. So it
-    does for mailboxes, which the first letter makes.
+    A directory that does not exist is ignored, because system accounts are users without mail. But
+    if none of the directories exists, the mail disk may be unmounted, so their nearest existing
+    parents are checked. The parents are always checked for mailboxes, which the first delivery
+    creates.
 
-    Raises NotMounted for mail on a disk of this node, unless require_mount is false.
+    Raises NotMounted for mail on a system disk, unless require_mount is false.
     """
     if not call.parameters["require_mount"]:
         return []
-    seen = [each for each in places.look(machine, [*directories, *mailboxes], disk_timeout(call))
-            if each.exists or each.real not in places.SYSTEM]
-    seen = [each for each in seen if each.exists or each.path in mailboxes] or seen
+    resolved = places.look(machine, [*directories, *mailboxes], disk_timeout(call))
+    resolved = [entry for entry in resolved if entry.exists or entry.real not in places.SYSTEM]
+    resolved = [entry for entry in resolved if entry.exists or entry.path in mailboxes] or resolved
     table = mounts.mounts(machine)
-    found: list[str] = []
-    own: list[NotMounted] = []
-    for place in seen:
+    mount_points: list[str] = []
+    on_system_disk: list[NotMounted] = []
+    for place in resolved:
         mount = table.find(place.real)
         if mount.mount_point in OWN_DISKS:
-            own.append(NotMounted(
-                f"mail lies in {place.path}, on a disk of this node ({mount.source} at "
-                f"{mount.mount_point})", remedy="let the cluster mount the disk of the mail there "
-                "first (ocf:heartbeat:Filesystem, earlier in the group), or say "
-                "require_mount=false if the mail is to stay on this node"))
-        elif mount.mount_point not in found:
-            found.append(require(machine, mount.mount_point, timeout=disk_timeout(call)))
-    if own and (any(each.exists for each in seen) or not found):
-        raise own[0]
-    return found
+            on_system_disk.append(NotMounted(
+                f"mail is stored in {place.path}, on a system disk of this node ({mount.source} at "
+                f"{mount.mount_point})", remedy="let the cluster mount the mail disk there first "
+                "(ocf:heartbeat:Filesystem, earlier in the group), or set require_mount=false if "
+                "the mail should stay on this node"))
+        elif mount.mount_point not in mount_points:
+            mount_points.append(require(machine, mount.mount_point, timeout=disk_timeout(call)))
+    if on_system_disk and (any(entry.exists for entry in resolved) or not mount_points):
+        raise on_system_disk[0]
+    return mount_points
 
 
 def dangers(settings: Settings) -> list[tuple[str, str]]:
-    """Return the settings that lose mail, each with the damage."""
-    return [(f"mail_fsync = {value}", "a power cut loses letters that Dovecot has acknowledged")
+    """Return the settings that can lose mail, each with its effect."""
+    return [(f"mail_fsync = {value}", "a power cut loses mail that Dovecot has acknowledged")
             for value in dict.fromkeys(settings.all.every("mail_fsync")) if value == "never"]
