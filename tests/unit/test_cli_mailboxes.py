@@ -6,6 +6,7 @@ That Cyrus opens the mailboxes then is shown in tests/lab/test_cyrus_damaged_mai
 
 from __future__ import annotations
 
+import argparse
 import os
 from dataclasses import replace
 
@@ -15,6 +16,7 @@ from cyrus_instance import BIN, Node, prepare
 from cyrus_mailboxes import Mailboxes
 from fake_machine import FakeUnit, Program
 
+from mailha.cli.mailboxes import declare
 from mailha.cluster import cib
 from mailha.products.cyrus import index, index_repair
 
@@ -38,6 +40,16 @@ def mend(node, *more):
     return call(node.machine, "mailboxes", "--repair", *more, "server1")
 
 
+def test_old_option_mend_still_works_and_is_unlisted(node):
+    assert node.start().code == 0
+    assert call(node.machine, "mailboxes", "--mend", "server1").code == 0
+    assert node.mailboxes.reconstructed == ["user.anna"]
+    parser = argparse.ArgumentParser()
+    declare(parser)
+    usage = parser.format_help()
+    assert "--repair" in usage and "--mend" not in usage
+
+
 # A long START section
 
 def start_slowly(node, **habits):
@@ -59,7 +71,7 @@ def test_nothing_is_reconstructed_while_cyrus_recovers_its_databases(node):
 def test_a_list_that_is_being_recovered_is_not_judged(node):
     start_slowly(node)
     said = call(node.machine, "mailboxes", "server1")
-    assert said.code == 1 and "still prepares its start" in said.err and not said.out
+    assert said.code == 1 and "is still starting" in said.err and not said.out
 
 
 def test_a_cyrus_that_dies_in_its_recovery_is_not_mended(node):
@@ -75,7 +87,7 @@ def test_a_mending_that_has_failed_is_not_green(node):
     node.mending.main.die(1)
     assert node.monitor().code == 0
     answer = node.monitor(level=10)
-    assert answer.code == 190 and "the mending of mailboxes has failed" in answer.reason
+    assert answer.code == 190 and "the mailbox repair has failed" in answer.reason
     assert f"journalctl -u {MENDING}" in answer.reason
     assert mend(node).code == 0 and node.monitor(level=10).code == 0
 
@@ -91,7 +103,7 @@ def test_a_mending_that_was_stopped_or_cannot_be_asked_for_is_no_failure(node):
     node.machine.systemd.stop(MENDING)
     assert node.monitor(level=10).code == 0
     node.machine.systemd.unavailable = True
-    assert "mending" not in node.monitor(level=10).reason
+    assert "repair has failed" not in node.monitor(level=10).reason
 
 
 def test_without_systemd_the_start_says_that_nothing_is_mended(node):

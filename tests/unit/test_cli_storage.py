@@ -153,7 +153,7 @@ def test_further_paths_devices_and_files_can_be_given(node: CyrusNode) -> None:
 def test_a_device_for_a_path_that_cyrus_does_not_use_is_no_answer(node: CyrusNode) -> None:
     said = storage(node, "--device", "/var/lib/cyrsu=/dev/sdb")
     assert said.code == 3 and said.out == ""
-    assert "/var/lib/cyrsu=/dev/sdb holds for no path" in said.err and "/var/lib/cyrus" in said.err
+    assert "/var/lib/cyrsu=/dev/sdb matches no path" in said.err and "/var/lib/cyrus" in said.err
 
 
 class Answers:
@@ -244,7 +244,7 @@ def test_no_root_is_needed_unless_the_configuration_is_hidden(
     monkeypatch.setattr(type(node.machine.files), "read", lambda self, path, *rest: (
         refuse(self, path) if path.startswith("/etc/") else survey(self, path, *rest)))
     said = storage(node)
-    assert said.code == 3 and "cannot read /etc/imapd.conf: Permission denied; ask as root" \
+    assert said.code == 3 and "cannot read /etc/imapd.conf: Permission denied; run this as root" \
         in said.err
 
 

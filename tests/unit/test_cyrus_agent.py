@@ -224,7 +224,7 @@ def test_an_address_that_all_instances_have_in_common_can_be_right_nowhere(node:
     node.one.conf_text = node.one.conf_text.replace(node.one.address, shown)
     node.write(node.one)
     answer = node.start(ip=address)
-    assert answer.code == 6 and "is no floating address" in answer.reason
+    assert answer.code == 6 and "is not a floating address" in answer.reason
     assert node.stop(ip=address).code == 0 and node.probe(ip=address).code == 7
 
 
@@ -268,7 +268,7 @@ def test_a_full_disk_of_the_instance_is_said_before_its_master_is_started(
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     monkeypatch.setattr("mailha.products.cyrus.mailserver._make", full)
-    node.refuses(1, "cannot make the directories", "No space left")
+    node.refuses(1, "cannot create the directories", "No space left")
 
 
 def test_an_old_cyrus_is_asked_for_its_version_by_its_master(node: Node) -> None:
@@ -335,12 +335,12 @@ def listener_on_every_address(node: Node) -> None:
     edit(node, '"192.0.2.11:24"', '"*:24"')
 
 
-@refusal(5, "line 8: sieve", "in common")
+@refusal(5, "line 8: sieve", "all instances share")
 def listener_on_localhost(node: Node) -> None:
     edit(node, '"192.0.2.11:4190"', '"localhost:sieve"')
 
 
-@refusal(5, "line 5: imap", "not on the address of the instance")
+@refusal(5, "line 5: imap", "not the address of the instance")
 def listener_on_the_address_of_the_buddy(node: Node) -> None:
     edit(node, '"192.0.2.11:143"', '"192.0.2.12:143"')
 
@@ -367,13 +367,13 @@ def port_that_nobody_knows(node: Node) -> None:
     edit(node, ":24\"", ":lmtp\"")
 
 
-@refusal(5, "line 11: the section DAEMON has no end")
+@refusal(5, "line 11: the section DAEMON is not closed")
 def cyrus_conf_cut_off(node: Node) -> None:
     node.one.conf_text = node.one.conf_text.rstrip("}\n")
     node.write(node.one)
 
 
-@refusal(5, "there is no", "etc/cyrus.conf")
+@refusal(5, "etc/cyrus.conf does not exist")
 def cyrus_conf_missing(node: Node) -> None:
     del node.machine.files.content[node.one.conf]
 
@@ -384,7 +384,7 @@ def imapd_conf_broken(node: Node) -> None:
     node.write(node.one)
 
 
-@refusal(1, "no mount point")
+@refusal(1, "not a mount point")
 def tree_not_mounted(node: Node) -> None:
     node.machine.unmount(node.one.root)
 
@@ -399,19 +399,19 @@ def address_elsewhere(node: Node) -> None:
     node.machine.sockets.addresses.remove(node.one.address)
 
 
-@refusal(1, "192.0.2.11:24 is taken by /usr/lib/postfix/sbin/master", "process ")
+@refusal(1, "192.0.2.11:24 is in use by /usr/lib/postfix/sbin/master", "process ")
 def port_taken_by_another_program(node: Node) -> None:
     node.machine.processes.run(Program("/usr/lib/postfix/sbin/master",
                                        listens={("*", 24): Script()}))
 
 
-@refusal(1, f"192.0.2.11:143 is taken by {MASTER}", "cyrus-imapd.service must be disabled")
+@refusal(1, f"192.0.2.11:143 is in use by {MASTER}", "cyrus-imapd.service must be disabled")
 def ports_taken_by_the_cyrus_of_the_distribution(node: Node) -> None:
     node.machine.processes.run(Program(MASTER, arguments=[MASTER], listens={("*", 143): Script()}),
                                "/system.slice/cyrus-imapd.service")
 
 
-@refusal(5, "there is no master of Cyrus")
+@refusal(5, "cannot find Cyrus's master")
 def software_missing(node: Node) -> None:
     del node.machine.files.content[MASTER]
 
@@ -421,7 +421,7 @@ def unit_missing(node: Node) -> None:
     node.units["server1"].load = "not-found"
 
 
-@refusal(5, "data/conf/mailboxes.db is gone, but there is mail", "ctl_mboxlist -C ")
+@refusal(5, "data/conf/mailboxes.db is missing, but mail exists", "ctl_mboxlist -C ")
 def list_of_mailboxes_gone(node: Node) -> None:
     for name in ("conf/db/skipstamp", "partition1/user/anna/cyrus.header"):
         file = Path(node.one.root, "data", name)
@@ -444,12 +444,12 @@ def newer_release_without_approval(node: Node) -> None:
     record(node, "3.4.2")
 
 
-@refusal(5, "there is no user 'nobody-of-this-name'")
+@refusal(5, "the user 'nobody-of-this-name' does not exist")
 def user_missing(node: Node) -> None:
     node.parameters["user"] = "nobody-of-this-name"
 
 
-@refusal(1, "nobody tells the version")
+@refusal(1, "cannot determine the version")
 def version_unknown(node: Node) -> None:
     node.machine.children.answer([f"{BIN}/cyr_info"], code=64)
 
@@ -484,7 +484,7 @@ def test_a_user_with_another_number_than_the_owner_of_the_data_is_refused(
     real = os.stat
     monkeypatch.setattr(os, "stat", lambda path, *more, **named: _Owned(real(path, *more, **named))
                         if str(path).endswith("data/conf") else real(path, *more, **named))
-    node.refuses(5, "belongs to the user number 4711", "usermod -u")
+    node.refuses(5, "belongs to uid 4711", "usermod -u")
 
 
 class _Owned:
@@ -703,7 +703,7 @@ def test_a_long_start_section_is_not_begun_again(node: Node) -> None:
     assert node.probe().code == 0
     for level in (0, 10):
         answer = node.monitor(level=level)
-        assert answer.code == 190 and "prepares its start" in answer.reason
+        assert answer.code == 190 and "is still starting" in answer.reason
         assert "ctl_cyrusdb -r" in answer.reason
     node.machine.clock.sleep(200)
     assert node.monitor(level=10).code == 0
@@ -745,8 +745,8 @@ def test_validate_all_names_a_misspelt_option_and_no_other(node: Node) -> None:
         node.machine.children.answer([*command, "-M", node.one.conf, "conf-lint"], stdout=unknown)
 
     finds(ordinary)
-    assert "knows no option" not in node.call("validate-all", level=10).log
+    assert "unknown option" not in node.call("validate-all", level=10).log
     finds(ordinary + b"allowplaintxt: yes\nldap_pasword: secret\n")
     answer = node.call("validate-all", level=10)
     assert answer.code == 0 and "ldap_pasword" in answer.log and "secret" not in answer.log
-    assert "Cyrus knows no option allowplaintxt, and ignores it; write allowplaintext" in answer.log
+    assert "ignores the unknown option allowplaintxt; did you mean allowplaintext" in answer.log

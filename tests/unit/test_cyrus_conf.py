@@ -95,9 +95,10 @@ def test_each_service_is_known_by_its_program_and_place() -> None:
 
 @pytest.mark.parametrize("listen, words", [
     ("imap", "every address"), ("*:143", "every address"), ("0.0.0.0:143", "every address"),
-    ("[::]:143", "every address"), ("localhost:143", "in common"), ("127.0.0.1:143", "in common"),
-    ("[::1]:143", "in common"), ("127.0.0.2:143", "in common"),
-    ("192.0.2.12:143", "not on the address"), ("server1.example.org:143", "names a host")])
+    ("[::]:143", "every address"), ("localhost:143", "all instances share"),
+    ("127.0.0.1:143", "all instances share"),
+    ("[::1]:143", "all instances share"), ("127.0.0.2:143", "all instances share"),
+    ("192.0.2.12:143", "not the address"), ("server1.example.org:143", "is a host name")])
 def test_two_instances_cannot_both_listen_elsewhere_than_on_their_own_address(
         listen: str, words: str) -> None:
     text = SERVER.replace(f"{ADDRESS}:imap", listen)
@@ -178,7 +179,7 @@ def test_two_services_of_one_name_are_refused_because_cyrus_ends_at_them() -> No
         imap cmd="imapd" listen="192.0.2.11:143"
         imap cmd="imapd" listen="[2001:db8::11]:143" proto=tcp6
     }""")
-    assert "line 3: imap: line 2 has a service of this name already" in said
+    assert "line 3: imap: line 2 already has a service with this name" in said
 
 
 def test_a_service_behind_haproxy_is_asked_for_no_greeting() -> None:
@@ -197,7 +198,7 @@ def test_a_byte_order_mark_before_a_comment_does_no_harm() -> None:
 def test_a_port_that_nobody_knows_is_refused_because_cyrus_only_logs_it() -> None:
     with pytest.raises(ConfigurationUnusable) as caught:
         findings(SERVER.replace(f"{ADDRESS}:24", f"{ADDRESS}:lmtp"))
-    assert "line 9: lmtp:" in str(caught.value) and "LMTP's is 24" in str(caught.value)
+    assert "line 9: lmtp:" in str(caught.value) and "24 for LMTP" in str(caught.value)
 
 
 @pytest.mark.parametrize("listen", ["192.0.2.11:0", "192.0.2.11:65536", "192.0.2.11:99999999",
@@ -215,7 +216,7 @@ def test_the_second_section_of_a_name_is_not_read_by_cyrus_and_that_is_reported(
 
 def test_an_unknown_section_is_reported() -> None:
     _, warnings = parse(SERVER + "SERVICE {\n  nonsense\n}\n")
-    assert "no section SERVICE" in warnings[0]
+    assert "unknown section SERVICE" in warnings[0]
 
 
 def test_sections_may_be_written_in_small_letters_and_without_a_blank() -> None:
@@ -224,18 +225,18 @@ def test_sections_may_be_written_in_small_letters_and_without_a_blank() -> None:
 
 def test_a_comment_begins_anywhere_even_between_quotes() -> None:
     assert parse('START {\n  a cmd="x" # a="b"\n}\n')[0][0].arguments == {"cmd": "x"}
-    assert "no second quote" in refusal('START {\n  a cmd="x #1"\n}\n')
+    assert "no closing quote" in refusal('START {\n  a cmd="x #1"\n}\n')
 
 
 @pytest.mark.parametrize("text, words", [
-    ("START {\n  a_b cmd=\"x\"\n}\n", "no name of letters and digits"),
-    ("START {\n  a cmd=\n}\n", "has no cmd"), ("START {\n  a\n}\n", "has no cmd"),
-    ("SERVICES {\n  a cmd=\"x\"\n}\n", "has no listen"),
+    ("START {\n  a_b cmd=\"x\"\n}\n", "an alphanumeric name"),
+    ("START {\n  a cmd=\n}\n", "cmd is missing"), ("START {\n  a\n}\n", "cmd is missing"),
+    ("SERVICES {\n  a cmd=\"x\"\n}\n", "listen is missing"),
     ("SERVICES {\n  a cmd=\"x\" listen=\"1\" proto=\"sctp\"\n}\n", "proto=sctp is unknown"),
     ("START {\n  a cmd=\"x\" max-child=3\n}\n", "KEY=VALUE"),
     ("START {\n  a cmd = \"x\"\n}\n", "KEY=VALUE"),
-    ("START {\n  a cmd=\"x\"\n", "has no end"), ("START\n{\n}\n", "opens no section"),
-    ("}\n", "opens no section"), ("START { a cmd=\"x\" }\n", "opens no section"),
+    ("START {\n  a cmd=\"x\"\n", "is not closed"), ("START\n{\n}\n", "does not open a section"),
+    ("}\n", "does not open a section"), ("START { a cmd=\"x\" }\n", "does not open a section"),
     ("START {\n" + "a" * 5000 + "\n}\n", "4094 characters"), (b"START {\n\0\n}\n", "NUL byte")])
 def test_what_cyrus_would_end_at_or_misread_is_refused_in_one_line(
         text: "str | bytes", words: str) -> None:

@@ -50,7 +50,7 @@ def test_all_faults_of_cyrus_conf_are_reported_at_once(node: Node) -> None:
     node.write(its)
     answer = node.start()
     assert answer.code == 5 and "bad3: the value of cmd" in answer.reason
-    for word in ("bad2: proto=sctp is unknown", "bad1: it has no cmd"):
+    for word in ("bad2: proto=sctp is unknown", "bad1: cmd is missing"):
         assert f"ERROR: {its.conf}" in answer.log and word in answer.log
     warnings = node.call("validate-all").log
     assert all(word in warnings for word in ("bad1: ", "bad2: ", "bad3: "))
@@ -122,7 +122,7 @@ def test_tls_that_no_certificate_is_named_for(node: Node, more: str) -> None:
     node.write(its)
     answer = node.start()
     assert answer.code == 5
-    assert f"imaps: it speaks TLS (-s), and {its.imapd} names no certificate" in answer.reason
+    assert f"imaps: it uses TLS (-s), but {its.imapd} sets no certificate" in answer.reason
 
 
 def test_without_a_service_of_tls_a_missing_certificate_is_a_warning(node: Node) -> None:
@@ -171,7 +171,7 @@ def test_a_default_partition_that_is_none_is_refused(node: Node) -> None:
     its.imapd_text += "defaultpartition: Main\n"
     node.write(its)
     answer = node.start()
-    assert answer.code == 5 and "defaultpartition: there is no partition-Main" in answer.reason
+    assert answer.code == 5 and "defaultpartition: partition-Main is not defined" in answer.reason
     its.imapd_text += f"partition-main: {its.root}/data/main\n"
     node.write(its)
     assert node.start().code == 0
@@ -199,6 +199,6 @@ def test_a_key_that_cyrus_may_not_read_is_found() -> None:
         assert complaints(link) == []
         key.chmod(0)
         assert complaints(link) == [
-            f"/etc/imapd.conf line 2: tls_server_key: the user '{USER}' may not read '{link}'"]
+            f"/etc/imapd.conf line 2: tls_server_key: the user '{USER}' cannot read '{link}'"]
         key.unlink()
         assert complaints(link)[0].endswith("does not exist")

@@ -113,7 +113,7 @@ def test_an_archive_that_is_not_switched_on_keeps_nothing(line: str, used: bool)
 def test_a_byte_order_mark_is_called_by_its_name() -> None:
     """The line that is wrong looks right in every editor."""
     said = refusal(b"\xef\xbb\xbf# Cyrus of the town hall\n" + LEAST.encode())
-    assert "begins with a byte-order mark" in said and "sed -i" in said
+    assert "an invisible byte-order mark" in said and "sed -i" in said
 
 
 def test_what_is_left_out_lies_in_the_configdirectory() -> None:
@@ -174,17 +174,18 @@ def test_endlessly_many_files_are_refused() -> None:
 @pytest.mark.parametrize("text, words", [
     ("", "has no configdirectory"),
     ("configdirectory: /\n", "line 1: configdirectory: it is '/'"),
-    ("configdirectory: var/lib/cyrus\n", "line 1: configdirectory: 'var/lib/cyrus' is no absolute"),
-    (LEAST + "partition-a: spool/a\n", "line 2: partition-a: 'spool/a' is no absolute path"),
-    (LEAST + "partition-a: {configdirectory}/a\n", "is no absolute path"),
-    (LEAST + "partition-a: /var/spool/../a\n", "has '..' in it"),
+    ("configdirectory: var/lib/cyrus\n",
+     "line 1: configdirectory: 'var/lib/cyrus' is not an absolute"),
+    (LEAST + "partition-a: spool/a\n", "line 2: partition-a: 'spool/a' is not an absolute path"),
+    (LEAST + "partition-a: {configdirectory}/a\n", "is not an absolute path"),
+    (LEAST + "partition-a: /var/spool/../a\n", "contains '..'"),
     (LEAST + "proc_path:\n", "line 2: proc_path: it has no value"),
     (LEAST + "proc_path /run\n", "line 2 is not of the form 'name: value'"),
     (LEAST + "<html><body>404</body></html>\n", "line 2 is not of the form 'name: value'"),
-    (LEAST + "@import: /etc/x\n", "line 2: @import: there is no such directive"),
-    (LEAST + "@include: partitions\n", "line 2: @include: 'partitions' is no absolute path"),
+    (LEAST + "@import: /etc/x\n", "line 2: @import: unknown directive"),
+    (LEAST + "@include: partitions\n", "line 2: @include: 'partitions' is not an absolute path"),
     (LEAST + "@include: /etc/gone\n",
-     "there is no /etc/gone, which /etc/imapd.conf line 2 includes"),
+     "there is no /etc/gone .included by /etc/imapd.conf line 2"),
 ])
 def test_what_cyrus_itself_would_refuse_is_refused_with_file_and_line(
         text: str, words: str) -> None:
@@ -224,7 +225,7 @@ def test_an_option_that_stands_twice_is_examined_twice_and_warned_of() -> None:
     found = read(LEAST + "partition-a: /good\npartition-a: /nfs\n")
     assert {"/good", "/nfs"} <= {use.path for use in found.uses}
     [warning, _] = found.warnings
-    assert "line 3: partition-a stands in /etc/imapd.conf line 2 too" in warning
+    assert "line 3: partition-a is also set in /etc/imapd.conf line 2" in warning
 
 
 def test_the_partitions_of_bluemind_count_whether_they_are_included_or_not() -> None:

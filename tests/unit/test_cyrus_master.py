@@ -97,5 +97,5 @@ def test_where_no_program_tells_the_version_the_package_does() -> None:
     machine.children.answer(["rpm", *QUERY, "cyrus-imapd"], stdout=b"installed 2.4.17-15.el7\n")
     found = master.version(machine, "/usr/lib/cyrus-imapd/master", "/etc/imapd.conf", 20.0)
     assert found.text == "2.4.17-15.el7"
-    with pytest.raises(errors.Failed, match="nobody tells the version"):
+    with pytest.raises(errors.Failed, match="cannot determine the version"):
         master.version(machine, "/srv/own/bin/master", "/etc/imapd.conf", 20.0)

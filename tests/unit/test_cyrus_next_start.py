@@ -44,8 +44,8 @@ def test_check_names_a_service_that_is_in_cyrus_conf_twice(node, active, capfd):
     node.write(node.one)
     [finding] = checked(node)
     assert finding.level == "warning" and "next start refuses" in finding.found
-    assert f"{node.one.conf} line 6: imap: line 5 has a service of this name" in finding.found
-    assert "give it a name of its own" in finding.remedy
+    assert f"{node.one.conf} line 6: imap: line 5 already has a service" in finding.found
+    assert "rename it" in finding.remedy
 
 
 def test_check_names_an_imapd_conf_that_cyrus_itself_refuses(node):
@@ -69,5 +69,5 @@ def test_check_names_a_misspelt_option_that_switches_tls_off(node):
 def test_files_on_the_shared_disk_are_only_missed_where_it_is_mounted(node):
     assert node.start().code == 0
     node.machine.files.remove(node.one.conf)
-    assert f"there is no {node.one.conf}" in checked(node)[0].found
+    assert f"{node.one.conf} does not exist" in checked(node)[0].found
     assert node.stop().code == 0 and checked(node) == []

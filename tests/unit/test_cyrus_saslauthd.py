@@ -43,7 +43,7 @@ def test_an_init_script_counts_as_active_when_its_daemon_is_gone(node):
 
 
 @pytest.mark.parametrize("unit, words", [
-    (None, "there is no saslauthd"),
+    (None, "saslauthd is not installed"),
     (FakeUnit(load="masked"), "is masked"),
     (FakeUnit(remain=True), "START=yes"),
     (FakeUnit(program=daemon("/var/spool/postfix/var/run/saslauthd/mux"), active="active",
@@ -57,7 +57,7 @@ def test_mail_is_served_without_it_and_says_that_nobody_can_log_in(node, unit, w
     assert node.machine.clock.monotonic() - begun < 15
     assert node.monitor().code == 0
     answer = node.monitor(level=10)
-    assert answer.code == 190 and "nobody can log in" in answer.reason and words in answer.reason
+    assert answer.code == 190 and "no user can log in" in answer.reason and words in answer.reason
 
 
 def test_it_is_not_asked_for_where_cyrus_has_its_own_passwords(node):

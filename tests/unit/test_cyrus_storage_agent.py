@@ -154,7 +154,7 @@ def test_a_directory_on_which_nothing_is_mounted_is_refused(node: CyrusNode) -> 
     node.unmount("/var/spool/cyrus")
     said = node.start()
     assert said.code == 5 and "'/var/spool/cyrus/mail' is on ext4 '/dev/vda'" in said.reason
-    assert "operating system" in said.reason
+    assert "system disk" in said.reason
     assert node.start(require_mount="false").code == 0
 
 
@@ -220,7 +220,7 @@ def test_several_unfit_paths_make_one_reason_that_names_them_all(node: CyrusNode
     node.unmount("/var/lib/cyrus")
     reason = node.start().reason
     assert reason.startswith("'/var/lib/cyrus' is on")
-    assert "; unfit as well: /var/spool/cyrus/mail; " in reason
+    assert "; also unfit: /var/spool/cyrus/mail; " in reason
 
 
 def test_stop_succeeds_over_everything_and_touches_nothing(
@@ -272,7 +272,7 @@ def test_a_server_with_mail_and_without_its_list_of_mailboxes_is_refused(used: C
     """Cyrus would make a new list and serve nobody, and everything would be green."""
     said = used.start()
     assert said.code == 5 and not used.running
-    assert "/var/lib/cyrus/mailboxes.db is gone, but there is mail; copy it" in said.reason
+    assert "/var/lib/cyrus/mailboxes.db is missing, but mail exists; restore it" in said.reason
     assert "/var/lib/cyrus/db.backup1" in said.reason[:128]
     assert "/user/anna" in said.reason and "ctl_mboxlist -u < /dev/null" in said.reason
     assert used.validate(level=10).code == 5
@@ -337,7 +337,7 @@ def test_a_configuration_of_no_use_is_5_at_start_and_no_fault_of_what_runs(
     for level in (0, 10):
         said = node.monitor(level=level)
         assert said.code == 0 and "/etc/" in said.warnings[0], said
-        assert "going on with the paths that were examined at the start" in said.warnings[0]
+        assert "using the paths that were checked at the start" in said.warnings[0]
     said = node.start()
     assert said.code == 5 and "/etc/" in said.reason and "Traceback" not in said.err
     assert said.err.count("\n") == 1
@@ -550,7 +550,7 @@ def test_a_device_for_a_path_that_cyrus_does_not_use_is_refused(node: CyrusNode,
     """It would be ignored, and any disk taken for the right one."""
     wrong = f"/dev/sdc /var/lib/cyrus=/dev/sdb {path}=/dev/sdb"
     said = node.start(device=wrong)
-    assert said.code == 5 and f"{path}=/dev/sdb holds for no path of /etc/imapd.conf" in said.reason
+    assert said.code == 5 and f"{path}=/dev/sdb matches no path of /etc/imapd.conf" in said.reason
     assert "/var/lib/cyrus, /var/spool/cyrus/mail" in said.reason
     assert any(f"{path}=/dev/sdb" in each for each in node.validate(device=wrong).warnings)
     serving(node)
@@ -583,7 +583,7 @@ def test_mounts_that_only_cyrus_sees_count(node: CyrusNode) -> None:
     node.unmount("/var/spool/cyrus/mail")
     said = node.monitor()
     assert said.code == 1
-    assert "Cyrus (process 4711) sees other mounts than this node" in said.reason
+    assert "Cyrus (process 4711) sees different mounts than this node" in said.reason
     assert "nfs4 'nas:/mail'" in said.reason
 
 
@@ -720,7 +720,7 @@ def test_validate_all_warns_of_what_a_start_would_be_refused_for(node: CyrusNode
 def test_validate_all_says_that_there_is_no_configuration(node: CyrusNode) -> None:
     (node.root / "etc/imapd.conf").unlink()
     said = node.validate()
-    assert said.code == 0 and "there is no /etc/imapd.conf" in said.warnings[0]
+    assert said.code == 0 and "/etc/imapd.conf does not exist" in said.warnings[0]
 
 
 def test_reload_says_whether_what_runs_is_fit_under_the_new_parameters(node: CyrusNode) -> None:

@@ -91,7 +91,7 @@ def test_one_partition_on_nfs_below_a_good_spool_is_found(mounted: StorageTree) 
     nfs(mounted, SPOOL + "/data/p2")
     found = examine(mounted)
     assert not found.fit and found.type == "ext4"
-    assert f"has below it nfs4 'filer:/export', mounted at '{SPOOL}/data/p2'" in found.reason
+    assert f"contains nfs4 'filer:/export', mounted at '{SPOOL}/data/p2'" in found.reason
 
 
 def test_a_mount_of_another_path_with_the_same_beginning_is_none_of_ours(
@@ -126,14 +126,14 @@ def test_a_disk_over_a_trigger_is_fit_with_a_warning(tree: StorageTree) -> None:
     tree.mount(SPOOL, "autofs", "systemd-1", device="0:40")
     tree.mount(SPOOL, "ext4", "/dev/sdb1", device="8:17")
     found = examine(tree)
-    assert found.fit and "watched by an automounter" in found.warnings[0]
+    assert found.fit and "managed by an automounter" in found.warnings[0]
 
 
 def test_a_disk_that_is_reached_over_nfs_is_fit_with_a_warning(tree: StorageTree) -> None:
     nfs(tree, SPOOL)
     tree.mount(SPOOL + "/meta", "ext4", "/dev/sdb1", device="8:17")
     found = examine(tree, SPOOL + "/meta/p1")
-    assert found.fit and f"leads over nfs4 'filer:/export' at '{SPOOL}'" in found.warnings[0]
+    assert found.fit and f"passes through nfs4 'filer:/export' at '{SPOOL}'" in found.warnings[0]
 
 
 def test_overlay_is_refused_for_what_lasts(mounted: StorageTree) -> None:
@@ -151,8 +151,8 @@ def test_the_directory_that_is_left_where_nothing_is_mounted_is_refused(tree: St
         tree.disk("vdb", "254:16")
         tree.mount(at, "ext4", "/dev/vdb", device="254:16")
     found = examine(tree, "/var/lib/cyrus" if at == "/var/lib" else SPOOL)
-    assert not found.fit and "operating system" in found.reason and "not mounted" in found.reason
-    assert found.reason.endswith("it must be on a mount of its own")
+    assert not found.fit and "system disk" in found.reason and "not mounted" in found.reason
+    assert found.reason.endswith("it must be on a separate mount")
     assert "Filesystem" in found.remedy
 
 
@@ -160,7 +160,7 @@ def test_a_subvolume_of_the_systems_disk_is_not_the_mails_own(tree: StorageTree)
     """As SUSE installs: /srv is a mount of its own and the same btrfs as /."""
     tree.mount("/", "btrfs", "/dev/sdb1", device="0:30", root="/@")
     tree.mount("/srv", "btrfs", "/dev/sdb1", device="0:30", root="/@/srv")
-    assert "operating system" in examine(tree, "/srv/cyrus").reason
+    assert "system disk" in examine(tree, "/srv/cyrus").reason
 
 
 def test_what_means_nothing_after_a_restart_may_be_on_the_systems_disk(tree: StorageTree) -> None:
@@ -185,7 +185,7 @@ def test_the_right_device_is_known_by_each_of_its_names(mounted: StorageTree, de
     ("/dev/sdc1", "/dev/sdc1 (which this node does not have)")])
 def test_the_other_groups_disk_is_refused(mounted: StorageTree, device: str, words: str) -> None:
     found = examine(mounted, device=device)
-    assert not found.fit and f"not what should be there: {words}" in found.reason
+    assert not found.fit and f"the expected device is {words}" in found.reason
 
 
 def test_a_btrfs_is_the_right_one_by_any_of_its_disks(tree: StorageTree) -> None:
@@ -232,7 +232,7 @@ def test_a_removed_directory_that_is_still_mounted_is_refused(tree: StorageTree)
 
 def test_a_removed_mount_point_is_no_mount(tree: StorageTree) -> None:
     tree.mount(SPOOL + "//deleted", "ext4", "/dev/sdb1", device="8:17")
-    assert "operating system" in examine(tree).reason
+    assert "system disk" in examine(tree).reason
 
 
 @pytest.mark.parametrize("fstype", ["tmpfs", "ramfs", "devtmpfs"])
@@ -270,7 +270,7 @@ def test_what_is_mounted_below_must_be_as_good(mounted: StorageTree, more: Any) 
     assert examine(mounted).fit
     mounted.mount(SPOOL + "/p2", "xfs", "/dev/sdb", **{"device": "8:16", **more})
     found = examine(mounted)
-    assert not found.fit and "has below it xfs" in found.reason
+    assert not found.fit and "contains xfs" in found.reason
 
 
 def test_what_somebody_has_mounted_read_only_below_the_mail_is_a_warning(
@@ -285,8 +285,8 @@ def test_what_somebody_has_mounted_read_only_below_the_mail_is_a_warning(
 def test_a_directory_of_the_systems_disk_below_the_path_is_refused(mounted: StorageTree) -> None:
     """Bound there for more room, say: it does not go along to the other node."""
     mounted.mount(SPOOL + "/p2", "ext4", "/dev/vda1", device="254:1", root="/room")
-    assert "has below it ext4 '/dev/vda1'" in examine(mounted).reason
-    assert "operating system" in examine(mounted).reason
+    assert "contains ext4 '/dev/vda1'" in examine(mounted).reason
+    assert "system disk" in examine(mounted).reason
 
 
 # --- NFS where it is allowed ----------------------------------------------------------------------
@@ -296,7 +296,7 @@ def test_nfs_where_it_is_allowed_comes_with_cyrus_own_advice(tree: StorageTree) 
     found = examine(tree, SPOOL + "/data/p1", rule=ANY_LASTING)
     assert found.fit and found.real == SPOOL + "/data/p1"
     assert found.warnings == [f"'{SPOOL}/data/p1' is on NFS ('filer:/export'): the rule allows it, "
-                              "Cyrus advises against it"]
+                              "but Cyrus advises against it"]
 
 
 @pytest.mark.parametrize("option", ["soft", "softerr", "nolock", "local_lock=all",
@@ -319,7 +319,7 @@ def test_a_link_to_a_good_disk_is_followed(tree: StorageTree) -> None:
 
 def test_a_link_to_the_systems_disk_is_refused_by_its_true_name(tree: StorageTree) -> None:
     tree.link(SPOOL, "/srv/mail")
-    assert f"'{SPOOL}' (in truth '/srv/mail') is on ext4" in examine(tree).reason
+    assert f"'{SPOOL}' (resolves to '/srv/mail') is on ext4" in examine(tree).reason
 
 
 def test_a_link_inside_the_good_disk_to_nfs_is_found(mounted: StorageTree) -> None:

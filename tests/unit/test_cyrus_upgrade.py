@@ -154,7 +154,7 @@ def test_mailboxes_that_lie_in_an_unknown_way_keep_no_mail_away(node):
 
 
 def test_a_disk_that_is_too_slow_to_look_at_all_is_compared_afterwards(node):
-    node.machine.children.hanging.add("look_at_mailboxes")
+    node.machine.children.hanging.add("check_mailboxes")
     drop_carl(node)
     assert "user.carl" in tool(node).out
 
@@ -162,7 +162,7 @@ def test_a_disk_that_is_too_slow_to_look_at_all_is_compared_afterwards(node):
 def test_a_list_that_cannot_be_read_keeps_no_mail_away(node):
     node.machine.children.answer([f"{BIN}/cyr_dbtool"], code=75)
     answer = node.start()
-    assert answer.code == 0 and "nobody knows whether the upgrade drops mailboxes" in answer.log
+    assert answer.code == 0 and "cannot check whether the upgrade drops mailboxes" in answer.log
 
 
 @pytest.mark.parametrize("before, fit", [

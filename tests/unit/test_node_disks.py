@@ -119,7 +119,7 @@ def test_a_disconnected_nbd_is_refused_and_a_connected_one_warned_of(tree: Stora
     assert "network block device" in found.warnings[0]
     tree.write("/sys/devices/virtual/block/nbd0/size", "0\n")
     found = examine(tree)
-    assert not found.fit and "nbd0 has no size" in found.reason
+    assert not found.fit and "nbd0 has size 0" in found.reason
 
 
 def test_a_device_that_is_gone_while_mounted_is_refused(tree: StorageTree) -> None:
@@ -133,7 +133,7 @@ def test_a_device_of_no_disks_is_refused(tree: StorageTree) -> None:
     tree.mapped("dm-0", "253:0", [], identity="", label="hole")
     mount(tree, "253:0", "/dev/mapper/hole")
     found = examine(tree)
-    assert not found.fit and "dm-0 is made of no disk at all" in found.reason
+    assert not found.fit and "dm-0 has no underlying disk" in found.reason
 
 
 def test_a_suspended_volume_is_a_warning_because_every_snapshot_makes_one(
@@ -168,7 +168,7 @@ def test_more_devices_on_each_other_than_anybody_builds_end(tree: StorageTree) -
         tree.mapped(f"dm-{number}", f"253:{number}", [below])
         below = f"dm-{number}"
     mount(tree, f"253:{disks.DEEPEST + 1}", "/dev/mapper/tower")
-    assert "lie on each other" in examine(tree).reason
+    assert "are stacked" in examine(tree).reason
 
 
 def test_devices_that_are_made_of_each_other_end(tree: StorageTree) -> None:
@@ -213,7 +213,7 @@ def test_a_loop_file_on_a_server_is_refused(tree: StorageTree, fstype: str) -> N
     loop(tree, "/srv/spool.img")
     found = examine(tree)
     assert not found.fit and found.type == "ext4"
-    assert f"'/srv/spool.img', lies on {fstype} 'filer:/export' at '/srv'" in found.reason
+    assert f"'/srv/spool.img', is on {fstype} 'filer:/export' at '/srv'" in found.reason
 
 
 def test_a_loop_file_in_memory_is_refused(tree: StorageTree) -> None:
@@ -269,7 +269,7 @@ def test_a_pool_is_fit_and_says_that_its_disks_were_not_looked_at(tree: StorageT
     mount(tree, "0:52", source, fstype)
     found = examine(tree)
     assert found.fit and found.chain == [f"{fstype} {source}"]
-    assert "not looked at" in found.warnings[0]
+    assert "not checked" in found.warnings[0]
 
 
 # --- names of devices -----------------------------------------------------------------------------

@@ -87,7 +87,7 @@ def own(monkeypatch: pytest.MonkeyPatch, user: int) -> None:
     """Let the files of the mail server belong to this user."""
     from mailha.services import data as full
     monkeypatch.setattr(full, "_user_of", lambda directory: user)
-    monkeypatch.setattr(full, "_write", lambda directory, user: None)
+    monkeypatch.setattr(full, "_write", lambda directory, user: "")
 
 
 def test_a_disk_that_has_filled_up_under_running_mail(server: Any,
@@ -126,12 +126,12 @@ def test_a_quota_that_is_used_up(server: Any, monkeypatch: pytest.MonkeyPatch) -
     assert server.start().code == 0
     refuse_writes(monkeypatch, errno.EDQUOT)
     answer = server.monitor(level=10)
-    assert answer.code == 190 and "quota of user" in answer.reason
+    assert answer.code == 190 and "quota of uid" in answer.reason
 
 
 def test_a_disk_that_hangs_below_a_server_that_greets_is_not_green_for_ever(node: Node) -> None:
     assert node.start().code == 0
-    node.machine.children.hanging.add("look")
+    node.machine.children.hanging.add("check_all")
     begin = node.machine.clock.monotonic()
     answer = node.monitor(level=10)
     assert answer.code == 190
@@ -144,7 +144,7 @@ def test_a_disk_that_hangs_below_a_server_that_greets_is_not_green_for_ever(node
 def test_a_disk_that_is_slow_now_and_then_restarts_nothing(node: Node) -> None:
     assert node.start().code == 0
     for _ in range(5):
-        node.machine.children.hanging.add("look")
+        node.machine.children.hanging.add("check_all")
         assert node.monitor(level=10).code == node.monitor().code == 190
         node.machine.children.hanging.clear()
         assert node.monitor().code == 0

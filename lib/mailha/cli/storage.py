@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha storage``: what every path of a Cyrus stands on, and whether that is fit for mail.
+"""``mailha storage``: show the mount and disks of every Cyrus path, and whether they are suitable.
 
-The verdicts of ocf:mailha:cyrus-storage for people, before there is any cluster: on a new node, on
-one whose start was refused, in a script that checks many. Nothing is written, and a dead server is
-never waited for.
+It runs the checks of ocf:mailha:cyrus-storage without a cluster: on a new node, on a node whose
+start was refused, or in a script. It writes nothing, and never waits for a dead server.
 """
 
 from __future__ import annotations
@@ -28,35 +27,35 @@ from mailha.products.cyrus.storage_rules import (ANY_LASTING, BLOCK, EPHEMERAL, 
                                                  SPLIT, STRICT, WITH_STATE, Requirements)
 
 DESCRIPTION = """\
-List the paths in Cyrus's configuration with their mount and disks, and say if
-Cyrus can use them. These are the verdicts of ocf:mailha:cyrus-storage, whose
+List the paths in Cyrus's configuration with their mount and disks, and show if
+Cyrus can use them. These are the checks of ocf:mailha:cyrus-storage, whose
 parameters have the same names. It works with or without a cluster; only
-RESOURCE needs one. On the standby node, where nothing is mounted, the paths
-are unfit, as they should be. It never waits for a dead server or disk."""
+RESOURCE needs one. On the standby no disk is mounted, so unfit paths are
+normal there. It never waits for a dead server or disk."""
 
 MEANINGS = {
-    BLOCK.name: "must be on a block device that is mounted for it",
-    ANY_LASTING.name: "must be on a block device or on NFS, mounted for it",
-    EPHEMERAL.name: "may be in memory or on the system's disk, but on no server",
+    BLOCK.name: "must be on a separately mounted block device",
+    ANY_LASTING.name: "must be on a separately mounted block device or on NFS",
+    EPHEMERAL.name: "may be in memory or on the system disk, but not on a file server",
     WITH_STATE.name: "as ephemeral, or on NFS if configdirectory may be there",
 }
-"""The rules in the words of the legend."""
+"""The description of each rule, for the legend."""
 
 EPILOG = "\n".join([
-    "rules (the column RULE; --policy and --profile say which path has which):",
+    "rules (the column RULE; --policy and --profile select the rule of each path):",
     *(f"  {name:<11} {words}" for name, words in MEANINGS.items()),
-    "With --no-require-mount, the disk of the system is as good as another one.",
+    "With --no-require-mount, the system disk is accepted like any other disk.",
     "",
     "verdicts:",
     "  fit         Cyrus may start on it ('fit, missing': it does not exist yet)",
-    "  UNFIT       it may not; the line below says why",
-    "  UNKNOWN     it could not be found out; the line below says why",
+    "  UNFIT       Cyrus may not start on it; the next line gives the reason",
+    "  UNKNOWN     the path could not be checked; the next line gives the reason",
     "",
     "exit code:",
     "  0  all paths are fit",
-    "  1  at least one is unfit",
+    "  1  at least one path is unfit",
     "  2  the command line is wrong",
-    "  3  it could not be found out: no configuration, no answer from a disk",
+    "  3  the check failed: no configuration, or a disk does not answer",
 ])
 
 TYPE = f"ocf:mailha:{AGENT.name}"
@@ -64,17 +63,17 @@ TYPE = f"ocf:mailha:{AGENT.name}"
 HEADING = ("PATH", "FOR", "RULE", "MOUNT", "TYPE", "ON", "VERDICT")
 
 FORMAT = 1
-"""Of the JSON document. Members are only added to it; what is there keeps its meaning."""
+"""The version of the JSON document. Keys may be added, but existing keys keep their meaning."""
 
 TROUBLE = 3
-"""The exit code where there is no answer."""
+"""The exit code if the check cannot be made."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
-    """Give the parser its arguments."""
+    """Add the arguments to the parser."""
     parser.add_argument("resource", metavar="RESOURCE", nargs="?",
-                        help="a resource of ocf:mailha:cyrus-storage, whose parameters count in "
-                             "place of the defaults")
+                        help="a resource of ocf:mailha:cyrus-storage, whose parameters replace the "
+                             "defaults")
     parser.add_argument("--json", action="store_true", help="print a JSON document, for programs")
     parser.add_argument("--policy", choices=(STRICT, SPLIT),
                         help=f"what may be on NFS: nothing ({STRICT}, the default), or messages, "
@@ -89,24 +88,23 @@ def declare(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--paths", metavar="PATH[,PATH...]", action="append",
                         help="further paths that must be on block devices; may be repeated")
     parser.add_argument("--device", metavar="[PATH=]DEVICE[,...]", action="append",
-                        help="what must be mounted: for everything that must be on a block device, "
-                             "or at and below PATH; /dev/..., UUID=..., LABEL=... or "
+                        help="the device that must be mounted: for all paths that must be on a "
+                             "block device, or at and below PATH; /dev/..., UUID=..., LABEL=... or "
                              "SERVER:/EXPORT; may be repeated")
     parser.add_argument("--no-require-mount", dest="require_mount", action="store_const",
-                        const="false", help="take directories on the disk of the operating "
-                        "system, too, if they exist")
+                        const="false", help="also accept existing directories on the system disk")
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Tell whether only root may do it. For others an error names what they may not read."""
+    """Return False. Other users get an error that names any file that they cannot read."""
     return False
 
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    """Print the table or the document.
+    """Print the table or the JSON document.
 
-    Raises Negative if a path is unfit, Invalid for a value that its option does not take, and
-    errors.Failed if anything cannot be found out.
+    Raises Negative if a path is unfit, Invalid for an invalid option value, and errors.Failed if a
+    check cannot be made.
     """
     requirements = _requirements(machine, options)
     try:
@@ -119,21 +117,20 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
         _print_json(terminal, _document(requirements, imapd, verdicts))
     else:
         _print_table(terminal, requirements.warnings(imapd), verdicts)
-    unfit = [each.path for each in verdicts if each.error is None and not each.fit]
-    unclear = [each.path for each in verdicts if each.error is not None]
+    unfit = [verdict.path for verdict in verdicts if verdict.error is None and not verdict.fit]
+    unknown = [verdict.path for verdict in verdicts if verdict.error is not None]
     if unfit:
         raise Negative(f"{len(unfit)} of {len(verdicts)} paths are unfit for Cyrus on this node: "
                        + ", ".join(unfit))
-    if unclear:
-        raise errors.Failed(f"of {len(unclear)} of {len(verdicts)} paths it could not be found out "
-                            f"whether they are fit: {', '.join(unclear)}")
+    if unknown:
+        raise errors.Failed(f"{len(unknown)} of {len(verdicts)} paths could not be checked: "
+                            + ", ".join(unknown))
 
 
 def _requirements(machine: Machine, options: argparse.Namespace) -> Requirements:
-    """Return what the command line requires, and for the rest the resource or the defaults.
+    """Return the requirements from the options, then from the resource, then the defaults.
 
-    Raises Invalid for a value that its option does not take, errors.Failed for such a one of the
-    resource.
+    Raises Invalid for an invalid option value, and errors.Failed for an invalid resource parameter.
     """
     resource = _resource(machine, options.resource) if options.resource else None
     values: dict[str, Any] = {}
@@ -143,7 +140,7 @@ def _requirements(machine: Machine, options: argparse.Namespace) -> Requirements
         try:
             if text is not None:
                 values[parameter.name] = parameter.type.parse(
-                    _from_here(text) if isinstance(parameter.type, Path) else text)
+                    _absolute(text) if isinstance(parameter.type, Path) else text)
                 continue
         except Invalid as error:
             raise Invalid(f"--{parameter.name.replace('_', '-')}: {error}") from None
@@ -158,16 +155,16 @@ def _requirements(machine: Machine, options: argparse.Namespace) -> Requirements
 
 
 def _resource(machine: Machine, name: str) -> Resource:
-    """Return a resource of the cluster that is run by the agent of the same verdicts."""
+    """Return the ocf:mailha:cyrus-storage resource with this name."""
     target.check_name(name)
     configuration = cib.read(machine, target.CIB_TIMEOUT)
-    found = cib.find(configuration, name)
-    if found is None:
+    resource = cib.find(configuration, name)
+    if resource is None:
         raise target.unknown(configuration, name, [TYPE])
-    if found.agent != TYPE:
-        raise errors.Failed(f"'{name}' is run by {found.agent} and not by {TYPE}",
-                            remedy="name the resource that examines the storage, or none")
-    return found
+    if resource.agent != TYPE:
+        raise errors.Failed(f"'{name}' is run by {resource.agent} and not by {TYPE}",
+                            remedy="specify the resource that checks the storage, or none")
+    return resource
 
 
 def _value(resource: Resource, parameter: str) -> str | None:
@@ -179,58 +176,59 @@ def _value(resource: Resource, parameter: str) -> str | None:
     return next(iter(values), None)
 
 
-def _from_here(path: str) -> str:
-    """Return a path of the command line from / on.
+def _absolute(path: str) -> str:
+    """Return the absolute form of a path from the command line.
 
-    The kernel gives the directory in which we are without symbolic links, so that ".." at the
-    beginning means what it says.
+    getcwd() returns a path without symbolic links, so a leading ".." can be resolved textually.
     """
     if path.startswith("/") or not path.strip():
         return path
-    here = os.getcwd()
+    directory = os.getcwd()
     while path.startswith(("./", "../")):
         first, _, path = path.partition("/")
-        here = here.rpartition("/")[0] if first == ".." else here
-    return f"{here.rstrip('/')}/{path}"
+        directory = directory.rpartition("/")[0] if first == ".." else directory
+    return f"{directory.rstrip('/')}/{path}"
 
 
 def _print_table(terminal: Terminal, warnings: list[str], verdicts: list[Verdict]) -> None:
-    """Print what people read, and each warning to stderr."""
+    """Print the table, and each warning to stderr."""
     rows: list[tuple[str, ...]] = [HEADING]
     notes = [""]
-    for each in verdicts:
-        row = (each.path, ", ".join(each.target.names), each.target.rule.name, each.mount_point,
-               each.type, " > ".join(each.chain) or each.source, _result(each))
+    for verdict in verdicts:
+        row = (verdict.path, ", ".join(verdict.target.names), verdict.target.rule.name,
+               verdict.mount_point,
+               verdict.type, " > ".join(verdict.chain) or verdict.source, _result(verdict))
         rows.append(tuple(errors.printable(cell) or "-" for cell in row))
-        notes.append("" if each.fit else errors.printable(_reason(each)))
+        notes.append("" if verdict.fit else errors.printable(_reason(verdict)))
     terminal.table(rows, notes)
     terminal.line("")
     terminal.items([(name, words) for name, words in MEANINGS.items()
-                    if any(each.target.rule.name == name for each in verdicts)])
-    for warning in dict.fromkeys([*warnings, *(one for each in verdicts for one in each.warnings)]):
+                    if any(verdict.target.rule.name == name for verdict in verdicts)])
+    path_warnings = [warning for verdict in verdicts for warning in verdict.warnings]
+    for warning in dict.fromkeys([*warnings, *path_warnings]):
         terminal.warn(warning)
 
 
-def _result(found: Verdict) -> str:
+def _result(verdict: Verdict) -> str:
     """Return the verdict for the table."""
-    if found.error is not None:
+    if verdict.error is not None:
         return "UNKNOWN"
-    if not found.fit:
+    if not verdict.fit:
         return "UNFIT"
-    # What means nothing after a restart is missing before every first start.
-    return "fit, missing" if found.exists is False and found.target.rule.name in LASTING \
+    # A transient path is always missing before the first start, so that is not shown.
+    return "fit, missing" if verdict.exists is False and verdict.target.rule.name in LASTING \
         else "fit"
 
 
-def _reason(found: Verdict) -> str:
+def _reason(verdict: Verdict) -> str:
     """Return why a path is not fit, with the remedy, in one sentence."""
-    if found.error is not None:
-        return str(found.error)
-    return f"{found.reason}; {found.remedy}" if found.remedy else found.reason
+    if verdict.error is not None:
+        return str(verdict.error)
+    return f"{verdict.reason}; {verdict.remedy}" if verdict.remedy else verdict.reason
 
 
 def _print_json(terminal: Terminal, document: dict[str, Any]) -> None:
-    """Print a document. It is plain ASCII: a path need not be UTF-8."""
+    """Print a JSON document in plain ASCII, because a path may not be valid UTF-8."""
     terminal.line(json.dumps(document, indent=2))
 
 
@@ -239,24 +237,25 @@ def _document(requirements: Requirements, imapd: Imapd, verdicts: list[Verdict])
     return {
         **_head(requirements),
         "files": imapd.files,
-        "fit": all(each.fit for each in verdicts),
+        "fit": all(verdict.fit for verdict in verdicts),
         "warnings": requirements.warnings(imapd),
         "rules": MEANINGS,
-        "paths": [_entry(each) for each in verdicts]}
+        "paths": [_entry(verdict) for verdict in verdicts]}
 
 
-def _entry(found: Verdict) -> dict[str, Any]:
-    """Return what the document says of one path."""
-    head = {"path": found.path, "for": list(found.target.names), "rule": found.target.rule.name}
-    if found.error is not None:
-        return {**head, "fit": None, "error": str(found.error)}
-    return {**head, "resolved": found.real, "mount": found.mount_point, "type": found.type,
-            "source": found.source, "chain": list(found.chain), "exists": found.exists,
-            "fit": found.fit, "reason": found.reason, "remedy": found.remedy,
-            "warnings": list(found.warnings)}
+def _entry(verdict: Verdict) -> dict[str, Any]:
+    """Return the JSON entry of one path."""
+    head = {"path": verdict.path, "for": list(verdict.target.names),
+            "rule": verdict.target.rule.name}
+    if verdict.error is not None:
+        return {**head, "fit": None, "error": str(verdict.error)}
+    return {**head, "resolved": verdict.real, "mount": verdict.mount_point, "type": verdict.type,
+            "source": verdict.source, "chain": list(verdict.chain), "exists": verdict.exists,
+            "fit": verdict.fit, "reason": verdict.reason, "remedy": verdict.remedy,
+            "warnings": list(verdict.warnings)}
 
 
 def _head(requirements: Requirements) -> dict[str, Any]:
-    """Return what every document begins with."""
+    """Return the keys that every document begins with."""
     return {"format": FORMAT, "policy": requirements.policy,
             "imapd_conf": requirements.configuration}

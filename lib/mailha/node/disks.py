@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a mount stands on: from its source down to the disks, each by /proc and /sys alone.
+"""Follow a mount from its source device down to the disks, using only /proc and /sys.
 
-/sys/dev/block has every block device of the machine by its number. Below it `slaves` names what a
-device of the device mapper, of md or of bcache is made of, and `loop/backing_file` the file of a
-loop device, which lies on a mount again. The kernel's own names and the place of a device in
-/sys/devices show how it is connected: a SCSI disk below "session3" came by iSCSI, one below
-"rport-1:0-0" by Fibre Channel. No device is opened and no file system is touched. lsblk knows too
-little of this: neither where the file of a loop device lies, nor whether a disk is dead, suspended
-or without its server.
+/sys/dev/block lists every block device by its number. In a device's directory, `slaves` names the
+components of a device mapper, md or bcache device. `loop/backing_file` names the file of a loop
+device, which is on another mount. The kernel name and the path in /sys/devices show how a device is
+connected: a SCSI disk below "session3" uses iSCSI, and one below "rport-1:0-0" uses Fibre Channel.
+
+No device is opened and no file system is accessed. lsblk is not used, because it shows neither
+where the file of a loop device is, nor whether a disk is dead, suspended or disconnected.
 """
 
 from __future__ import annotations
@@ -23,41 +23,41 @@ NUMBERS = "/sys/dev/block"
 NAMES = "/sys/class/block"
 DEV = "/dev/"
 EXT4 = "/sys/fs/ext4"
-"""It has a directory for each ext4 that is mounted anywhere on this node."""
+"""Contains a directory for each ext4 file system that is mounted anywhere on this node."""
 
-REPAIR = "stop the mail, unmount it on every node, and check it with 'fsck -f'"
-"""What to do about errors that a file system has recorded."""
+REPAIR = "stop the mail, unmount the disk on every node, and check it with 'fsck -f'"
+"""The remedy for errors that a file system has recorded."""
 
 VIRTUAL = "/devices/virtual/"
-"""In the path in /sys of a device without hardware of its own."""
+"""Part of the /sys path of every device that is not hardware."""
 
 MOST_LINKS = 10
-"""Symbolic links from a name in /dev to the device; udev makes one."""
+"""The most symbolic links from a name in /dev to the device. udev creates one."""
 
 DEEPEST = 16
-"""Devices on each other; a volume in a loop file on a volume in a loop file has eight."""
+"""The most stacked devices. A volume in a loop file on a volume in a loop file has eight."""
 
 REMOVED = " (deleted)"
-"""What the kernel appends to the path of an open file that has been removed."""
+"""The suffix that the kernel adds to the path of an open file that has been removed."""
 
 NO_FILE = "mount the disk itself, not a file"
-"""The remedy for whatever is wrong with the file of a loop device."""
+"""The remedy for any problem with the file of a loop device."""
 
 # Kinds of devices that are treated in a special way.
 MEMORY = "memory"
 NBD = "network block device"
 
 _COMPOSED = ("md", "bcache")
-"""Kinds of devices that are made of others, as all those of the device mapper are."""
+"""The kinds of devices that consist of other devices, like all device mapper devices."""
 
 
 class Chain:
     """The devices under a mount.
 
-    names: from the mount's own device down, for an administrator: "dm-0 (LVM vg-mail)", "sdb1",
-    "sdb (iSCSI)". numbers: of the devices that the file system itself knows: "8:17". faults: why
-    it is unfit, the most important first. damage: what the file system itself has recorded of
-    its errors, "" for none. warnings: what an administrator should know.
+    names: the devices from the top down, for display: "dm-0 (LVM vg-mail)", "sdb1", "sdb (iSCSI)".
+    numbers: the numbers of the file system's top devices, such as "8:17". faults: why the mount is
+    unfit, the most important first. damage: the errors that the file system has recorded, "" for
+    none. warnings: for the administrator.
     """
 
     def __init__(self) -> None:
@@ -69,9 +69,9 @@ class Chain:
 
 
 class DiskFault(NamedTuple):
-    """Why a mount does not stand on what it should.
+    """A problem with the devices under a mount.
 
-    reason: what was found, as the end of a sentence that begins with the path and its mount.
+    reason: the end of a sentence that begins with the path and its mount.
     """
 
     reason: str
@@ -81,17 +81,17 @@ class DiskFault(NamedTuple):
 def follow(machine: Machine, table: Table, mount: Mount, kinds: Sequence[Kind]) -> Chain:
     """Follow the devices under a mount whose type is accepted.
 
-    table: our own mounts, where files of loop devices lie. kinds: the file systems on which such a
-    file may lie. Raises errors.Failed where /sys cannot be read at all.
+    table: our mounts, to locate the files of loop devices. kinds: the file systems on which such a
+    file is allowed. Raises errors.Failed if /sys cannot be read at all.
     """
     return _Walk(machine, table, kinds).from_mount(mount)
 
 
 def number_of(machine: Machine, device: str) -> str:
-    """Return the number ("8:17") of a block device by its path, "" if there is none such.
+    """Return the number ("8:17") of a block device by its path; "" if it does not exist.
 
-    device: "/dev/sdb1", "/dev/mapper/vg-mail", "/dev/disk/by-uuid/...". /dev is the kernel's own
-    file system and never waits. Raises errors.Failed for a link that cannot be read.
+    device: "/dev/sdb1", "/dev/mapper/vg-mail", "/dev/disk/by-uuid/...". /dev is in memory and never
+    blocks. Raises errors.Failed for a link that cannot be read.
     """
     path = device
     for _ in range(MOST_LINKS):
@@ -100,15 +100,15 @@ def number_of(machine: Machine, device: str) -> str:
         target = machine.files.link(path)
         if not target:
             break
-        path = _joined(path, target)
+        path = _link_target(path, target)
     # The kernel writes the slash of a name such as cciss/c0d0 as an exclamation mark.
     number = text(machine, f"{NAMES}/{path[len(DEV):].replace('/', '!')}/dev")
-    # Without udev, /dev/mapper/vg-mail is a device file of its own, and no link to /dev/dm-0.
+    # Without udev, /dev/mapper/vg-mail is a device file, not a link to /dev/dm-0.
     return number or machine.files.block_device(path)
 
 
 class _Walk:
-    """One walk down; what it finds is collected in a Chain."""
+    """One walk down the devices under a mount. It collects its results in a Chain."""
 
     def __init__(self, machine: Machine, table: Table, kinds: Sequence[Kind]) -> None:
         self._machine = machine
@@ -126,29 +126,29 @@ class _Walk:
             self._chain.numbers = self._numbers(mount)
             for number in self._chain.numbers:
                 self._device(number, 0)
-            self._judge_disks()
+            self._check_dead_disks()
         elif kind is mounts.POOL:
             self._chain.names.append(f"{mount.fstype} {mount.source}")
-            self._chain.warnings.append(f"the disks of {mount.fstype} '{mount.source}' are known "
-                                        f"to {mount.fstype} alone and were not looked at")
+            self._chain.warnings.append(f"the disks of {mount.fstype} '{mount.source}' were not "
+                                        f"checked, because only {mount.fstype} knows them")
         return self._chain
 
-    def _judge_disks(self) -> None:
-        """Count dead disks as a fault only if no other is left: a mirror works without one."""
+    def _check_dead_disks(self) -> None:
+        """Record a fault only if all disks are dead, because a mirror works with one disk less."""
         if self._dead and len(self._dead) == self._leaves:
-            self._fault("; ".join(self._dead), "see the kernel's log for what happened to it, "
-                        "connect it, and mount it again")
+            self._fault("; ".join(self._dead), "find the cause in the kernel log, reconnect the "
+                        "disk, and mount it again")
         else:
             self._chain.warnings.extend(f"{dead}; other disks are left" for dead in self._dead)
 
     def _numbers(self, mount: Mount) -> list[str]:
-        """Return the numbers of the devices that a file system names as its own."""
+        """Return the numbers of the devices that hold a file system."""
         if not mount.device.startswith("0:"):
             return [mount.device]
         number = number_of(self._machine, mount.source)
         if not number:
             self._fault(f"its device {mount.source} is gone",
-                        "see the kernel's log for what happened to it, and mount it again")
+                        "find the cause in the kernel log, and mount it again")
             return []
         return _members(self._machine, number) if mount.fstype == "btrfs" else [number]
 
@@ -157,7 +157,7 @@ class _Walk:
         self._chain.faults.append(DiskFault(reason, remedy))
 
     def _device(self, number: str, depth: int) -> None:
-        """Describe a device and go on to what it is made of."""
+        """Describe a device, and continue with the devices that it consists of."""
         if number in self._seen:
             return
         self._seen.add(number)
@@ -165,13 +165,13 @@ class _Walk:
         link = self._machine.files.link(base)
         if not link:
             if not self._machine.files.names(NUMBERS):
-                raise errors.Failed(f"cannot tell what block device {number} is: {NUMBERS} is "
-                                    "empty", remedy="mount /sys")
-            self._fault(f"its device {number} is gone", "see the kernel's log for what happened to "
-                        "it, unmount what is mounted from it, and mount it again")
+                raise errors.Failed(f"cannot identify block device {number}: {NUMBERS} is empty",
+                                    remedy="mount /sys")
+            self._fault(f"its device {number} is gone", "find the cause in the kernel log, "
+                        "unmount the file system, and mount it again")
             return
         parent, name = link.split("/")[-2:]
-        # A disk is in a directory "block", or, as NVMe, in that of its controller.
+        # The parent directory of a disk is "block", or for NVMe that of its controller.
         partition = parent != "block" and text(self._machine, f"{base}/partition") != ""
         state = state_of(self._machine, base, link, name, partition)
         self._chain.names.append(f"{name} ({state.words})" if state.words else name)
@@ -180,28 +180,29 @@ class _Walk:
             self._chain.damage = damage(self._machine, name) or self._chain.damage
         if depth == 0 and text(self._machine, f"{base}/ro") == "1":
             self._fault(f"its device {name} is read-only",
-                        "see the kernel's log for errors of it; a DRBD must be primary here")
+                        "look for its errors in the kernel log; a DRBD device must be primary here")
         if state.words == MEMORY and mounts.MEMORY not in self._kinds:
-            self._fault(f"{name} is kept in memory and lost with the power", "use a disk")
+            self._fault(f"{name} is in memory and loses its data without power", "use a disk")
         if depth >= DEEPEST:
-            self._fault(f"more than {DEEPEST} devices lie on each other under {name}",
-                        "look at them with 'lsblk --inverse'")
+            self._fault(f"more than {DEEPEST} devices are stacked under {name}",
+                        "check them with 'lsblk --inverse'")
         elif partition:
             self._device(text(self._machine, f"{NAMES}/{parent}/dev"), depth + 1)
         elif name.startswith("loop"):
             self._loop(base, name, depth)
         elif not self._slaves(base, name, depth, virtual=VIRTUAL in link,
-                              must=name.startswith("dm-") or state.words in _COMPOSED):
+                              needs_slaves=name.startswith("dm-") or state.words in _COMPOSED):
             self._leaves += 1
             if state.dead:
                 self._dead.append(f"{name} {state.dead}")
 
-    def _slaves(self, base: str, name: str, depth: int, *, virtual: bool, must: bool) -> bool:
-        """Go on to the devices of which this one is made; return False if there are none.
+    def _slaves(self, base: str, name: str, depth: int, *, virtual: bool, needs_slaves: bool
+                ) -> bool:
+        """Continue with the components of a device. Return False if it has none.
 
-        virtual: whether it has no hardware of its own. must: whether it has to be made of others.
+        virtual: True if the device is not hardware. needs_slaves: True if it must have components.
         """
-        # Hardware is made of nothing.
+        # Hardware has no components.
         slaves = self._machine.files.names(f"{base}/slaves") if virtual else []
         for slave in slaves:
             number = text(self._machine, f"{base}/slaves/{slave}/dev")
@@ -209,33 +210,33 @@ class _Walk:
                 self._device(number, depth + 1)
             else:
                 self._leaves += 1
-                self._dead.append(f"{slave}, of which {name} is made, is gone")
-        if must and not slaves:
-            self._fault(f"{name} is made of no disk at all", "look at it with 'lsblk' and "
-                        "'dmsetup table'")
+                self._dead.append(f"{slave}, a component of {name}, is gone")
+        if needs_slaves and not slaves:
+            self._fault(f"{name} has no underlying disk",
+                        "check it with 'lsblk' and 'dmsetup table'")
         return bool(slaves)
 
     def _loop(self, base: str, name: str, depth: int) -> None:
-        """Go on to what the file of a loop device lies on. It must lie on no server."""
+        """Continue with the mount that holds the file of a loop device. It must be local."""
         file = text(self._machine, f"{base}/loop/backing_file")
         if not file.startswith("/") or file.endswith(REMOVED):
             self._fault(f"the file of its device {name} is gone: {file or 'it has none'}", NO_FILE)
             return
-        # The kernel gives the path, so there are no links in it.
+        # The path comes from the kernel, so it contains no links.
         mount = self._table.find(file)
         kind = mounts.kind_of(mount.fstype)
         self._chain.names.append(f"'{file}' on {mount.fstype} {mount.source}")
         if not mounts.is_local(mount) or kind is mounts.MEMORY and kind not in self._kinds:
-            self._fault(f"the file of its device {name}, '{file}', lies on {mount.fstype} "
+            self._fault(f"the file of its device {name}, '{file}', is on {mount.fstype} "
                         f"'{mount.source}' at '{mount.mount_point}', which is {kind.words}",
                         NO_FILE)
         elif kind in (mounts.DISK, mounts.CLUSTER):
-            for each in self._numbers(mount):
-                self._device(each, depth + 1)
+            for number in self._numbers(mount):
+                self._device(number, depth + 1)
 
 
 def _members(machine: Machine, number: str) -> list[str]:
-    """Return the numbers of all devices of the btrfs of which one device has this number."""
+    """Return the numbers of all devices of the btrfs that contains the given device."""
     name = name_of(machine, number)
     for identity in machine.files.names("/sys/fs/btrfs"):
         directory = f"/sys/fs/btrfs/{identity}/devices"
@@ -245,8 +246,8 @@ def _members(machine: Machine, number: str) -> list[str]:
     return [number]
 
 
-def _joined(path: str, target: str) -> str:
-    """Return where a link at path leads; both are below /dev, where ".." means what it says."""
+def _link_target(path: str, target: str) -> str:
+    """Return the target of a link in /dev as an absolute path. ".." is resolved textually."""
     parts = [] if target.startswith("/") else path.split("/")[1:-1]
     for part in target.split("/"):
         if part == "..":
@@ -256,9 +257,9 @@ def _joined(path: str, target: str) -> str:
     return "/" + "/".join(parts)
 
 
-# What one block device is, and whether it answers
+# The kind and the state of one block device
 
-# The kinds of devices by their place in /sys/devices, by name and by identity in the device mapper.
+# The kinds of devices by their path in /sys/devices, by name, and by device mapper UUID.
 _PLACES = (("/session", "iSCSI"), ("/rport-", "Fibre Channel"), ("/end_device-", "SAS"),
            ("/usb", "USB"), ("/virtio", "virtio"), ("/vbd-", "Xen"), ("/ata", "SATA"))
 
@@ -270,18 +271,18 @@ _MAPPED = (("LVM-", "LVM"), ("CRYPT-", "encrypted"), ("mpath-", "multipath"))
 
 _DEAD = ("offline", "transport-offline", "cancel", "deleted", "dead", "deleting",
          "deleting (no IO)")
-"""The kernel's words for a disk that does not come back by itself: SCSI's (scsi_sysfs.c) and NVMe's
-(nvme/host/sysfs.c). "blocked" and "connecting" pass by themselves."""
+"""The kernel's states for a disk that does not recover automatically: for SCSI (scsi_sysfs.c) and
+NVMe (nvme/host/sysfs.c). "blocked" and "connecting" are temporary."""
 
 _ALIVE = ("", "running", "created", "live", "new", "Connected", "Reconfigured")
-"""The last two are Xen's (xenbus_probe.c)."""
+"""The states of a working disk. The last two are Xen's (xenbus_probe.c)."""
 
 
 class DeviceState(NamedTuple):
-    """What a block device is, and how it is.
+    """The kind and the state of a block device.
 
-    words: its kind, "" for a plain disk. dead: what is wrong if it can neither read nor write, ""
-    if it can. warnings: for an administrator.
+    words: its kind, "" for a plain disk. dead: why it can neither read nor write, "" if it can.
+    warnings: for the administrator.
     """
 
     words: str
@@ -290,22 +291,22 @@ class DeviceState(NamedTuple):
 
 
 def state_of(machine: Machine, base: str, link: str, name: str, partition: bool) -> DeviceState:
-    """Return what a block device is, and how it is.
+    """Return the kind and the state of a block device.
 
-    base: its directory by number. link: where that leads in /sys/devices. partition: whether it is
-    a part of another device, which is looked at next.
+    base: its directory in NUMBERS. link: the target of that link in /sys/devices. partition: True
+    if it is a partition, whose disk is checked next.
     """
     if partition:
         return DeviceState("")
     words = _kind(machine, base, link, name)
     dead = ""
     warnings = []
-    # Hardware that is gone takes its directory with it.
+    # Only virtual devices: the directory of removed hardware disappears.
     if VIRTUAL in link and text(machine, f"{base}/size") == "0":
-        dead = "has no size: nothing is connected to it"
+        dead = "has size 0: nothing is attached to it"
     if words == NBD:
-        warnings.append(f"{name} is a network block device: while its server is away, writes fail "
-                        "or wait")
+        warnings.append(f"{name} is a network block device: writes fail or block while its server "
+                        "is down")
     state = text(machine, f"{base}/device/state")
     if state in _DEAD:
         dead = f"is {state}"
@@ -318,12 +319,12 @@ def state_of(machine: Machine, base: str, link: str, name: str, partition: bool)
 
 
 def _kind(machine: Machine, base: str, link: str, name: str) -> str:
-    """Return the kind of a whole device in words; "" if it is a disk like any other."""
+    """Return the kind of a whole device, for display; "" for a plain disk."""
     if name.startswith("dm-"):
         identity = text(machine, f"{base}/dm/uuid")
         label = text(machine, f"{base}/dm/name")
         for prefix, words in _MAPPED:
-            # kpartx puts "part1-" before the identity of the whole.
+            # kpartx adds the prefix "part1-" to the UUID of the whole device.
             if identity.startswith(prefix) or identity.partition("-")[2].startswith(prefix):
                 return f"{words} {label}".rstrip()
         return f"device mapper {label}".rstrip()
@@ -340,7 +341,7 @@ def _kind(machine: Machine, base: str, link: str, name: str) -> str:
 
 
 def name_of(machine: Machine, number: str) -> str:
-    """Return the kernel's name of a device ("sdb1"), "" if there is none of that number."""
+    """Return the kernel's name of a device ("sdb1"); "" if no device has this number."""
     return machine.files.link(f"{NUMBERS}/{number}").rpartition("/")[2]
 
 
@@ -358,7 +359,7 @@ def damage(machine: Machine, name: str) -> str:
 
 
 def text(machine: Machine, path: str) -> str:
-    """Return a small file of /sys without its line end; "" if it is not there or not readable."""
+    """Return a small file of /sys without its line end; "" if it is missing or unreadable."""
     try:
         return machine.files.read(path, 8192).decode("utf-8", "surrogateescape").rstrip("\n")
     except OSError:

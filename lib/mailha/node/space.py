@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""How full file systems are."""
+"""Measure how full file systems are."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from mailha.node.machine import Machine
 
 @dataclass
 class Space:
-    """A file system, in bytes and inodes. free: without what is reserved for root.
+    """The usage of a file system, in bytes and inodes. free: without the space reserved for root.
 
-    percent: as df(1) shows it, for bytes or inodes, whichever is fuller. inodes: 0 if the file
-    system has no fixed number of them.
+    percent: as in df(1), for bytes or inodes, whichever is higher. inodes: 0 if the file system has
+    no fixed number of inodes.
     """
 
     path: str
@@ -30,14 +30,15 @@ class Space:
 
     @property
     def lacks_inodes(self) -> bool:
-        """True if the inodes are fuller than the blocks."""
+        """True if a higher share of the inodes than of the blocks is used."""
         return self.percent > _percent(self.used, self.free)
 
 
 def measure(machine: Machine, directories: Sequence[str], timeout: float) -> list[Space]:
-    """Return the file systems of some directories, each once and by its first directory.
+    """Return the usage of the file systems of some directories.
 
-    Raises mailha.node.paths.DiskSilent and ChildFailed.
+    Each file system appears once, under its first directory. Raises mailha.node.paths.DiskSilent
+    and ChildFailed.
     """
     def measure_all() -> bytes:
         spaces: dict[int, Space] = {}
@@ -52,17 +53,17 @@ def measure(machine: Machine, directories: Sequence[str], timeout: float) -> lis
 
 
 def size(count: int) -> str:
-    """Return bytes as people read them, such as "20 MiB" or "1.5 TiB"."""
+    """Format a number of bytes, such as "20 MiB" or "1.5 TiB"."""
     power = 4 if count >= 1 << 40 else 3 if count >= 1 << 30 else 2
     value = count / 1024 ** power
     return f"{value:.{int(power > 2 and value < 10)}f} {'MGT'[power - 2]}iB"
 
 
-def _of(directory: str, numbers: os.statvfs_result) -> Space:
-    used = (numbers.f_blocks - numbers.f_bfree) * numbers.f_frsize
-    free = numbers.f_bavail * numbers.f_frsize
-    return Space(directory, used, free, numbers.f_files, numbers.f_favail, max(
-        _percent(used, free), _percent(numbers.f_files - numbers.f_ffree, numbers.f_favail)))
+def _of(directory: str, usage: os.statvfs_result) -> Space:
+    used = (usage.f_blocks - usage.f_bfree) * usage.f_frsize
+    free = usage.f_bavail * usage.f_frsize
+    return Space(directory, used, free, usage.f_files, usage.f_favail, max(
+        _percent(used, free), _percent(usage.f_files - usage.f_ffree, usage.f_favail)))
 
 
 def _percent(used: int, free: int) -> int:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The directories with the data: whether they are mounted, and whether they take any more mail."""
+"""Check that the data directories are mounted, writable and not full."""
 
 from __future__ import annotations
 
@@ -16,13 +16,14 @@ from mailha.node.machine import Machine
 from mailha.services.service import Group
 
 MARKER = ".mailha-data"
-"""A file of this name says: this directory is the data, though it is no mount point."""
+"""A file with this name marks a directory as the data directory although it is not a mount
+point."""
 
 LEAST_FREE = 15_360_000
 """Bytes: 1.5 times the default message_size_limit of Postfix."""
 
 DISK_TIMEOUT = 5.0
-"""Seconds that the data's disks may take to say how full they are."""
+"""Seconds for checking whether the data disks are full."""
 
 PROBE_PREFIX = ".mailha-probe."
 """The name of the test file on file systems without O_TMPFILE. The node's name is appended,
@@ -42,64 +43,63 @@ class DiskFailed(errors.Failed):
 
 
 class NotMounted(errors.Failed):
-    """A directory that should hold the data does not."""
+    """The data is not mounted at its directory, or the mount is unusable."""
 
 
 def require(machine: Machine, directory: str, *, timeout: float) -> str:
-    """Return where the disk is mounted that the data lies on.
+    """Check that the data is mounted at a directory, and return the mount point.
 
-    Mail software makes what it does not find: on the empty directory below a mount, Kopano creates
-    a new attachments directory on the node's own disk, and a failover later nobody knows where
-    which mail is.
+    Mail software creates missing directories. On an empty mount point, Kopano creates a new
+    attachments directory on the system disk, and after the next failover the mail is split between
+    two disks.
 
-    The directory must be a mount point, and not one for a directory of the node's own root file
-    system, or have the marker in it; and one can write to it.
+    The directory must be writable. It must contain MARKER, or be a mount point that is not a bind
+    mount from the root file system.
 
-    Symbolic links on the way to it are followed on local file systems only. timeout: seconds for
-    everything that touches a disk.
+    Symbolic links are followed only on local file systems. timeout: seconds for each disk access.
 
-    Raises NotMounted, errors.Failed for a wrong path, and mailha.node.paths.DiskSilent.
+    Raises NotMounted, errors.Failed for an invalid path, and mailha.node.paths.DiskSilent.
     """
     real = paths.resolve(machine, directory, timeout=timeout,
                          accept=lambda mount: mounts.is_local(mount)
                          or mount.mount_point == mounts.lexical(directory))
     table = mounts.mounts(machine)
     mount = table.find(real)
-    at = f"'{directory}'" if real == directory else f"'{directory}' (in truth '{real}')"
+    name = f"'{directory}'" if real == directory else f"'{directory}' (resolves to '{real}')"
     if mount.mount_point != real and not _is_marked(machine, real, timeout):
         raise NotMounted(
-            f"{at} is no mount point: it lies on {mount.source} ({mount.fstype}), mounted at "
+            f"{name} is not a mount point: it is on {mount.source} ({mount.fstype}), mounted at "
             f"'{mount.mount_point}', and has no file {MARKER}",
             remedy="let the cluster mount the data there first (ocf:heartbeat:Filesystem, earlier "
-                   "in the group)" + ("" if mount.mount_point == "/" else f", or, where this disk "
-                                      f"is the data's, create '{real}/{MARKER}'"))
+                   "in the group)" + ("" if mount.mount_point == "/" else ", or, if this is the "
+                                      f"data disk, create '{real}/{MARKER}'"))
     if mount.mount_point == real != "/" and mount.device == table.find("/").device \
             and not _is_marked(machine, real, timeout):
         raise NotMounted(
-            f"{at} is '{mount.root}' of this node's own root file system, bound there: it was "
-            "bound before the disk was mounted that it is meant to come from",
+            f"{name} is a bind mount of '{mount.root}' from this node's root file system: it was "
+            "bound before the data disk was mounted",
             remedy="let the cluster mount the disk first and then bind the directory "
-                   "(ocf:heartbeat:Filesystem for both, not /etc/fstab), or, where the data is "
-                   f"meant to be on the node's own disk, create '{real}/{MARKER}'")
+                   "(ocf:heartbeat:Filesystem for both, not /etc/fstab), or, if the data is "
+                   f"meant to be on the system disk, create '{real}/{MARKER}'")
     if mount.read_only:
-        raise NotMounted(f"{at} is mounted read-only from {mount.source}",
-                         remedy="find out why in the kernel's log, check the file system, and "
+        raise NotMounted(f"{name} is mounted read-only from {mount.source}",
+                         remedy="find the cause in the kernel log, check the file system, and "
                                 "mount it again")
     if mount.deleted:
-        raise NotMounted(f"the directory that is mounted at {at} has been removed",
+        raise NotMounted(f"the directory that is mounted at {name} has been removed",
                          remedy="unmount it and mount the data again")
     return mount.mount_point
 
 
 def _is_marked(machine: Machine, directory: str, timeout: float) -> bool:
-    """Return whether the marker is in the directory."""
+    """Return True if the directory contains MARKER."""
     def marker() -> bytes:
         return b"yes" if machine.files.exists(os.path.join(directory, MARKER)) else b"no"
 
     try:
         return paths.touch(machine, directory, marker, timeout) == b"yes"
     except ChildFailed as error:
-        raise NotMounted(f"cannot look into '{directory}': {error.reason}") from None
+        raise NotMounted(f"cannot access '{directory}': {error.reason}") from None
 
 
 def find(machine: Machine, where: Iterable[str], timeout: float) -> errors.Degraded | None:
@@ -158,7 +158,7 @@ def probe_write(machine: Machine, path: str, *, timeout: float, mount_point: str
 
 def directories(call: Call, group: Group) -> list[str]:
     """Return a directory on each disk with data of the group."""
-    return [*group.mount_points] or [each for each in [call.parameters.get("data_dir")] if each]
+    return [*group.mount_points] or [path for path in [call.parameters.get("data_dir")] if path]
 
 
 def full_disk(call: Call, machine: Machine, places: Iterable[str], timeout: float = DISK_TIMEOUT

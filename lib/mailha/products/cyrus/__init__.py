@@ -1,12 +1,16 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Cyrus IMAP: its two agents, and the configuration, processes and storage that they examine.
+"""Cyrus IMAP: its two agents, and the configuration, processes and storage that they check.
 
-agent, mailserver, monitor  ocf:mailha:cyrus, one instance as a service
-group, examination          where the things of an instance are; whether this node is fit to run it
-storage_agent               ocf:mailha:cyrus-storage, whether the data lie on what is fit for them
-rules, verdict, probe_file  which file systems a path may lie on; whether it does; a trial of a disk
-imapd, cyrusconf, reading   the configuration
-checks, files               what is wrong with it; what has to be there
-master, profile             the master, installed and running; names of programs and files
-product, config_sync        what the administrator's commands know of it; what config-sync carries
+agent, mailserver, monitor    ocf:mailha:cyrus, which runs one instance as a service
+group, validation             the paths of an instance; whether this node can run it
+conflicts, files              errors in the configuration; the files that must exist
+storage_agent                 ocf:mailha:cyrus-storage, which checks the storage of the data
+storage_rules, storage_check  the file systems that each path may be on; the check of a path
+storage_report                the same check for 'mailha storage'
+imapd, cyrusconf              parsers of imapd.conf and cyrus.conf; config_reader reads the files
+mailboxes, index              the list of mailboxes; the index file of a mailbox
+damaged_mailboxes             finds mailboxes that a power cut has damaged; index_repair repairs
+upgrade                       finds mailboxes that the upgrade to Cyrus 3.6 drops
+master, saslauthd, profile    the master process; the password daemon; names of programs and files
+product, config_sync          data for the administrator's commands; what config-sync replicates
 """

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Read Cyrus's configuration without ever waiting for a dead server or disk.
+"""Read Cyrus's configuration without blocking on a dead server or disk.
 
-/etc/imapd.conf may be a link onto the shared disk, or stand on a network file system by a mistake
-that is to be found here and not to be waited for. So a child process reads it, and follows links
-part by part on local file systems alone (see mailha.node.paths).
+/etc/imapd.conf may be a link to the shared disk. It may also be on a network file system by
+mistake, which must be reported instead of waited for. A child process therefore reads it, and
+follows links one component at a time, only on local file systems (see mailha.node.paths).
 """
 
 from __future__ import annotations
@@ -21,22 +21,22 @@ from mailha.products.cyrus.imapd import ConfigurationUnusable, Hidden, Imapd, Mi
 
 def read_imapd(machine: Machine, path: str, timeout: float, partitions: str = "",
                table: Table | None = None) -> Imapd:
-    """Return what an imapd.conf says.
+    """Read and parse an imapd.conf.
 
-    timeout: seconds. partitions: see imapd.read(). table: our mounts, if they have been read.
+    timeout: seconds. partitions: see imapd.read(). table: the mount table, if it was already read.
 
     Raises ConfigurationUnusable, and paths.DiskSilent if a disk does not answer.
     """
-    known = table or mounts.mounts(machine)
+    mount_table = table or mounts.mounts(machine)
     try:
-        found: Imapd = _in_child(machine, path, timeout, lambda: imapd.read(
-            lambda file: _load(machine, known, file), path, partitions))
-        return found
+        configuration: Imapd = _in_child(machine, path, timeout, lambda: imapd.read(
+            lambda file: _load(machine, mount_table, file), path, partitions))
+        return configuration
     except Missing as error:
-        if error.reason != f"there is no {path}":
-            raise       # one that is included
-        raise Missing(error.reason, remedy="install and configure Cyrus on this node, or name its "
-                      "imapd.conf in imapd_conf (--imapd-conf of 'mailha storage')") from None
+        if error.reason != f"{path} does not exist":
+            raise       # an included file is missing
+        raise Missing(error.reason, remedy="install and configure Cyrus on this node, or set "
+                      "imapd_conf to its imapd.conf (--imapd-conf of 'mailha storage')") from None
 
 
 def read_file(machine: Machine, path: str, timeout: float) -> bytes:
@@ -47,17 +47,17 @@ def read_file(machine: Machine, path: str, timeout: float) -> bytes:
 
 
 def _in_child(machine: Machine, path: str, timeout: float, read: Callable[[], Any]) -> Any:
-    """Return what a function returns that is called in a child, and raise what it raises."""
-    def answer() -> bytes:
+    """Call a function in a child process, and return its result or raise its error."""
+    def run() -> bytes:
         try:
             return pickle.dumps(read())
         except ConfigurationUnusable as error:
             return pickle.dumps(error)
 
-    found = pickle.loads(paths.touch(machine, path, answer, timeout))
-    if isinstance(found, ConfigurationUnusable):
-        raise found
-    return found
+    result = pickle.loads(paths.touch(machine, path, run, timeout))
+    if isinstance(result, ConfigurationUnusable):
+        raise result
+    return result
 
 
 def _load(machine: Machine, table: Table, path: str) -> bytes:
@@ -71,13 +71,14 @@ def _load(machine: Machine, table: Table, path: str) -> bytes:
         return machine.files.read(paths.follow(table, path, accept, machine.files.link),
                                   imapd.LARGEST)
     except FileNotFoundError:
-        raise Missing(f"there is no {path}", remedy="make it, or name the right file") from None
+        raise Missing(f"{path} does not exist",
+                      remedy="create it, or specify the right file") from None
     except PermissionError as error:
         raise Hidden(f"cannot read {path}: {error.strerror}",
-                     remedy="ask as root, or make it readable for root") from None
+                     remedy="run this as root, or make the file readable for root") from None
     except OSError as error:
         raise ConfigurationUnusable(f"cannot read {path}: {error.strerror}",
-                                    remedy="see what is there in its place") from None
+                                    remedy="check that it is a regular file") from None
     except paths.NotAccepted as refused:
         mount = refused.mount
         raise ConfigurationUnusable(

@@ -1,16 +1,16 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What keeps one Cyrus from living on a node beside another one, by its imapd.conf and cyrus.conf.
+"""Find settings in imapd.conf and cyrus.conf that make two Cyrus instances on a node conflict.
 
-Cyrus itself says nothing of it, or only in its log (measured with 3.6):
+Cyrus reports these problems only in its log, or not at all (measured with 3.6):
 
-* A command without "-C FILE" reads the /etc/imapd.conf of the node, whatever file the master was
-  given: the databases of another Cyrus are "recovered", its mail is served.
-* A listener on "*" or "localhost" belongs to whoever is first. The second instance lacks the
-  service, and says so in its log only.
-* A unix socket is removed before it is made: the second instance takes it away from the first.
-* Two sets of locks for the same mailbox protect nothing, and a `proc` in common shows the sessions
-  of both.
-* Without "ctl_cyrusdb -r" in START the databases are opened as a crash has left them.
+* A command without "-C FILE" reads the node's /etc/imapd.conf, whatever file the master was given.
+  It then "recovers" the databases of another instance, or serves that instance's mail.
+* The first instance gets a listener on "*" or "localhost". The second instance runs without the
+  service, and only logs that.
+* Cyrus removes a unix socket before it creates it, so the second instance takes it from the first.
+* Two sets of locks for the same mailbox protect nothing. A shared `proc` directory shows the
+  sessions of both instances.
+* Without "ctl_cyrusdb -r" in START, the databases are opened as a crash has left them.
 """
 
 from __future__ import annotations
@@ -24,57 +24,57 @@ from mailha.products.cyrus.cyrusconf import START, MasterEntry, Place
 from mailha.products.cyrus.imapd import ConfigurationUnusable, Imapd
 
 _TEMPORARY = "temp_path"
-"""Not an instance's own: the names of temporary files are never the same."""
+"""Instances may share this directory, because the names of temporary files are unique."""
 
-# Options of imapd.conf that name a unix socket; left out, it is in configdirectory.
+# Options of imapd.conf that name a unix socket. By default the socket is in configdirectory.
 _SOCKETS = ("lmtpsocket", "idlesocket", "notifysocket", "ptloader_sock", "nntpsocket")
 
 
-# Paths that an instance has for itself
+# Paths that only one instance may use
 
 class Claim(NamedTuple):
-    """One path that an instance has for itself. place: file, line and name of what names it."""
+    """A path that only one instance may use. place: the file, line and option that set it."""
 
     path: str
     place: str
 
 
 def claims(configuration: Imapd, places: Iterable[Place]) -> list[Claim]:
-    """Return every path that an instance has for itself, as its two configurations tell.
+    """Return every path in imapd.conf and cyrus.conf that only this instance may use.
 
     places: where the services of its cyrus.conf listen.
     """
     lines = {option.key: option.place for option in configuration.options}
-    found = [Claim(use.path, f"{lines.get(use.key, configuration.path)}: {use.key}")
+    paths = [Claim(use.path, f"{lines.get(use.key, configuration.path)}: {use.key}")
              for use in configuration.uses
              if use.key != _TEMPORARY and not use.key.endswith("_" + _TEMPORARY)]
     for option in configuration.options:
         if option.key.endswith(_SOCKETS) and option.value.startswith("/"):
-            found.append(Claim(option.value, f"{option.place}: {option.key}"))
-    found += [Claim(place.path, f"{place.entry.place}: {place.entry.name}")
+            paths.append(Claim(option.value, f"{option.place}: {option.key}"))
+    paths += [Claim(place.path, f"{place.entry.place}: {place.entry.name}")
               for place in places if place.path]
-    return found
+    return paths
 
 
 def conflict(own: Sequence[Claim], others: Sequence[Claim], resource: str
              ) -> ConfigurationUnusable | None:
-    """Return the first path of ours that is, holds or lies in one of another instance; else None.
+    """Return an error for the first own path that overlaps one of another instance; else None.
 
-    resource: the name of the other one, for the message.
+    resource: the name of the other instance, for the message.
     """
-    for mine in own:
-        for its in others:
-            if overlap(mine.path, its.path):
-                what = f"'{mine.path}'" if mine.path == its.path \
-                    else f"'{mine.path}', and '{its.path}'"
+    for ours in own:
+        for theirs in others:
+            if overlap(ours.path, theirs.path):
+                overlapping = "" if ours.path == theirs.path \
+                    else f" overlaps '{theirs.path}', which"
                 return ConfigurationUnusable(
-                    f"{mine.place}: {what} belongs to the instance of '{resource}' "
-                    f"({its.place})", remedy="give each instance its own")
+                    f"{ours.place}: '{ours.path}'{overlapping} belongs to the instance of "
+                    f"'{resource}' ({theirs.place})", remedy="give each instance its own path")
     return None
 
 
 def outside(own: Sequence[Claim], root: str) -> list[Claim]:
-    """Return the paths that do not lie in the directory of the instance."""
+    """Return the paths that are outside the directory of the instance."""
     return [claim for claim in own if not is_at_or_below(claim.path, root)]
 
 
@@ -82,32 +82,32 @@ def outside(own: Sequence[Claim], root: str) -> list[Claim]:
 
 def findings(entries: Sequence[MasterEntry], places: Sequence[Place], *, path: str,
              configuration: str, address: str) -> Iterator[ConfigurationUnusable]:
-    """Yield what is wrong with the entries of a cyrus.conf, the gravest first.
+    """Yield the errors in the entries of a cyrus.conf, the most serious first.
 
-    places: where they listen. path: of the cyrus.conf. configuration: of the imapd.conf. address:
-    the one that the instance has for itself, "" where there is no other instance.
+    places: where the entries listen. path: the cyrus.conf. configuration: the imapd.conf. address:
+    the floating address of the instance; "" if it is the only instance.
     """
     yield from _configurations(entries, configuration)
     if address:
         yield from _listeners(places, address)
-    yield from _twice(places)
+    yield from _duplicates(places)
     yield from _recovery(entries, path, configuration)
     if not places:
-        yield ConfigurationUnusable(f"{path} has no service, so that nobody could be served",
-                                    remedy="write a section SERVICES with the services")
+        yield ConfigurationUnusable(f"{path} defines no service, so no client could connect",
+                                    remedy="add a SERVICES section with the services")
 
 
 def partitions(entries: Sequence[MasterEntry], imapd: Imapd) -> Iterator[ConfigurationUnusable]:
-    """Find a default partition that is none, with which imapd and lmtpd end at each connection."""
-    named = next((option for option in imapd.options if option.key == "defaultpartition"), None)
-    if named and any(entry.program in ("imapd", "lmtpd") for entry in entries) \
-            and not any(use.key == f"partition-{named.value.lower()}" for use in imapd.uses):
-        yield named.wrong(f"there is no partition-{named.value}, without which Cyrus serves nobody",
-                          "add it, or name one that there is")
+    """Yield an error if defaultpartition is undefined: imapd and lmtpd then exit at once."""
+    default = next((option for option in imapd.options if option.key == "defaultpartition"), None)
+    if default and any(entry.program in ("imapd", "lmtpd") for entry in entries) \
+            and not any(use.key == f"partition-{default.value.lower()}" for use in imapd.uses):
+        yield default.wrong(f"partition-{default.value} is not defined, so Cyrus serves no client",
+                            "add it, or name an existing partition")
 
 
 def recovers(entry: MasterEntry) -> bool:
-    """Tell whether an entry of START brings the databases in order after a crash."""
+    """Return True if this is a START entry that recovers the databases after a crash."""
     names = [word.rpartition("/")[2] for word in entry.words]
     if entry.section != START or "ctl_cyrusdb" not in names:
         return False
@@ -116,15 +116,15 @@ def recovers(entry: MasterEntry) -> bool:
 
 
 def line_that_recovers(configuration: str) -> str:
-    """Return the entry that START shall have."""
+    """Return the START entry that recovers the databases."""
     option = "" if configuration == profile.CONFIGURATION else f" -C {configuration}"
     return f'recover cmd="ctl_cyrusdb{option} -r"'
 
 
 def is_of_cyrus(entry: MasterEntry) -> bool:
-    """Tell whether an entry runs a program of Cyrus itself, which reads an imapd.conf.
+    """Return True if an entry runs a Cyrus program, which reads an imapd.conf.
 
-    The master looks for a name without a directory among Cyrus's own programs.
+    The master looks up a name without a directory among Cyrus's programs.
     """
     words = entry.command
     return entry.program in profile.PROGRAMS or not words[0].startswith("/") \
@@ -135,17 +135,17 @@ def _configurations(entries: Sequence[MasterEntry], configuration: str
                     ) -> Iterator[ConfigurationUnusable]:
     """Find commands that read the imapd.conf of another instance."""
     for entry in entries:
-        named = entry.configuration
-        if named == configuration or not is_of_cyrus(entry):
+        option_file = entry.configuration
+        if option_file == configuration or not is_of_cyrus(entry):
             continue
-        if named:
-            yield entry.wrong(f"it reads {named} (-C), but the instance is that of "
-                              f"{configuration}", f"write '-C {configuration}' there")
+        if option_file:
+            yield entry.wrong(f"it reads {option_file} (-C), but this instance uses "
+                              f"{configuration}", f"change the option to '-C {configuration}'")
         elif configuration != profile.CONFIGURATION:
             yield entry.wrong(
-                f"'{entry.command[0]}' has no '-C {configuration}', so that it would work on the "
+                f"'{entry.command[0]}' has no '-C {configuration}', so it would work on the "
                 f"data of {profile.CONFIGURATION}",
-                "write it into each command: Cyrus does not hand down the one of its master")
+                "add the option to each command, because the master does not pass its -C on")
 
 
 def _listeners(places: Sequence[Place], address: str) -> Iterator[ConfigurationUnusable]:
@@ -155,43 +155,43 @@ def _listeners(places: Sequence[Place], address: str) -> Iterator[ConfigurationU
         if place.path or host == canonical(address):
             continue
         if host and (":" in host) != (":" in canonical(address)) and not _is_common(host):
-            continue        # an IPv6 address beside that of IPv4, or the other way round
+            continue        # the instance's second address, of the other IP version
         listen = place.entry.listen
         if place.host in ("", "*") or host in ("0.0.0.0", "::"):
-            what = "is on every address of the node, the other instances' among them"
+            problem = "listens on every address of the node, not only on that of the instance"
         elif place.host == "localhost" or _is_common(host):
-            what = "is on the address that every instance on this node has in common"
+            problem = "is an address that all instances share, not that of the instance"
         elif not host:
-            what = "names a host, and which address that is may be another one tomorrow"
+            problem = "is a host name, which may resolve differently from the instance's address"
         else:
-            what = "is not on the address of the instance"
-        shown = f"[{address}]" if ":" in address else address
-        yield place.entry.wrong(f"listen=\"{listen}\" {what} ({address})",
-                                f'write listen="{shown}:{place.port}"')
+            problem = "is not the address of the instance"
+        own_host = f"[{address}]" if ":" in address else address
+        yield place.entry.wrong(f"listen=\"{listen}\" {problem} ({address})",
+                                f'write listen="{own_host}:{place.port}"')
 
 
 def _is_common(host: str) -> bool:
-    """Tell whether an address, in its canonical form, is one that every node has."""
+    """Return True if a canonical address is a wildcard or loopback address."""
     return host in ("0.0.0.0", "::", "::1") or host.startswith("127.")
 
 
-def _twice(places: Sequence[Place]) -> Iterator[ConfigurationUnusable]:
-    """Find services that want to listen where another one of the same file does."""
-    seen: dict[tuple[str, int, str], MasterEntry] = {}
+def _duplicates(places: Sequence[Place]) -> Iterator[ConfigurationUnusable]:
+    """Find services that use the same address and port as an earlier service in the file."""
+    by_endpoint: dict[tuple[str, int, str], MasterEntry] = {}
     for place in places:
-        first = seen.setdefault(cyrusconf.at(place), place.entry)
+        first = by_endpoint.setdefault(cyrusconf.at(place), place.entry)
         if first is not place.entry:
-            yield place.entry.wrong(f"listen=\"{place.entry.listen}\" is taken by {first.name} in "
-                                    f"line {first.line}, so Cyrus would leave it out",
-                                    "take one of the two out")
+            yield place.entry.wrong(f"listen=\"{place.entry.listen}\" is already used by "
+                                    f"{first.name} in line {first.line}, so Cyrus would skip this "
+                                    "service", "remove one of the two")
 
 
 def _recovery(entries: Sequence[MasterEntry], path: str, configuration: str
               ) -> Iterator[ConfigurationUnusable]:
-    """Find that nothing recovers the databases. What a foreign script does is not known."""
+    """Yield an error if START does not recover the databases. A custom script might, and passes."""
     if not any(recovers(entry) or entry.section == START and not is_of_cyrus(entry)
                for entry in entries):
         yield ConfigurationUnusable(
-            f"{path} has no 'ctl_cyrusdb -r' in START: after a crash, which is when a node takes "
-            "over, Cyrus would open its databases as they are",
-            remedy=f"write as its first line: {line_that_recovers(configuration)}")
+            f"{path} has no 'ctl_cyrusdb -r' in START, so Cyrus would not recover its databases "
+            "after a crash or failover",
+            remedy=f"add as the first line of START: {line_that_recovers(configuration)}")

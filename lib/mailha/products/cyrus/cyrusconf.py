@@ -1,16 +1,19 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""cyrus.conf(5): what Cyrus's master runs, and where its services listen.
+"""Parse cyrus.conf(5): what Cyrus's master runs, and where its services listen.
 
-It is read as the master reads it (master/masterconf.c, 2.4 to 3.10; compared with the master of
-3.6): a section is its name and "{" in one line, then one entry a line, to a line that begins with
-"}"; an entry is a name of letters and digits, and arguments KEY=VALUE, of which those with blanks
-stand in double quotes; "#" begins a comment, also between quotes; of two values of a key, and of
-two sections of a name, the first one counts. What makes the master itself end is refused here in
-one line that names the file and the line, and so is what it passes over in silence and nobody can
-have meant.
+The syntax is that of the master (master/masterconf.c, 2.4 to 3.10; compared with 3.6):
 
-When the master cannot listen, it writes one line to the log, leaves out the service, and serves the
-others. So what would prevent it has to be found before it starts.
+* A section starts with its name and "{" on one line, and ends at a line that begins with "}".
+* Each line in it is an entry: an alphanumeric name, then KEY=VALUE arguments. A value with blanks
+  is in double quotes.
+* "#" begins a comment, even between quotes.
+* If a key or a section occurs twice, the first one counts.
+
+An error that makes the master exit is reported with file and line. So is an obvious mistake that
+the master silently ignores.
+
+If the master cannot listen on an address, it logs one line, skips the service, and serves the
+others. Such problems must therefore be found before the start.
 """
 
 from __future__ import annotations
@@ -28,33 +31,32 @@ START, SERVICES, EVENTS, DAEMON = "START", "SERVICES", "EVENTS", "DAEMON"
 SECTIONS = (START, SERVICES, EVENTS, DAEMON)
 
 LONGEST_LINE = 4094
-"""Characters of a line; the master reads what follows as a line of its own."""
+"""The most characters in a line. The master reads the rest as a separate line."""
 
 WRAPPERS = ("chrt", "env", "ionice", "nice", "nohup", "taskset", "timeout", "sh", "bash", "dash")
-"""What runs the program that is named behind it. Debian's own cyrus.conf has nice before one."""
+"""Programs that run the command in their arguments. Debian's cyrus.conf uses nice."""
 
 _BLANKS = " \t\n\v\f\r"
 _TRANSPORTS = ("tcp", "tcp4", "tcp6", "udp", "udp4", "udp6")
 
 TLS = "tls"
 NO_GREETING = "cyrus"
-"""What a service speaks besides the protocols in _PROTOCOLS: TLS from the first byte, or something
-of which no greeting is known."""
+"""The protocols in addition to _PROTOCOLS: implicit TLS, and any without a known banner."""
 
-# By program.
+# The protocol of each program.
 _PROTOCOLS = {"imapd": "imap", "proxyd": "imap", "pop3d": "pop3", "pop3proxyd": "pop3",
               "lmtpd": "lmtp", "lmtpproxyd": "lmtp", "timsieved": "sieve", "httpd": "http"}
-# Whose option -s means TLS from the first byte.
+# For these programs the option -s means implicit TLS.
 _WITH_TLS = ("imapd", "proxyd", "pop3d", "pop3proxyd", "httpd", "nntpd")
 
 _PORT_OF_LMTP = "24"
-"""Cyrus's documents write "lmtp", which /etc/services often does not have, as in Debian."""
+"""Cyrus's documentation uses "lmtp", which is often missing from /etc/services, as in Debian."""
 
 
 class MasterEntry(NamedTuple):
-    """One entry.
+    """One entry of cyrus.conf.
 
-    section: one of SECTIONS. name: of the entry. arguments: by key. path, line: where it stands.
+    section: one of SECTIONS. name: of the entry. arguments: by key. path, line: its location.
     """
 
     section: str
@@ -65,17 +67,17 @@ class MasterEntry(NamedTuple):
 
     @property
     def place(self) -> str:
-        """Where it stands, for a message."""
+        """The file and line, for a message."""
         return f"{self.path} line {self.line}"
 
     @property
     def words(self) -> list[str]:
-        """The command, in words as the master splits it; there are no quotes within it."""
+        """The words of the command, split as the master does. It does not support quoting."""
         return self.arguments.get("cmd", "").split()
 
     @property
     def command(self) -> list[str]:
-        """The words from the program of Cyrus on, without what stands before it, such as nice."""
+        """The words from the Cyrus program onwards, without a wrapper such as nice."""
         words = self.words
         if words and _name(words[0]) in WRAPPERS:
             for number, word in enumerate(words):
@@ -85,7 +87,7 @@ class MasterEntry(NamedTuple):
 
     @property
     def program(self) -> str:
-        """The file name of what it runs; of Debian's "/usr/sbin/cyrus COMMAND" the command."""
+        """The file name of the program; COMMAND for Debian's "/usr/sbin/cyrus COMMAND"."""
         words = self.command
         name = _name(words[0]) if words else ""
         return words[1] if name == "cyrus" and len(words) > 1 else name
@@ -97,7 +99,7 @@ class MasterEntry(NamedTuple):
 
     @property
     def listen(self) -> str:
-        """What it listens on, as it stands there; "" outside of SERVICES."""
+        """The value of listen, as written; "" outside of SERVICES."""
         return self.arguments.get("listen", "")
 
     @property
@@ -107,7 +109,7 @@ class MasterEntry(NamedTuple):
 
     @property
     def most_children(self) -> int:
-        """How many processes of it there may be at a time, -1 for any number (maxchild)."""
+        """The most processes that may run at a time (maxchild); -1 for no limit."""
         value = self.arguments.get("maxchild", "-1")
         return int(value) if value.lstrip("-").isdigit() and len(value) < 10 else -1
 
@@ -122,9 +124,9 @@ class MasterEntry(NamedTuple):
 class Place(NamedTuple):
     """Where one service listens.
 
-    entry: its entry. speaks: "imap", "pop3", "lmtp", "sieve", "http", TLS or NO_GREETING. host: as
-    it stands there, "" for none. port: its number. path: of a unix socket, then host and port mean
-    nothing.
+    entry: its entry. speaks: "imap", "pop3", "lmtp", "sieve", "http", TLS or NO_BANNER. host: as
+    written, "" for none. port: its number. path: the unix socket; if it is set, host and port are
+    unused.
     """
 
     entry: MasterEntry
@@ -135,14 +137,14 @@ class Place(NamedTuple):
 
     @property
     def stream(self) -> bool:
-        """Whether it takes connections."""
+        """True if the service accepts connections (TCP)."""
         return self.entry.protocol.startswith("tcp")
 
 
 def parse(content: bytes, path: str) -> tuple[list[MasterEntry], list[str]]:
-    """Return all entries in their order, and sentences about what the master passes over.
+    """Return all entries in order, and warnings about sections that the master ignores.
 
-    path: for messages. Raises ConfigurationUnusable, for all lines that are wrong.
+    path: for messages. Raises ConfigurationUnusable, which covers all invalid lines.
     """
     if content.startswith(BYTE_ORDER_MARK + b"#"):
         content = content[len(BYTE_ORDER_MARK):]        # before a comment it does no harm
@@ -151,8 +153,8 @@ def parse(content: bytes, path: str) -> tuple[list[MasterEntry], list[str]]:
     warnings: list[str] = []
     faults: list[ConfigurationUnusable] = []
     seen: dict[str, int] = {}
-    section = ""                    # the one that is open, as it is spelled in SECTIONS
-    counts = False                  # whether the master reads this one
+    section = ""                    # the open section, in upper case
+    is_read = False                 # True if the master reads the open section
     for number, line in enumerate(content.decode("utf-8", "surrogateescape").split("\n"), 1):
         place = f"{path} line {number}"
         if len(line) > LONGEST_LINE:
@@ -162,35 +164,35 @@ def parse(content: bytes, path: str) -> tuple[list[MasterEntry], list[str]]:
         if not text:
             continue
         if not section:
-            section = _opened(text, place)
+            section = _section_name(text, place)
             if section in seen:
-                warnings.append(f"{place}: a second section {section}, which Cyrus does not read; "
-                                f"the first is in line {seen[section]}")
-            counts = section in SECTIONS and section not in seen
+                warnings.append(f"{place}: Cyrus ignores this second section {section}; the first "
+                                f"is in line {seen[section]}")
+            is_read = section in SECTIONS and section not in seen
             if section not in SECTIONS:
-                warnings.append(f"{place}: Cyrus knows no section {section}")
+                warnings.append(f"{place}: Cyrus ignores the unknown section {section}")
             seen.setdefault(section, number)
         elif text.startswith("}"):
             section = ""
-        elif counts:
+        elif is_read:
             try:
                 entries.append(_entry(section, text, path, number))
             except ConfigurationUnusable as error:
                 faults.append(error)
-    faults += _doubled(entries)
+    faults += _duplicate_names(entries)
     if section:
         faults.append(ConfigurationUnusable(f"{path} line {seen[section]}: the section {section} "
-                                            "has no end", remedy="close it with a line '}'"))
+                                            "is not closed", remedy="add a line with '}'"))
     if faults:
         raise combined(faults)
     return entries, warnings
 
 
-def _doubled(entries: Iterable[MasterEntry]) -> list[ConfigurationUnusable]:
-    """Return what is wrong with services that have the name of another one."""
+def _duplicate_names(entries: Iterable[MasterEntry]) -> list[ConfigurationUnusable]:
+    """Return an error for each service that has the same name as an earlier one."""
     first: dict[str, MasterEntry] = {}
-    return [entry.wrong(f"line {first[entry.name].line} has a service of this name already",
-                        "give it a name of its own; Cyrus ends at a double name")
+    return [entry.wrong(f"line {first[entry.name].line} already has a service with this name",
+                        "rename it; Cyrus exits on a duplicate name")
             for entry in entries if entry.section == SERVICES
             and first.setdefault(entry.name, entry) is not entry]
 
@@ -198,25 +200,25 @@ def _doubled(entries: Iterable[MasterEntry]) -> list[ConfigurationUnusable]:
 def places(entries: Iterable[MasterEntry], ports: Mapping[str, int]) -> list[Place]:
     """Return where each service listens.
 
-    ports: the ports by name, of /etc/services. Raises ConfigurationUnusable for
-    unknown ports, with which the master would leave out the services.
+    ports: the port numbers by name, from /etc/services. Raises ConfigurationUnusable for unknown
+    ports, because the master would skip those services.
     """
-    found: list[Place] = []
+    listeners: list[Place] = []
     faults: list[ConfigurationUnusable] = []
     for entry in entries:
         if entry.section == SERVICES:
             try:
-                found.append(_place(entry, ports))
+                listeners.append(_place(entry, ports))
             except ConfigurationUnusable as error:
                 faults.append(error)
     if faults:
         raise combined(faults)
-    return found
+    return listeners
 
 
 def parse_services(content: bytes) -> dict[str, int]:
-    """Return the TCP ports by name, of an /etc/services."""
-    found: dict[str, int] = {}
+    """Parse /etc/services, and return the TCP ports by name."""
+    ports: dict[str, int] = {}
     for line in content.decode("utf-8", "replace").split("\n"):
         words = line.partition("#")[0].split()
         if len(words) < 2:
@@ -224,19 +226,19 @@ def parse_services(content: bytes) -> dict[str, int]:
         number, _, protocol = words[1].partition("/")
         if number.isascii() and number.isdigit() and len(number) < 6 and protocol == "tcp":
             for name in (words[0], *words[2:]):
-                found.setdefault(name, int(number))
-    return found
+                ports.setdefault(name, int(number))
+    return ports
 
 
 def speaks(entry: MasterEntry) -> str:
-    """Return what a service speaks to those who connect."""
+    """Return the protocol that a service speaks to its clients."""
     program = entry.program
     options = "".join(word.partition("C")[0] for word in entry.command[1:]
                       if word.startswith("-") and word[1:2] != "-")
     if program in _WITH_TLS and "s" in options:
         return TLS
     if "H" in options:
-        return NO_GREETING          # it waits for HAProxy to say first who connects
+        return NO_GREETING          # it waits for HAProxy's PROXY header first
     return _PROTOCOLS.get(program, NO_GREETING)
 
 
@@ -250,63 +252,62 @@ def split(listen: str) -> tuple[str, str]:
 
 
 def at(place: Place) -> tuple[str, int, str]:
-    """Return what two services cannot both have: address, port and transport, or the path."""
+    """Return the endpoint that two services cannot share: address, port and transport, or path."""
     if place.path:
         return place.path, 0, ""
     return canonical(place.host) or place.host, place.port, place.entry.protocol[:3]
 
 
-def _opened(text: str, place: str) -> str:
+def _section_name(text: str, place: str) -> str:
     """Return the name of the section that a line opens, in upper case."""
-    name = text[:_letters(text)]
+    name = text[:_name_length(text)]
     if not name or text[len(name):].strip(_BLANKS) != "{":
-        raise ConfigurationUnusable(f"{place} opens no section: '{errors.plain(text[:60])}'",
-                                    remedy="write 'SERVICES {' in one line, its entries in the "
-                                           "lines behind it")
+        raise ConfigurationUnusable(
+            f"{place} does not open a section: '{errors.plain(text[:60])}'",
+            remedy="write 'SERVICES {' on one line, and its entries on the following lines")
     return name.upper()
 
 
 def _entry(section: str, text: str, path: str, number: int) -> MasterEntry:
-    """Return what one line of a section says."""
-    end = _letters(text)
+    """Parse one line of a section."""
+    end = _name_length(text)
     entry = MasterEntry(section, text[:end], {}, path, number)
     if not end or text[end:end + 1] not in ("", *_BLANKS):
         raise ConfigurationUnusable(
-            f"{entry.place} begins with no name of letters and digits: '{errors.plain(text[:60])}'",
-            remedy="correct it; Cyrus ends when it reads it")
+            f"{entry.place} does not begin with an alphanumeric name: '{errors.plain(text[:60])}'",
+            remedy="correct it; Cyrus exits on this line")
     rest = text[end:].strip(_BLANKS)
     while rest:
-        length = _letters(rest)
+        length = _name_length(rest)
         if rest[length:length + 1] != "=":
             raise entry.wrong(f"'{errors.plain(rest[:60])}' is not of the form KEY=VALUE",
-                              "correct it; Cyrus ends when it reads it")
+                              "correct it; Cyrus exits on this line")
         key, rest = rest[:length], rest[length + 1:]
         if rest.startswith('"'):
             value, quote, rest = rest[1:].partition('"')
             if not quote:
-                raise entry.wrong(f"the value of {key} has no second quote ('#' begins a comment "
-                                  "also between quotes)", "correct it; Cyrus ends when it reads it")
+                raise entry.wrong(f"the value of {key} has no closing quote ('#' begins a comment "
+                                  "even between quotes)", "correct it; Cyrus exits on this line")
         else:
             value = rest.split(None, 1)[0] if rest[:1] not in ("", *_BLANKS) else ""
             rest = rest[len(value):]
         entry.arguments.setdefault(key, value)
         rest = rest.strip(_BLANKS)
-    _require(entry)
+    _require_arguments(entry)
     return entry
 
 
-def _require(entry: MasterEntry) -> None:
-    """Raise ConfigurationUnusable for an entry that lacks what its section wants."""
+def _require_arguments(entry: MasterEntry) -> None:
+    """Raise ConfigurationUnusable if an entry lacks an argument that its section requires."""
     if not entry.words:
-        raise entry.wrong("it has no cmd", "say what it shall run; Cyrus ends when it reads it")
+        raise entry.wrong("cmd is missing", "add the command to run; Cyrus exits on this line")
     if entry.section != SERVICES:
         return
     if not entry.listen:
-        raise entry.wrong("it has no listen", "say where it shall listen; Cyrus ends when it "
-                                              "reads it")
+        raise entry.wrong("listen is missing", "add the address; Cyrus exits on this line")
     if entry.protocol not in _TRANSPORTS:
-        raise entry.wrong(f"proto={entry.protocol} is unknown, and Cyrus leaves out a service with "
-                          "it", f"use one of {', '.join(_TRANSPORTS)}")
+        raise entry.wrong(f"proto={entry.protocol} is unknown, so Cyrus would skip the service",
+                          f"use one of {', '.join(_TRANSPORTS)}")
 
 
 def _place(entry: MasterEntry, ports: Mapping[str, int]) -> Place:
@@ -320,13 +321,12 @@ def _place(entry: MasterEntry, ports: Mapping[str, int]) -> Place:
     else:
         number = ports.get(port, 0)
         if not number:
-            number_of_lmtp = f" (LMTP's is {_PORT_OF_LMTP})" if port == "lmtp" else ""
+            lmtp_hint = f" ({_PORT_OF_LMTP} for LMTP)" if port == "lmtp" else ""
             raise entry.wrong(
                 f"listen=\"{listen}\": /etc/services of this node has no port '{port}', so Cyrus "
-                "would leave out the service without a word",
-                f"write the number of the port{number_of_lmtp}")
+                "would silently skip the service", f"use the port number{lmtp_hint}")
     if not 0 < number < 65536:
-        raise entry.wrong(f"listen=\"{listen}\" names no port", "write ADDRESS:PORT")
+        raise entry.wrong(f"listen=\"{listen}\" has no valid port", "write ADDRESS:PORT")
     return Place(entry, speaks(entry), host, number, "")
 
 
@@ -335,8 +335,8 @@ def _name(word: str) -> str:
     return word.rpartition("/")[2]
 
 
-def _letters(text: str) -> int:
-    """Return how many letters and digits a text begins with."""
+def _name_length(text: str) -> int:
+    """Return the number of ASCII alphanumeric characters at the start of a text."""
     for number, character in enumerate(text):
         if not (character.isascii() and character.isalnum()):
             return number

@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Mailboxes that a power cut has closed: which of them there are, and what the agent does of it.
+"""Find the mailboxes that a power cut has damaged, and report them from the agent.
 
-A unit mends them (see mending): the agent starts it after Cyrus, ends it before, and says
-"degraded" as long as one stays closed. The agents of Cyrus and of BlueMind 3 and 4 share this.
+A unit repairs them (see index_repair.py). The agent starts the unit after Cyrus, stops it before
+Cyrus, and reports "degraded" while a mailbox stays damaged. The agents for Cyrus and for BlueMind 3
+and 4 share this code.
 """
 
 from __future__ import annotations
@@ -21,60 +22,60 @@ from mailha.products.cyrus.group import NAME
 from mailha.services.service import SYSTEMD, Group, Service
 
 DIRECTORY = "/run/mailha/closed"
-"""Has a file for each resource with the mailboxes that could not be mended."""
+"""Contains one file for each resource, with the mailboxes that could not be repaired."""
 
 LARGEST = 1 << 28
-"""Bytes of such a file. An upgrade may drop every mailbox."""
+"""The most bytes in such a file. An upgrade may drop every mailbox."""
 
 STOP_TIMEOUT = 10.0
-"""Seconds that a stop of the resource gives the unit. The next start goes on where it was."""
+"""Seconds for the repair unit to stop. The next start resumes the repair."""
 
 MORE = 5.0
-"""Seconds that a disk has to answer besides those for the search."""
+"""Seconds that a disk may take to answer, in addition to the time for the search."""
 
 
 def unit(resource: str) -> str:
-    """Return the unit that mends the mailboxes of a resource."""
+    """Return the unit that repairs the mailboxes of a resource."""
     return f"mailha-mailboxes@{resource}.service"
 
 
 def start_mending(call: Call, machine: Machine, group: Group) -> None:
-    """Start the unit that mends mailboxes, if the group has a Cyrus. Failures are only logged."""
-    if all(each.name != NAME for each in group.services):
+    """Start the repair unit if the group has a Cyrus. Failures are only logged."""
+    if all(service.name != NAME for service in group.services):
         return
     try:
-        # What was found before this start says nothing of the mailboxes now.
+        # The results from before this start are outdated.
         machine.files.remove(of_resource(DIRECTORY, call.resource))
         if group.manager != SYSTEMD:
-            raise errors.Failed("only systemd runs their mending", remedy="after a failover or an "
-                                f"upgrade call 'mailha mailboxes --repair {call.resource}'")
+            raise errors.Failed("the automatic repair needs systemd", remedy="after a failover or "
+                                f"an upgrade, run 'mailha mailboxes --repair {call.resource}'")
         machine.systemd.restart(unit(call.resource), timeout=max(1.0, call.left() / 4))
     except errors.MailhaError as error:
-        call.log.warning(f"mailboxes that a power cut has closed stay closed: {error}")
+        call.log.warning(f"mailboxes that a power cut has damaged are not repaired: {error}")
 
 
 def with_mending(group: Group) -> Group:
-    """Return the group for a stop: with the unit that mends mailboxes, which ends before Cyrus."""
-    mending = Service("mending", unit(group.resource), needs=[NAME], stop_timeout=STOP_TIMEOUT)
-    return group._replace(services=[*group.services, mending])
+    """Return the group for a stop. It includes the repair unit, which stops before Cyrus."""
+    repair = Service("repair", unit(group.resource), needs=[NAME], stop_timeout=STOP_TIMEOUT)
+    return group._replace(services=[*group.services, repair])
 
 
 def look(machine: Machine, directories: Sequence[str], timeout: float) -> tuple[list[str], int]:
-    """Return which directories have a closed mailbox, and how many of them were looked at.
+    """Return the directories with a damaged mailbox, and how many directories were checked.
 
-    timeout: seconds; when they are over, what was found by then is the answer. Raises
-    paths.DiskSilent if the disk does not answer at all.
+    timeout: seconds, after which the partial result is returned. Raises paths.DiskSilent if the
+    disk does not answer at all.
     """
     end = time.monotonic() + timeout
 
     def scan() -> bytes:
-        found: list[str] = []
+        damaged: list[str] = []
         for number, directory in enumerate(directories):
             if time.monotonic() > end:
-                return pickle.dumps((found, number))
+                return pickle.dumps((damaged, number))
             if index.is_closed(f"{machine.root}{directory}/{index.NAME}"):
-                found.append(directory)
-        return pickle.dumps((found, len(directories)))
+                damaged.append(directory)
+        return pickle.dumps((damaged, len(directories)))
 
     answer: tuple[list[str], int] = pickle.loads(
         paths.touch(machine, directories[0], scan, timeout + MORE)) \
@@ -83,9 +84,10 @@ def look(machine: Machine, directories: Sequence[str], timeout: float) -> tuple[
 
 
 def remember(machine: Machine, resource: str, refused: Mapping[str, str]) -> None:
-    """Write down, after a look at all mailboxes, which of them are still closed, and why.
+    """Save which mailboxes are still damaged after a check of all mailboxes, and why.
 
-    refused: the reason by directory, or by name for one without any. Raises errors.Failed.
+    refused: the reason by directory, or by name for a mailbox without a directory. Raises
+    errors.Failed.
     """
     machine.files.make_directory(DIRECTORY, 0o755)
     machine.files.write_atomic(of_resource(DIRECTORY, resource), pack(
@@ -93,7 +95,7 @@ def remember(machine: Machine, resource: str, refused: Mapping[str, str]) -> Non
 
 
 def remembered(machine: Machine, resource: str) -> dict[str, str] | None:
-    """Return what remember() was given last since the start, None if nothing. Never raises."""
+    """Return the last saved result since the start; None if there is none. Never raises."""
     try:
         lines = unpack(machine.files.read(of_resource(DIRECTORY, resource), LARGEST))
     except (OSError, ValueError, errors.MailhaError):
@@ -102,37 +104,37 @@ def remembered(machine: Machine, resource: str) -> dict[str, str] | None:
 
 
 def require_open(machine: Machine, group: Group, timeout: float) -> None:
-    """Raise errors.Degraded if a mailbox that could not be mended is still closed.
+    """Raise errors.Degraded if a mailbox that could not be repaired is still damaged.
 
-    A mailbox that is closed bounces the letters of one user, while all else is green. Only what the
-    last mending has left is looked at, so it is silent while that is at work. One that has failed
-    is reported, too.
+    A damaged mailbox bounces the mail of one user while all other checks pass. Only the mailboxes
+    that the last repair has left are checked, so nothing is reported during a repair. A failed
+    repair unit is reported, too.
     """
     resource = group.resource
-    if all(each.name != NAME for each in group.services):
+    if all(service.name != NAME for service in group.services):
         return
-    left = remembered(machine, resource)
-    if left is None and group.manager == SYSTEMD and _has_failed(machine, resource, timeout):
+    unrepaired = remembered(machine, resource)
+    if unrepaired is None and group.manager == SYSTEMD and _has_failed(machine, resource, timeout):
         raise errors.Degraded(
-            "the mending of mailboxes has failed, so some may be closed",
+            "the mailbox repair has failed, so some mailboxes may be damaged",
             remedy=f"see 'journalctl -u {unit(resource)}'; then: mailha mailboxes --repair "
                    f"{resource}")
-    if not left:
+    if not unrepaired:
         return
     try:
-        still = [each for each in left if not each.startswith("/")] \
-            + look(machine, [each for each in left if each.startswith("/")], timeout)[0]
+        unusable = [key for key in unrepaired if not key.startswith("/")] \
+            + look(machine, [key for key in unrepaired if key.startswith("/")], timeout)[0]
     except errors.MailhaError:
-        return              # whether the disk is well is judged elsewhere
-    if still:
-        more = f" ({len(still) - 1} more are closed)" if len(still) > 1 else ""
-        first = "" if still[0].startswith("/") else "bring it back as 'man mailha-cyrus' says; "
-        raise errors.Degraded(f"nobody can open the mailbox {left[still[0]]}{more}",
+        return              # the disk has its own check
+    if unusable:
+        more = f" ({len(unusable) - 1} more cannot be opened)" if len(unusable) > 1 else ""
+        first = "" if unusable[0].startswith("/") else "restore it (see 'man mailha-cyrus'); "
+        raise errors.Degraded(f"Cyrus cannot open the mailbox {unrepaired[unusable[0]]}{more}",
                               remedy=f"{first}then: mailha mailboxes --repair {resource}")
 
 
 def _has_failed(machine: Machine, resource: str, timeout: float) -> bool:
-    """Tell whether the unit that mends has ended with an error; False if that is not known."""
+    """Return True if the repair unit has failed; False if it has not or that is unknown."""
     name = unit(resource)
     try:
         return machine.systemd.units([name], timeout=timeout)[name].active == "failed"

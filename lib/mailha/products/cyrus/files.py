@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What has to be there on the disks before a Cyrus starts without it and says nothing.
+"""Check for missing files that Cyrus needs but does not report at its start.
 
 Measured with 3.6:
 
-* A master ends when it does not find the program of a service, and goes on without one of an event.
-* A program that cannot read its key ends with the first connection; without the file of passwords
-  nobody can log in.
-* When the list of mailboxes is gone, Cyrus makes a new one: each user's mailbox "does not exist",
-  and mail for it is bounced.
+* The master exits if the program of a service is missing. A missing event program is ignored.
+* A program that cannot read its TLS key exits at the first connection. Without the password file,
+  no user can log in.
+* If the list of mailboxes is missing, Cyrus creates an empty one. Each user's mailbox then "does
+  not exist", and mail for it bounces.
 """
 
 from __future__ import annotations
@@ -29,178 +29,181 @@ from mailha.products.cyrus.profile import CONFIGURATION
 
 # Programs, certificates and passwords
 
-# Options of imapd.conf(5) from 2.4 to 3.10; each may have the name of a service before it.
+# Options of imapd.conf(5) from 2.4 to 3.10. Each may have the name of a service as a prefix.
 _CERTIFICATES = ("tls_server_cert", "tls_cert_file")
 _KEYS = ("tls_server_key", "tls_key_file")
 _AUTHORITIES = ("tls_client_ca_file", "tls_client_ca_dir", "tls_ca_file", "tls_ca_path",
                 "tls_server_ca_file", "tls_server_ca_dir", "tls_server_dhparam")
 _PASSWORDS = "sasl_sasldb_path"
 OFF = "disabled"
-"""What stands in place of a certificate where there is to be none."""
+"""The value of a certificate option that turns TLS off."""
 
 MISSING, HIDDEN = "missing", "hidden"
 
 Finding = tuple[ConfigurationUnusable, bool]
-"""What is wrong with a file that is named, and whether it keeps people from their mail."""
+"""A problem with a configured file, and True if it keeps users from their mail."""
 
 
 def missing_programs(machine: Machine, entries: Sequence[MasterEntry], homes: Sequence[str],
                      timeout: float) -> Iterator[Finding]:
-    """Yield entries of a cyrus.conf whose program is not there, and whether that is grave.
+    """Yield a finding for each entry of cyrus.conf whose program does not exist.
 
-    homes: where the master looks for a name without a directory. timeout: seconds for the disk.
-    An event that cannot be run keeps nobody from his mail. Raises ChildFailed.
+    homes: where the master looks up a name without a directory. timeout: seconds for the disk. A
+    missing program in EVENTS is not fatal. Raises ChildFailed.
     """
-    wanted = {entry.words[0] for entry in entries}
+    programs = {entry.words[0] for entry in entries}
 
-    def look() -> bytes:
+    def find_missing() -> bytes:
         missing = []
-        for name in sorted(wanted):
+        for name in sorted(programs):
             places = [name] if name.startswith("/") else [f"{home}/{name}" for home in homes]
             if not any(map(machine.files.exists, places)):
                 missing.append(os.fsencode(name))
         return b"\0".join(missing)
 
-    missing = set(os.fsdecode(machine.children.bounded(look, timeout=timeout)).split("\0")) - {""}
+    missing = set(
+        os.fsdecode(machine.children.bounded(find_missing, timeout=timeout)).split("\0")) - {""}
     for entry in entries:
         name = entry.words[0]
         if name in missing:
             place = "" if name.startswith("/") else f" in {' or '.join(homes[:3])}"
-            grave = entry.section != EVENTS
-            then = "Cyrus ends when it reads it" if grave else "Cyrus goes on without it"
-            yield entry.wrong(f"its program '{name}' does not exist{place}, and {then}",
-                              "install it, or correct or remove the line"), grave
+            is_fatal = entry.section != EVENTS
+            effect = "Cyrus exits on this line" if is_fatal else "Cyrus continues without it"
+            yield entry.wrong(f"its program '{name}' does not exist{place}, and {effect}",
+                              "install it, or correct or remove the line"), is_fatal
 
 
 def unreadable_files(machine: Machine, imapd: Imapd, places: Sequence[Place], user: str,
                      timeout: float) -> Iterator[Finding]:
-    """Yield files that an imapd.conf names and that Cyrus cannot read, and whether that is grave.
+    """Yield a finding for each file in imapd.conf that Cyrus cannot read.
 
-    places: where the services listen: with one that speaks TLS from the first byte, its certificate
-    and key are all that counts. user: who has to read them. Raises ChildFailed.
+    places: where the services listen. Certificate and key are essential only if a service uses
+    implicit TLS. user: the user that must read the files. Raises ChildFailed.
     """
     secure = [place.entry for place in places if place.speaks == TLS]
-    certificates = [option for option in imapd.options if _is(option, _CERTIFICATES)]
-    keys = [option for option in imapd.options if _is(option, _KEYS)]
+    certificates = [option for option in imapd.options if _is_one_of(option, _CERTIFICATES)]
+    keys = [option for option in imapd.options if _is_one_of(option, _KEYS)]
     for entry in secure[:1]:
         if all(option.value == OFF for option in certificates):
-            yield entry.wrong(f"it speaks TLS (-s), and {imapd.path} names no certificate",
-                              "name one with tls_server_cert, and its key"), True
-    passwords = [option for option in imapd.options if _is(option, (_PASSWORDS,))]
-    grave = [*(certificates + keys if secure else ()),
-             *(passwords if imapd.sasldb else ())]
+            yield entry.wrong(f"it uses TLS (-s), but {imapd.path} sets no certificate",
+                              "set tls_server_cert and its key"), True
+    passwords = [option for option in imapd.options if _is_one_of(option, (_PASSWORDS,))]
+    essential = [*(certificates + keys if secure else ()),
+                 *(passwords if imapd.sasldb else ())]
     others = [option for option in imapd.options
-              if option not in grave and _is(option, (*_CERTIFICATES, *_KEYS, *_AUTHORITIES))]
-    named = [option for option in grave + others if option.value.startswith("/")]
+              if option not in essential
+              and _is_one_of(option, (*_CERTIFICATES, *_KEYS, *_AUTHORITIES))]
+    named = [option for option in essential + others if option.value.startswith("/")]
     if not named:
         return
-    found = _unreadable(machine, [option.value for option in named], user, timeout)
+    problems = _unreadable(machine, [option.value for option in named], user, timeout)
     for option in named:
-        complaint = found.get(option.value, "")
-        if complaint == MISSING:
+        problem = problems.get(option.value, "")
+        if problem == MISSING:
             yield option.wrong(f"'{option.value}' does not exist",
-                               "bring it to this node, or correct the line"), option in grave
-        elif complaint:
-            yield option.wrong(f"the user '{user}' may not read '{option.value}'",
-                               f"see 'namei -l {shlex.quote(option.value)}'"), option in grave
+                               "copy it to this node, or correct the line"), option in essential
+        elif problem:
+            yield option.wrong(f"the user '{user}' cannot read '{option.value}'",
+                               f"see 'namei -l {shlex.quote(option.value)}'"), option in essential
 
 
-def _is(option: Option, names: Iterable[str]) -> bool:
-    """Tell whether an option is one of the names, or such a one for one service."""
+def _is_one_of(option: Option, names: Iterable[str]) -> bool:
+    """Return True if an option has one of the names, with or without a service prefix."""
     return any(option.key == name or option.key.endswith("_" + name) for name in names)
 
 
-def _unreadable(machine: Machine, wanted: Sequence[str], user: str, timeout: float
+def _unreadable(machine: Machine, files: Sequence[str], user: str, timeout: float
                 ) -> dict[str, str]:
     """Return MISSING or HIDDEN for files that a user cannot read. Raises ChildFailed."""
-    places = {path: machine.root + path for path in wanted}
+    places = {path: machine.root + path for path in files}
 
-    def look() -> bytes:
-        found = {path: MISSING for path, place in places.items() if not os.path.exists(place)}
+    def check_access() -> bytes:
+        problems = {path: MISSING for path, place in places.items() if not os.path.exists(place)}
         become(user)
-        found.update((path, HIDDEN) for path, place in places.items()
-                     if path not in found and not os.access(place, os.R_OK))
-        return pickle.dumps(found)
+        problems.update((path, HIDDEN) for path, place in places.items()
+                        if path not in problems and not os.access(place, os.R_OK))
+        return pickle.dumps(problems)
 
-    answer: dict[str, str] = pickle.loads(machine.children.bounded(look, timeout=timeout))
+    answer: dict[str, str] = pickle.loads(machine.children.bounded(check_access, timeout=timeout))
     return answer
 
 
 def become(user: str) -> None:
-    """Take the rights of a user, in a child. Nothing changes if we are not root."""
+    """Switch to a user's uid and groups. Call it only in a child; it has no effect unless root."""
     try:
         entry = pwd.getpwnam(user)
         os.initgroups(user, entry.pw_gid)
         os.setgid(entry.pw_gid)
         os.setuid(entry.pw_uid)
     except (KeyError, PermissionError):
-        pass            # that there is no such user is found elsewhere
+        pass            # require_owner() reports an unknown user
 
 
-# The directory of the data, and the list of mailboxes in it
+# The data directory, and the list of mailboxes in it
 
 def require_owner(machine: Machine, imapd: Imapd, user: str, timeout: float) -> None:
-    """Raise an error unless the configdirectory belongs to the user of Cyrus.
+    """Raise an error unless Cyrus's user owns the configdirectory.
 
-    The data belong to a number, which may be another user's on this node. Raises
-    errors.NotAllowedHere, and errors.Failed where the directory is missing or does not answer.
+    The data belongs to a uid, which may be that of another user on this node. Raises
+    errors.NotAllowedHere, and errors.Failed if the directory is missing or its disk does not
+    answer.
     """
     directory = imapd.directory
 
-    def look() -> bytes:
+    def read_uids() -> bytes:
         try:
-            number = pwd.getpwnam(user).pw_uid
+            uid = pwd.getpwnam(user).pw_uid
         except KeyError:
-            return b"nobody"
+            return b"no user"
         try:
-            return b"%d %d" % (number, os.stat(machine.root + directory).st_uid)
+            return b"%d %d" % (uid, os.stat(machine.root + directory).st_uid)
         except FileNotFoundError:
             return b"missing"
 
     try:
-        answer = machine.children.bounded(look, timeout=timeout)
+        answer = machine.children.bounded(read_uids, timeout=timeout)
     except ChildFailed as error:
-        raise errors.Failed(f"cannot look at {directory}: {error.reason}",
-                            remedy="see whether it is there, and its disk well") from None
-    if answer == b"nobody":
-        raise errors.NotInstalled(f"there is no user '{user}' on this node",
+        raise errors.Failed(f"cannot access {directory}: {error.reason}",
+                            remedy="check that it exists and that its disk works") from None
+    if answer == b"no user":
+        raise errors.NotInstalled(f"the user '{user}' does not exist on this node",
                                   remedy="install Cyrus, or set the parameter user")
     if answer == b"missing":
         raise errors.Failed(
-            f"{imapd.path} names {directory} as configdirectory, and it does not exist",
-            remedy=f"see that its disk is mounted; on a new disk make it: install -d -o {user} "
-                   f"-m 750 {directory}")
-    number, owner = answer.decode().split(" ")
-    if number != owner:
-        remedy = f"give '{user}' the same number on every node ('usermod -u')"
+            f"{directory}, the configdirectory in {imapd.path}, does not exist",
+            remedy="check that its disk is mounted; on a new disk create it: install -d -o "
+                   f"{user} -m 750 {directory}")
+    uid, owner = answer.decode().split(" ")
+    if uid != owner:
+        remedy = f"give '{user}' the same uid on every node ('usermod -u')"
         if owner == "0":
-            remedy = f"'chown -R {shlex.join([user, directory])}', if it was made by root"
+            remedy = f"if root has created it, run 'chown -R {shlex.join([user, directory])}'"
         raise errors.NotAllowedHere(
-            f"{directory} belongs to the user number {owner}, but '{user}' has the number "
-            f"{number} on this node", remedy=remedy)
+            f"{directory} belongs to uid {owner}, but '{user}' has uid {uid} on this node",
+            remedy=remedy)
 
 
 PATH = "mboxlist_db_path"
 TYPE = "mboxlist_db"
 IN_FILES = ("twoskip", "skiplist", "zeroskip", "flat", "berkeley", "berkeley-nosync",
             "berkeley-hash", "berkeley-hash-nosync")
-"""The types of database that are a file, or a directory, at their path; sql is none."""
+"""The database types that are stored in a file or directory, unlike sql."""
 
 HAS_RUN = "db/skipstamp"
-"""In configdirectory; every 'ctl_cyrusdb -r' writes it, whatever the types of the databases are."""
+"""A file in configdirectory. Every 'ctl_cyrusdb -r' writes it, for all database types."""
 
 HEADER = "cyrus.header"
-"""Each mailbox has one."""
+"""The file that every mailbox directory contains."""
 
 MOST_DIRECTORIES = 10000
-"""Directories to look into for a mailbox. Where there is any, it is found after a few."""
+"""The most directories to search for a mailbox. If one exists, it is found after a few."""
 
 
 def require_list_of_mailboxes(machine: Machine, imapd: Imapd, timeout: float) -> None:
-    """Raise errors.NotAllowedHere if the list is gone from a server that has mail.
+    """Raise errors.NotAllowedHere if a server has mail but no list of mailboxes.
 
-    Not for a new server, on which Cyrus has never run; not for one whose partitions are empty; and
-    not where it is uncertain whether the list is gone. timeout: seconds for the disks.
+    The check passes if Cyrus has never run, if the partitions are empty, or if it is uncertain
+    whether the list is missing. timeout: seconds for the disks.
     """
     values = {option.key: option.value for option in imapd.options}
     if values.get(TYPE, IN_FILES[0]) not in IN_FILES \
@@ -210,38 +213,38 @@ def require_list_of_mailboxes(machine: Machine, imapd: Imapd, timeout: float) ->
                 imapd.directory + "/mailboxes.db")
     partitions = [use.path for use in imapd.uses if use.purpose in (DATA, METADATA)]
 
-    def look() -> bytes:
+    def find_mailbox() -> bytes:
         if _exists(machine.root + path, may_be_empty=values.get(TYPE) == "flat") \
                 or not os.path.exists(f"{machine.root}{imapd.directory}/{HAS_RUN}"):
             return b""
-        return os.fsencode(_mailbox([machine.root + each for each in partitions]))
+        return os.fsencode(_find_mailbox([machine.root + partition for partition in partitions]))
 
     try:
-        found = os.fsdecode(paths.touch(machine, path, look, timeout))
+        mailbox = os.fsdecode(paths.touch(machine, path, find_mailbox, timeout))
     except (ChildFailed, paths.DiskSilent):
         return      # a service that needs the disk reports it
-    if found:
+    if mailbox:
         option = "" if imapd.path == CONFIGURATION else f" -C {imapd.path}"
         raise errors.NotAllowedHere(
-            # Within 128 characters, with where it is to be had: crm_mon shows no more.
-            f"{path} is gone, but there is mail",
-            remedy=f"copy it back from {imapd.directory}/db.backup1 or a backup: without it Cyrus "
-                   f"serves no mailbox, nor that in {found[len(machine.root):]}; to begin without "
-                   f"any, run 'ctl_mboxlist{option} -u < /dev/null' as Cyrus's user")
+            # Short, so that the location of the backup fits into crm_mon's 128 characters.
+            f"{path} is missing, but mail exists",
+            remedy=f"restore it from {imapd.directory}/db.backup1 or a backup: without it Cyrus "
+                   f"serves no mailbox, such as that in {mailbox[len(machine.root):]}; to start "
+                   f"with no mailboxes, run 'ctl_mboxlist{option} -u < /dev/null' as Cyrus's user")
 
 
 def _exists(path: str, *, may_be_empty: bool) -> bool:
-    """Tell whether the list is there. Cyrus takes an empty file for a new list."""
+    """Return True if the list exists. Cyrus treats an empty file as a new list."""
     try:
-        found = os.stat(path)
+        status = os.stat(path)
     except FileNotFoundError:
         return False
     except OSError:
         return True
-    return may_be_empty or stat.S_ISDIR(found.st_mode) or found.st_size > 0
+    return may_be_empty or stat.S_ISDIR(status.st_mode) or status.st_size > 0
 
 
-def _mailbox(directories: list[str]) -> str:
+def _find_mailbox(directories: list[str]) -> str:
     """Return the directory of any mailbox at or below some directories, "" if none is found."""
     left = MOST_DIRECTORIES
     while directories and left:

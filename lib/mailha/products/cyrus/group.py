@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""One instance of Cyrus as a service: where its things are, and what its configuration says.
+"""One Cyrus instance as a service: its paths and its configuration.
 
-A resource means one service: a master and its children.
+A resource has one service: a master and its children.
 """
 
 from __future__ import annotations
@@ -18,21 +18,21 @@ from mailha.services.parameters import disk_timeout
 from mailha.services.service import Listening, Service
 
 NAME = "cyrus"
-"""The one service of a resource."""
+"""The name of the only service of a resource."""
 
 RUN_DIRECTORY = "/run/mailha/cyrus"
 PID_DIRECTORY = "/run/mailha/cyrus-pid"
 
 PORTS = ("/etc/services", "/usr/etc/services")
-"""Where ports have names; the second is openSUSE's, and the first has what was added to it."""
+"""The files with port names. openSUSE has the second, and only local additions in the first."""
 
 
 class Instance:
-    """Where the things of one instance are, by the parameters.
+    """The paths of one instance, from the parameters of the resource.
 
     configuration, services: its imapd.conf and cyrus.conf. program: its master with all links
-    followed, "" as long as that is not known. data: its directory, "" where imapd.conf says it.
-    alone: whether it is the only one of its node, which the distribution's unit runs.
+    resolved; "" until that is known. data: its data directory; "" if imapd.conf determines it.
+    alone: True if it is the only instance on its node, run by the distribution's unit.
     """
 
     def __init__(self, call: Call) -> None:
@@ -50,46 +50,49 @@ class Instance:
 
     @property
     def pid_file(self) -> str:
-        """Where its master writes its number; in /run, by the name of the resource.
+        """The master's pid file in /run, named after the resource.
 
-        Not that of the distribution's unit.
+        The distribution's unit uses another file.
         """
         return f"{PID_DIRECTORY}/{self.resource}"
 
     @property
     def variables(self) -> str:
-        """The file that tells the unit what to run."""
+        """The environment file that passes the program and its arguments to the unit."""
         return f"{RUN_DIRECTORY}/{self.resource}"
 
     def directories(self, call: Call) -> list[str]:
-        """Return where its programs may be, the likeliest first."""
+        """Return the directories that may contain its programs, the most likely first."""
         if call.parameters["binary_dir"]:
             return [call.parameters["binary_dir"]]
         return [*([self.root + "/bin"] if self.root else []), *profile.PROGRAM_DIRECTORIES]
 
     def homes(self) -> list[str]:
-        """Return where a master looks for what its cyrus.conf names without a directory.
+        """Return the directories in which the master looks up commands without a path.
 
-        Where it lies itself, and as it was compiled: a prefix has bin, sbin and libexec.
+        These are the master's directory and the compiled-in ones: bin, sbin and libexec of a
+        prefix.
         """
-        own = self.program.rpartition("/")[0]
-        prefix = own.rpartition("/")[0]
-        beside = [f"{prefix}/{name}" for name in ("sbin", "libexec", "bin")] if prefix else []
-        return list(dict.fromkeys([own, *profile.PROGRAM_DIRECTORIES, *beside, "/usr/sbin",
+        master_directory = self.program.rpartition("/")[0]
+        prefix = master_directory.rpartition("/")[0]
+        siblings = [f"{prefix}/{name}" for name in ("sbin", "libexec", "bin")] if prefix else []
+        return list(dict.fromkeys([master_directory, *profile.PROGRAM_DIRECTORIES, *siblings,
+                                   "/usr/sbin",
                                    "/usr/bin"]))
 
     def service(self, call: Call, places: Sequence[Place] = ()) -> Service:
-        """Return it as a service. places: where it listens, as far as cyrus.conf was read.
+        """Return the instance as a service. places: where it listens, if cyrus.conf was read.
 
-        Where no parameter names the imapd.conf, its processes cannot be distinguished from those of
-        other instances, and none is taken for its own.
+        If no parameter names the imapd.conf, its processes cannot be distinguished from those of
+        other instances, so the service claims none.
         """
         if not self.configuration:
             return Service(NAME, unit=self.unit, touches_data=True)
-        # A master runs what its cyrus.conf names without a directory from where it was compiled to
-        # look, which need not be where it lies itself.
-        own = [self.program.rpartition("/")[0]] if self.program else self.directories(call)
-        homes = list(dict.fromkeys([*own, *profile.PROGRAM_DIRECTORIES]))
+        # The master looks up commands without a path in a compiled-in directory, which may differ
+        # from the directory of the master.
+        master_directories = [self.program.rpartition("/")[0]] if self.program \
+            else self.directories(call)
+        homes = list(dict.fromkeys([*master_directories, *profile.PROGRAM_DIRECTORIES]))
         helpers = [f"{home}/{name}" for home in homes for name in profile.DAEMONS]
         if not self.program:
             helpers += [f"{home}/{name}" for home in homes for name in profile.MASTERS]
@@ -109,37 +112,39 @@ class Instance:
 
 
 class Configurations:
-    """The two configurations of an instance, as they are now.
+    """The current imapd.conf and cyrus.conf of an instance.
 
-    imapd: what imapd.conf says. entries, places: what cyrus.conf says, and where that listens.
-    warnings: what is strange about them.
+    imapd: the parsed imapd.conf. entries: the entries of cyrus.conf. places: where its services
+    listen. warnings: the warnings about both files.
     """
 
-    def __init__(self, call: Call, machine: Machine, its: Instance) -> None:
+    def __init__(self, call: Call, machine: Machine, instance: Instance) -> None:
         self._call = call
         self._machine = machine
-        self._its = its
+        self._instance = instance
         self.imapd: Imapd | None = None
         self.entries: list[MasterEntry] = []
         self.places: list[Place] = []
         self.warnings: list[str] = []
 
     def read(self) -> Imapd:
-        """Read both. Raises ConfigurationUnusable, and paths.DiskSilent."""
-        machine, its = self._machine, self._its
-        self.imapd = config_reader.read_imapd(machine, its.configuration, disk_timeout(self._call))
-        self.entries, said = cyrusconf.parse(
-            config_reader.read_file(machine, its.services, disk_timeout(self._call)), its.services)
-        self.warnings = [*self.imapd.warnings, *said]
+        """Read both files. Raises ConfigurationUnusable, and paths.DiskSilent."""
+        machine, instance = self._machine, self._instance
+        self.imapd = config_reader.read_imapd(machine, instance.configuration,
+                                              disk_timeout(self._call))
+        self.entries, warnings = cyrusconf.parse(
+            config_reader.read_file(machine, instance.services, disk_timeout(self._call)),
+            instance.services)
+        self.warnings = [*self.imapd.warnings, *warnings]
         self.places = cyrusconf.places(self.entries, self._ports())
         return self.imapd
 
     def _ports(self) -> dict[str, int]:
-        """Return the ports by name, as this node knows them."""
-        found: dict[str, int] = {}
+        """Return the port numbers by name, from this node's services files."""
+        ports: dict[str, int] = {}
         for path in PORTS:
             try:
-                found = {**cyrusconf.parse_services(self._machine.files.read(path)), **found}
+                ports = {**cyrusconf.parse_services(self._machine.files.read(path)), **ports}
             except OSError:
                 continue
-        return found
+        return ports

@@ -1,17 +1,16 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""imapd.conf(5): which options it sets in which file and line, and which paths Cyrus uses by it.
+"""Parse imapd.conf(5): its options with file and line, and the paths that Cyrus uses.
 
-It is read as Cyrus reads it (lib/libconfig.c, 2.4 to 3.10; compared with cyr_info of 3.6): "name:
-value", names in any case, "#" begins a comment, a backslash at the end of a line continues it (from
-3.2 on), and "@include: /path" reads another file in its place. What makes Cyrus itself refuse to
-start is refused here in one line that names the file and the line, for what such a file meant to
-say nobody knows. Where Cyrus takes one value and refuses a second one, all of them are kept: none
-of the paths that somebody may have meant goes unexamined.
+The syntax is that of Cyrus (lib/libconfig.c, 2.4 to 3.10; compared with cyr_info of 3.6): "name:
+value" with case-insensitive names, "#" begins a comment, a backslash at the end of a line continues
+it (since 3.2), and "@include: /path" inserts another file. An error that keeps Cyrus from starting
+is reported with file and line, because the meaning of such a file is unknown. If an option occurs
+twice, all its values are kept, so that every path that may be meant is checked.
 
-The options that name a path are those of imapd.conf(5) from 2.4 to 3.10. Without an option its
-files lie in `configdirectory`, except for a few directories that many put elsewhere by a mount or a
-link: those are named here as well. An option may have the name of a service before it
-("imap_proc_path") and then holds for that service.
+The path options are those of imapd.conf(5) from 2.4 to 3.10. By default their files are in
+`configdirectory`. A few default directories are listed separately, because administrators often
+move them with a mount or a link. An option with the name of a service as a prefix
+("imap_proc_path") applies only to that service.
 """
 
 from __future__ import annotations
@@ -23,36 +22,36 @@ from mailha.common import errors
 Load = Callable[[str], bytes]
 
 MOST_FILES = 64
-"""Files that one configuration may consist of. Cyrus's own limit is that none is read twice."""
+"""The most files in one configuration. Cyrus itself only requires that none is read twice."""
 
 LARGEST = 1 << 20
-"""Bytes of one file; BlueMind's list of partitions has about 200 for each domain."""
+"""The most bytes in one file. BlueMind's list of partitions has about 200 for each domain."""
 
 BYTE_ORDER_MARK = b"\xef\xbb\xbf"
 
-_LETTERS = frozenset("abcdefghijklmnopqrstuvwxyz0123456789-_")
+_KEY_CHARACTERS = frozenset("abcdefghijklmnopqrstuvwxyz0123456789-_")
 _BLANKS = " \t\n\v\f\r"
 
-# What a path is for; mailha.products.cyrus.storage_rules says on which file systems it may lie.
+# The purposes of a path. storage_rules.py defines the allowed file systems for each.
 METADATA = "metadata"
 """Mailboxes' indexes, caches and headers: mapped into memory and locked by many processes."""
 DATA = "data"
 """The messages themselves."""
 ARCHIVE = "archive"
-"""Old messages. Cyrus keeps a cache of its own beside them."""
+"""Old messages. Cyrus keeps a separate cache next to them."""
 BACKUP = "backup"
-"""Copies of what is elsewhere, made by Cyrus's own backup."""
+"""The data of Cyrus's backup service."""
 STATE = "state"
 """Cyrus's databases: the list of mailboxes, subscriptions, quotas (`configdirectory`)."""
 SCRIPTS = "scripts"
 """The users' Sieve scripts: small files that are read as a whole."""
 REBUILDABLE = "rebuildable"
-"""What Cyrus makes again when it is missing, such as search indexes."""
+"""Data that Cyrus rebuilds if it is missing, such as search indexes."""
 TRANSIENT = "transient"
-"""What means nothing after a restart: locks, proc files, statistics, sockets."""
+"""Data that is not needed after a restart: locks, proc files, statistics, sockets."""
 
 ARCHIVE_CACHE = "archivecache"
-"""The one of `metapartition_files` that would stay in an archive partition."""
+"""The only value of `metapartition_files` that applies to an archive partition."""
 
 DIRECTORY = "configdirectory"
 _PREFIX = "{configdirectory}"
@@ -64,7 +63,7 @@ _OPTIONS = {DIRECTORY: STATE, "sievedir": SCRIPTS, "mboxname_lockpath": TRANSIEN
             "proc_path": TRANSIENT, "temp_path": TRANSIENT, "prometheus_stats_dir": TRANSIENT,
             "backup_staging_path": TRANSIENT}
 
-# Databases that Cyrus makes anew when they are gone; its documents put them into memory.
+# Databases that Cyrus recreates if they are missing. Its documentation puts them in memory.
 _CACHES = ("duplicate_db_path", "jmap_emailsearch_db_path", "ptscache_db_path",
            "statuscache_db_path", "sync_cache_db_path", "tls_sessions_db_path", "tlscache_db_path")
 
@@ -74,47 +73,47 @@ SIEVE_DEFAULT = "/usr/sieve"
 """Where Cyrus keeps Sieve scripts without a sievedir (lib/imapoptions)."""
 
 _STATE = ("db", "domain", "quota", "sync", "user")
-"""What lies directly in configdirectory and must last, besides databases."""
+"""The persistent directories directly in configdirectory, in addition to the databases."""
 
 _ARCHIVING = "archive_enabled"
-"""Without it Cyrus uses no archive partition, whatever the configuration names."""
+"""Unless this option is on, Cyrus ignores all archive partitions."""
 
 _STATISTICS = ("prometheus_enabled", "prometheus_stats_dir", _PREFIX + "/stats")
 
 
 SASLDB = "/etc/sasldb2"
-"""Where the passwords are without sasl_sasldb_path."""
+"""The default of sasl_sasldb_path, the password file."""
 
 SASLAUTHD = "/var/run/saslauthd/mux"
-"""Where saslauthd listens without sasl_saslauthd_path."""
+"""The default of sasl_saslauthd_path, the socket of saslauthd."""
 
 
 class ConfigurationUnusable(errors.NotAllowedHere):
-    """Cyrus's configuration on this node cannot be read, or not be understood.
+    """Cyrus's configuration on this node cannot be read or is invalid.
 
-    others: what else is wrong with the same file, to correct all of it at once.
+    others: the other errors in the same file, so that all can be corrected at once.
     """
 
     others: tuple[ConfigurationUnusable, ...] = ()
 
 
 class Missing(ConfigurationUnusable):
-    """A file is not there."""
+    """A configuration file does not exist."""
 
 
 class Hidden(ConfigurationUnusable):
-    """A file may not be read by whoever asks."""
+    """The caller has no permission to read a configuration file."""
 
 
 def combined(faults: list[ConfigurationUnusable]) -> ConfigurationUnusable:
-    """Return the first of several faults, which carries the others."""
+    """Return the first of several errors, with the others attached to it."""
     first = faults[0]
     first.others = tuple(faults[1:])
     return first
 
 
 class Option(NamedTuple):
-    """One line. key: in lower case. value: never empty. path, line: where it stands."""
+    """One option. key: in lower case. value: never empty. path, line: its location."""
 
     key: str
     value: str
@@ -123,7 +122,7 @@ class Option(NamedTuple):
 
     @property
     def place(self) -> str:
-        """Where it stands, for a message."""
+        """The file and line, for a message."""
         return f"{self.path} line {self.line}"
 
     def wrong(self, complaint: str, remedy: str) -> ConfigurationUnusable:
@@ -132,10 +131,10 @@ class Option(NamedTuple):
 
 
 class Use(NamedTuple):
-    """One thing that Cyrus keeps somewhere.
+    """One path in which Cyrus stores something.
 
-    purpose: METADATA, DATA... key: the option. path: absolute, without "..". partition: its name,
-    for the partitions of mail, else "". left_out: whether no option says that it should be there.
+    purpose: METADATA, DATA and so on. key: the option. path: absolute, without "..". partition: the
+    name of a mail partition, else "". is_default: True if no option sets the path.
     """
 
     purpose: str
@@ -146,14 +145,13 @@ class Use(NamedTuple):
 
 
 class Imapd:
-    """A configuration of Cyrus.
+    """A parsed imapd.conf.
 
-    path: its first file. files: all of them. options: every line of them. uses: every path, in the
-    order of the files, what is left out at the end. metadata_files: what metapartition_files names.
-    warnings: sentences for the log.
+    path: the main file. files: the main file and all included files. options: all options. uses:
+    all paths in file order, then the default paths. metadata_files: the values of
+    metapartition_files. warnings: messages for the log.
 
-    Raises ConfigurationUnusable for a configuration without a configdirectory, and for a path of
-    which it cannot be known where it leads.
+    Raises ConfigurationUnusable if configdirectory is not set, or if a path is ambiguous.
     """
 
     def __init__(self, path: str, options: list[Option], files: list[str]) -> None:
@@ -161,25 +159,25 @@ class Imapd:
         self.files = files
         self.options = options
         self.uses: list[Use] = []
-        # The names of the partitions that have one: BlueMind has thousands of partitions.
+        # The partitions with a metapartition. A set, because BlueMind has thousands of them.
         self._with_metadata: set[str] = set()
         self.metadata_files: frozenset[str] = frozenset()
         self.warnings: list[str] = []
-        # A service may have a configdirectory of its own, which is no business of the others.
-        directory = next((each for each in options if each.key == DIRECTORY), None)
+        # A service may have its own configdirectory, which does not apply to the other services.
+        directory = next((option for option in options if option.key == DIRECTORY), None)
         if directory is None:
-            raise ConfigurationUnusable(f"{path} has no {DIRECTORY}, without which Cyrus does not "
-                                        "start", remedy="see whether it is Cyrus's imapd.conf")
+            raise ConfigurationUnusable(f"{path} has no {DIRECTORY}, so Cyrus does not start",
+                                        remedy="check that this file is Cyrus's imapd.conf")
         self.directory = _path(directory, directory.value)
         if self.directory == "/":
-            raise directory.wrong("it is '/', at which Cyrus refuses to start",
-                                  "name a directory of Cyrus's own")
+            raise directory.wrong("it is '/', so Cyrus refuses to start",
+                                  "use a directory that only Cyrus uses")
         by_key: dict[str, Option] = {}
         for option in options:
             first = by_key.setdefault(option.key, option)
             if first is not option:
-                self.warnings.append(f"{option.place}: {option.key} stands in {first.place} too, "
-                                     "at which Cyrus refuses to start")
+                self.warnings.append(f"{option.place}: {option.key} is also set in {first.place}, "
+                                     "so Cyrus refuses to start")
             self._add(option)
         if not any(_is_one_of(key, (_ARCHIVING,)) and _is_on(option)
                    for key, option in by_key.items()):
@@ -195,18 +193,18 @@ class Imapd:
         if _is_on(by_key.get("sieveusehomedir")):
             self.uses = [use for use in self.uses if use.purpose != SCRIPTS]
         elif not any(use.purpose == SCRIPTS for use in self.uses):
-            # Not among the paths: who has no Sieve would be refused for a directory without use.
-            self.warnings.append(f"{path} has no sievedir: the users' Sieve scripts lie in Cyrus's "
-                                 f"own default, {SIEVE_DEFAULT}, and do not move with the mail; "
-                                 "name a directory on the mail's disk")
+            # Only a warning, because a site without Sieve would be refused for an unused directory.
+            self.warnings.append(f"{path} has no sievedir: the users' Sieve scripts are stored in "
+                                 f"Cyrus's default, {SIEVE_DEFAULT}, and do not move with the "
+                                 "mail; set sievedir to a directory on the mail disk")
 
     def value(self, key: str, default: str = "") -> str:
-        """Return the value of an option that holds for all services."""
-        return next((each.value for each in self.options if each.key == key), default)
+        """Return the value of an option without a service prefix."""
+        return next((option.value for option in self.options if option.key == key), default)
 
     @property
     def sasldb(self) -> str:
-        """The file with the passwords of Cyrus's own, "" where it asks something else for them."""
+        """The path of the sasldb password file; "" if Cyrus does not use sasldb."""
         if "auxprop" in self.value("sasl_pwcheck_method", "auxprop").split() \
                 and "sasldb" in self.value("sasl_auxprop_plugin", "sasldb").split():
             return self.value("sasl_sasldb_path", SASLDB)
@@ -214,24 +212,24 @@ class Imapd:
 
     @property
     def saslauthd(self) -> str:
-        """The socket of saslauthd, "" where Cyrus does not ask it for passwords."""
+        """The socket of saslauthd; "" if Cyrus does not use saslauthd."""
         if "saslauthd" in self.value("sasl_pwcheck_method").split():
             return self.value("sasl_saslauthd_path", SASLAUTHD)
         return ""
 
     def has_metapartition(self, use: Use) -> bool:
-        """Tell whether a partition has a metapartition of the same name.
+        """Return True if a partition has a metapartition of the same name.
 
-        Without one Cyrus keeps all metadata beside the mail, whatever metapartition_files says
+        Without one, Cyrus keeps all metadata next to the mail, regardless of metapartition_files
         (mboxname_metapath).
         """
         return use.partition in self._with_metadata
 
     def staying(self, use: Use, kinds: tuple[str, ...]) -> list[str]:
-        """Return which metadata stay in a partition of mail or of the archive.
+        """Return the kinds of metadata that stay in a mail or archive partition.
 
-        kinds: the values that metapartition_files has in this Cyrus. "squat", an index for
-        searching that can be made again, is no part of them.
+        kinds: the values that this Cyrus version allows in metapartition_files, except "squat",
+        which is a search index that can be rebuilt.
         """
         if use.purpose == ARCHIVE:
             kinds = tuple(kind for kind in kinds if kind == ARCHIVE_CACHE)
@@ -241,7 +239,7 @@ class Imapd:
                 or not self.has_metapartition(use)]
 
     def _add(self, option: Option) -> None:
-        """Take up what one option says."""
+        """Record the path or the setting of one option."""
         key = option.key
         if key == "metapartition_files":
             self.metadata_files |= set(option.value.split())
@@ -249,7 +247,7 @@ class Imapd:
         kind, dash, partition = key.partition("-")
         kind = kind.rpartition("_")[2]
         if dash and kind in _PARTITIONS:
-            # Options that Cyrus has no list of are used as they stand, without the substitution.
+            # Cyrus does not substitute {configdirectory} in options with a free-form name.
             use = Use(_PARTITIONS[kind], key, _path(option, option.value), partition)
             self.uses.append(use)
             if use.purpose == METADATA:
@@ -266,14 +264,13 @@ class Imapd:
 
 
 def read(load: Load, path: str, partitions: str = "") -> Imapd:
-    """Return the configuration in a file and those that it includes.
+    """Read a configuration file and the files that it includes.
 
-    load: returns the bytes of a file, and raises ConfigurationUnusable. partitions: a file with
-    more partitions in the same form, which BlueMind writes; read if it is there and not included.
+    load: returns the bytes of a file, and raises ConfigurationUnusable. partitions: BlueMind's file
+    with more partitions, in the same format. It is read if it exists and is not included.
 
-    Raises ConfigurationUnusable for what is no configuration of Cyrus: a line without a name or a
-    value, an unknown directive, a NUL byte, a file that is included twice, which is what a loop
-    comes to.
+    Raises ConfigurationUnusable for a line without a name or a value, an unknown directive, a NUL
+    byte, and a file that is included twice (which also covers include loops).
     """
     options: list[Option] = []
     files: list[str] = []
@@ -289,131 +286,130 @@ def read(load: Load, path: str, partitions: str = "") -> Imapd:
 
 
 def parse(content: bytes, path: str) -> list[Option]:
-    """Return the options of one file, its directives ("@include") among them; path: for messages.
+    """Return the options of one file, including "@include" directives. path: for messages.
 
-    Bytes that are not UTF-8 are kept, as os.fsdecode keeps them: the name of a directory may have
-    some. Raises ConfigurationUnusable.
+    Bytes that are not UTF-8 are kept as in os.fsdecode, because a directory name may contain them.
+    Raises ConfigurationUnusable.
     """
     require_text(content, path)
-    found = []
-    waiting = ""
-    doubtful = False
+    options = []
+    pending = ""
+    may_be_comment = False
     for number, line in enumerate(content.decode("utf-8", "surrogateescape").split("\n"), 1):
-        text = (waiting + line).strip(_BLANKS)
-        goes_on = line.endswith("\\")
+        text = (pending + line).strip(_BLANKS)
+        is_continued = line.endswith("\\")
         if text.startswith("#"):
-            # Since 3.2 the next line is part of the comment, before it was none and may name a
-            # path: it counts if it has a meaning.
-            waiting, doubtful = "", goes_on
+            # Since 3.2 a backslash continues the comment. Earlier versions read the next line,
+            # which may name a path. So that line is used if it is valid.
+            pending, may_be_comment = "", is_continued
             continue
-        if goes_on:
-            waiting += line[:-1]
+        if is_continued:
+            pending += line[:-1]
             continue
-        waiting = ""
+        pending = ""
         if text:
             try:
-                found.append(_option(text, path, number))
+                options.append(_option(text, path, number))
             except ConfigurationUnusable:
-                if not doubtful:
+                if not may_be_comment:
                     raise
-        doubtful = False
-    if waiting.strip(_BLANKS):
-        found.append(_option(waiting.strip(_BLANKS), path, number))
-    return found
+        may_be_comment = False
+    if pending.strip(_BLANKS):
+        options.append(_option(pending.strip(_BLANKS), path, number))
+    return options
 
 
 def require_text(content: bytes, path: str) -> None:
-    """Raise ConfigurationUnusable for what no line of a file can be understood in."""
+    """Raise ConfigurationUnusable if a file contains a NUL byte or a byte-order mark."""
     if b"\0" in content:
-        raise ConfigurationUnusable(f"{path} has a NUL byte in it, so it is no text",
+        raise ConfigurationUnusable(f"{path} contains a NUL byte, so it is not a text file",
                                     remedy="restore it from a backup, or save it as UTF-8 if it is "
                                            "UTF-16")
     if content.startswith(BYTE_ORDER_MARK):
         raise ConfigurationUnusable(
-            f"{path} begins with a byte-order mark (BOM), which no editor shows, and with which "
-            "Cyrus does not understand line 1",
+            f"{path} begins with an invisible byte-order mark (BOM), so Cyrus cannot parse line 1",
             remedy=f"remove it: sed -i '1s/^\\xEF\\xBB\\xBF//' {path}")
 
 
 def is_state(name: str) -> bool:
-    """Tell whether a name directly in configdirectory is of something that must last."""
+    """Return True if a file or directory of this name in configdirectory is persistent data."""
     return name in _STATE or name.endswith(".db") or name.startswith("db.")
 
 
 def _read(content: bytes, load: Load, path: str, options: list[Option], files: list[str]) -> None:
-    """Append what one file says."""
+    """Append the options of one file, and of the files that it includes."""
     files.append(path)
     if len(files) > MOST_FILES:
         raise ConfigurationUnusable(f"{files[0]} includes more than {MOST_FILES} files",
-                                    remedy="look at its lines with @include")
+                                    remedy="check its @include lines")
     for option in parse(content, path):
         if option.key != "@include":
             options.append(option)
             continue
         if not option.value.startswith("/"):
-            raise option.wrong(f"'{option.value}' is no absolute path, and what it is relative to "
-                               "depends on who reads it", "write it from / on")
+            raise option.wrong(f"'{option.value}' is not an absolute path, so it depends on the "
+                               "working directory", "use an absolute path")
         if option.value in files:
-            raise option.wrong(f"{option.value} is included twice, at which Cyrus refuses to start",
-                               "take one of the two lines out")
+            raise option.wrong(f"{option.value} is included twice, so Cyrus refuses to start",
+                               "remove one of the two lines")
         try:
             content = load(option.value)
         except ConfigurationUnusable as error:
-            error.reason += f", which {option.place} includes"
+            error.reason += f" (included by {option.place})"
             raise
         _read(content, load, option.value, options, files)
 
 
 def _option(text: str, path: str, line: int) -> Option:
-    """Return what one line says; the text has neither blanks around it nor is it a comment."""
+    """Parse one line. text: stripped, and not a comment."""
     key, colon, value = text.partition(":")
     key = key.lower()
     option = Option(key, value.strip(_BLANKS), path, line)
     name = key[1:] if key.startswith("@") else key
-    if not colon or not _LETTERS.issuperset(name):
+    if not colon or not _KEY_CHARACTERS.issuperset(name):
         raise ConfigurationUnusable(f"{option.place} is not of the form 'name: value'",
                                     remedy="correct it; Cyrus refuses to start with it")
     if not option.value:
-        raise option.wrong("it has no value", "give it one or take the line out; Cyrus refuses to "
+        raise option.wrong("it has no value", "set a value or remove the line; Cyrus refuses to "
                                               "start with it")
     if key.startswith("@") and key != "@include":
-        raise option.wrong("there is no such directive", "correct it; there is @include alone")
+        raise option.wrong("unknown directive", "correct it; the only directive is @include")
     return option
 
 
 def _purpose(key: str) -> str:
-    """Return what an option's path is for, "" for an option that is none of ours."""
+    """Return the purpose of an option's path; "" if the option is not a known path option."""
     if key.endswith("_db_path"):
         return REBUILDABLE if _is_one_of(key, _CACHES) else STATE
-    found = _OPTIONS.get(key)
-    if found is None and "_" in key:
-        found = next((purpose for name, purpose in _OPTIONS.items() if key.endswith("_" + name)),
-                     None)
-    return found or ""
+    result = _OPTIONS.get(key)
+    if result is None and "_" in key:
+        result = next((purpose for name, purpose in _OPTIONS.items() if key.endswith("_" + name)),
+                      None)
+    return result or ""
 
 
 def _path(option: Option, value: str) -> str:
     """Return the path that an option names, without empty and "." parts."""
     if not value.startswith("/"):
-        raise option.wrong(f"'{value}' is no absolute path, and what it is relative to depends on "
-                           "where Cyrus was started", "write it from / on")
+        raise option.wrong(f"'{value}' is not an absolute path, so it depends on where Cyrus was "
+                           "started", "use an absolute path")
     parts = value.split("/")
     if ".." in parts:
-        raise option.wrong(f"'{value}' has '..' in it, which leads elsewhere after a symbolic link",
+        raise option.wrong(f"'{value}' contains '..', which is ambiguous after a symbolic link",
                            "write it without '..'")
     return "/" + "/".join(part for part in parts if part not in ("", "."))
 
 
 def means_on(value: str) -> bool:
-    """Tell whether a value is one of Cyrus's words for "on" (config_parse_switch)."""
+    """Return True if Cyrus reads the value as "on" (config_parse_switch)."""
     return value.startswith(("1", "y", "t", "on"))
 
 
 def _is_on(option: Option | None) -> bool:
-    """Tell whether a switch is there and on."""
+    """Return True if a switch is set and on."""
     return option is not None and means_on(option.value)
 
 
 def _is_one_of(key: str, names: tuple[str, ...]) -> bool:
-    """Tell whether a key is one of the names, or such a name for one service."""
+    """Return True if a key is one of the names, with or without a service prefix."""
     return key in names or any(key.endswith("_" + name) for name in names)

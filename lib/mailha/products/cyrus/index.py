@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""cyrus.index of a mailbox: whether a power cut has closed it, and how its head is corrected.
+"""Detect and repair a cyrus.index that a power cut has damaged.
 
-A delivery appends a record and counts it in the head. After a power cut the new head may be on the
-disk, and the new length of the file not. Then Cyrus refuses the whole mailbox for good ("Mailbox
-has an invalid format"). The letter without a record was never acknowledged: its sender repeats it.
-Seen after 12 of 140 power cuts with ext4, and after none of 140 with data=journal.
+A delivery appends a record and increments the count in the header. After a power cut, the disk may
+have the new header but not the new file length. Cyrus then refuses the whole mailbox permanently
+("Mailbox has an invalid format"). The message without a record was never acknowledged, so its
+sender retries. This was seen after 12 of 140 power cuts with ext4, and after none of 140 with
+data=journal.
 """
 
 from __future__ import annotations
@@ -20,31 +21,31 @@ from mailha.common import errors
 NAME = "cyrus.index"
 
 HEADS = {12: 128, 13: 128, 14: 160, 15: 160, 16: 160, 17: 160, 18: 160, 19: 160}
-"""Bytes of the head, by the minor version of the file: Cyrus 2.4 to 3.12. The last four are a
-checksum, and what is used here has the same place in all of them (imap/mailbox.h)."""
+"""The header size by minor version of the file (Cyrus 2.4 to 3.12). The last four bytes are a
+checksum. The fields used here have the same offset in all versions (imap/mailbox.h)."""
 
 _BEGIN = struct.Struct(">8x4I")
-"""Minor version, where the records begin, bytes of a record, number of records."""
+"""Minor version, offset of the first record, record size, number of records."""
 
 _COUNT = 20
-"""Where the number of records stands."""
+"""The offset of the number of records."""
 
 _RECORD = struct.Struct(">I28xI")
-"""The UID of a letter and its flags."""
+"""The UID of a message and its flags."""
 
 _EXPUNGED = 1 << 31 | 1 << 30
-"""Flags of a letter whose file may be gone."""
+"""The flags of a message whose file may have been deleted."""
 
 _WHOLE_FILE = struct.pack("hhqqi4x", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
 """struct flock for an exclusive lock."""
 
 
 class IndexUnknown(errors.Failed):
-    """An index that is damaged in another way, or of a release that is not known here."""
+    """The index has another kind of damage, or an unknown version."""
 
 
 class Count(NamedTuple):
-    """What the head counts, and what the file has."""
+    """The layout of an index, and the number of records in its header and in the file."""
 
     version: int
     start: int
@@ -54,12 +55,12 @@ class Count(NamedTuple):
 
     @property
     def closed(self) -> bool:
-        """Whether Cyrus refuses the mailbox, because the head counts more than there is."""
+        """True if the header counts more records than the file has. Cyrus refuses such an index."""
         return self.counted > self.present
 
 
 def count(descriptor: int) -> Count | None:
-    """Return what an open index counts and has, None if it has no head. Raises OSError."""
+    """Return the record counts of an open index; None if it has no header. Raises OSError."""
     begin = os.pread(descriptor, _BEGIN.size, 0)
     if len(begin) < _BEGIN.size:
         return None
@@ -71,40 +72,41 @@ def count(descriptor: int) -> Count | None:
 
 
 def is_closed(path: str) -> bool:
-    """Tell whether an index counts more letters than it has. One that is gone does not."""
+    """Return True if an index counts more records than it has; False if it is missing."""
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
     except OSError:
         return False
     try:
-        found = count(descriptor)
+        counts = count(descriptor)
     except OSError:
         return False
     finally:
         os.close(descriptor)
-    return found is not None and found.closed
+    return counts is not None and counts.closed
 
 
 def opens(descriptor: int) -> bool:
-    """Tell whether Cyrus opens an index; one of an unknown version does. Raises OSError."""
-    found = count(descriptor)
-    return found is not None and not found.closed \
-        and (found.version not in HEADS or _has_whole_head(descriptor, found))
+    """Return True if Cyrus can open the index, or its version is unknown. Raises OSError."""
+    counts = count(descriptor)
+    return counts is not None and not counts.closed \
+        and (counts.version not in HEADS or _has_valid_header(descriptor, counts))
 
 
-def _has_whole_head(descriptor: int, found: Count) -> bool:
-    """Tell whether the head of an index of a known version is as Cyrus has written it."""
-    head = os.pread(descriptor, HEADS[found.version], 0)
-    return len(head) == HEADS[found.version] and found.start >= len(head) \
-        and found.size >= _RECORD.size and zlib.crc32(head[:-4]) == int.from_bytes(head[-4:], "big")
+def _has_valid_header(descriptor: int, counts: Count) -> bool:
+    """Return True if the header of an index of a known version is complete and valid."""
+    header = os.pread(descriptor, HEADS[counts.version], 0)
+    return len(header) == HEADS[counts.version] and counts.start >= len(header) \
+        and counts.size >= _RECORD.size and zlib.crc32(header[:-4]) == int.from_bytes(header[-4:],
+                                                                                      "big")
 
 
 class LockedIndex:
-    """An index that no program of Cyrus can read or change meanwhile.
+    """A context manager that locks an index against all Cyrus programs. Raises OSError.
 
-    Cyrus locks it with fcntl(2), or with flock(2) if it was built so: both are taken. The first one
-    belongs to the open file, so that this process may open the index once more, to copy it. To be
-    used in a `with` statement. Raises OSError.
+    Cyrus locks with fcntl(2) or with flock(2), depending on its build, so both locks are taken. The
+    fcntl lock is an OFD lock, so that it survives when this process opens the index again to copy
+    it.
     """
 
     def __init__(self, path: str) -> None:
@@ -119,38 +121,39 @@ class LockedIndex:
         os.close(self._descriptor)
 
     def closed(self) -> bool:
-        """Tell whether it still counts more letters than it has."""
-        found = count(self._descriptor)
-        return found is not None and found.closed
+        """Return True if the index still counts more records than it has."""
+        counts = count(self._descriptor)
+        return counts is not None and counts.closed
 
     def letters(self) -> list[int]:
-        """Return the UIDs of the letters that have a record and are not expunged.
+        """Return the UIDs of the messages that have a record and are not expunged.
 
         Raises IndexUnknown.
         """
-        found = self._known()
-        records = os.pread(self._descriptor, found.present * found.size, found.start)
-        known = (_RECORD.unpack_from(records, place)
-                 for place in range(0, len(records) - found.size + 1, found.size))
-        return [uid for uid, flags in known if uid and not flags & _EXPUNGED]
+        counts = self._require_valid()
+        records = os.pread(self._descriptor, counts.present * counts.size, counts.start)
+        entries = (_RECORD.unpack_from(records, offset)
+                   for offset in range(0, len(records) - counts.size + 1, counts.size))
+        return [uid for uid, flags in entries if uid and not flags & _EXPUNGED]
 
     def correct(self) -> None:
-        """Let the head count what the file has. Raises IndexUnknown, and changes nothing then."""
-        found = self._known()
-        head = bytearray(os.pread(self._descriptor, HEADS[found.version], 0))
-        struct.pack_into(">I", head, _COUNT, found.present)
-        struct.pack_into(">I", head, len(head) - 4, zlib.crc32(head[:-4]))
-        os.pwrite(self._descriptor, head, 0)
-        os.ftruncate(self._descriptor, found.start + found.present * found.size)
+        """Set the header's count to the records present. Raises IndexUnknown before any change."""
+        counts = self._require_valid()
+        header = bytearray(os.pread(self._descriptor, HEADS[counts.version], 0))
+        struct.pack_into(">I", header, _COUNT, counts.present)
+        struct.pack_into(">I", header, len(header) - 4, zlib.crc32(header[:-4]))
+        os.pwrite(self._descriptor, header, 0)
+        os.ftruncate(self._descriptor, counts.start + counts.present * counts.size)
         os.fsync(self._descriptor)
 
-    def _known(self) -> Count:
-        """Return what it counts, if it is an index that is whole except for that."""
-        found = count(self._descriptor)
-        if found is None or found.version not in HEADS:
-            raise IndexUnknown(f"its {NAME} has the version {found.version if found else 'none'}, "
-                               "which mailha does not know", remedy="update mailha")
-        if not _has_whole_head(self._descriptor, found):
-            raise IndexUnknown(f"the head of its {NAME} is damaged",
+    def _require_valid(self) -> Count:
+        """Return the record counts. Raises IndexUnknown for an unknown version or a bad header."""
+        counts = count(self._descriptor)
+        if counts is None or counts.version not in HEADS:
+            version = counts.version if counts else "none"
+            raise IndexUnknown(f"its {NAME} has version {version}, which mailha does not know",
+                               remedy="update mailha")
+        if not _has_valid_header(self._descriptor, counts):
+            raise IndexUnknown(f"the header of its {NAME} is damaged",
                                remedy="restore this mailbox from a backup, or run reconstruct")
-        return found
+        return counts

@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Open the mailboxes that a power cut has closed (see index), while Cyrus serves all others.
+"""Repair the mailboxes that a power cut has damaged (see index.py), while Cyrus serves the others.
 
-The head of the index is corrected under Cyrus's own lock. Then reconstruct, for this one mailbox,
-corrects its counters: flags, UIDs and UIDVALIDITY stay. Without the first step reconstruct makes a
-new index: every letter is unread, and every client downloads everything again.
+First the index header is corrected under Cyrus's lock. Then reconstruct corrects the counters of
+this one mailbox. Flags, UIDs and UIDVALIDITY are kept. Without the first step, reconstruct creates
+a new index: every message becomes unread, and every client downloads everything again.
 
-reconstruct forgets each letter whose file it does not find, and a disk with old letters that is not
-mounted is enough for that. So a mailbox is only touched where all disks are mounted and each of its
-letters has its file. And a copy is kept before: hard links to the letters, copies of the rest.
+reconstruct drops each message whose file it does not find, for example on an unmounted archive
+disk. A mailbox is therefore repaired only if all disks are mounted and every message has its file.
+A copy is made first: hard links to the messages, and copies of the other files.
 """
 
 from __future__ import annotations
@@ -33,35 +33,36 @@ from mailha.services import contents, managers
 from mailha.services.service import Service
 
 COPIES = ".mailha-mended"
-"""In each partition: the copies. A hard link cannot leave its file system."""
+"""The directory for the copies. Each partition has one, because of the hard links."""
 
 KEPT_FOR = 14 * 86400.0
 """Promise: seconds for which the copy of a mailbox is kept."""
 
 CIB_TIMEOUT = 3.0
-"""Seconds for the configuration of the cluster."""
+"""Seconds for reading the cluster configuration."""
 
 CHECK_TIMEOUT = 8.0
-"""Seconds that 'mailha check' has. 20,000 mailboxes take 1.5 s of a core, and longer from disk."""
+"""Seconds for 'mailha check'. 20,000 mailboxes take 1.5 s of CPU, and longer if not cached."""
 
 REPORTS = 5.0
 RECENT = 300.0
-"""Seconds between two looks at the log for a mailbox that somebody needs, and how far back."""
+"""Seconds between two searches of the log for mailboxes that users cannot open, and how many
+seconds back they reach."""
 
-_FORM = "%Y-%m-%dT%H:%M:%SZ"
+_TIME_FORMAT = "%Y-%m-%dT%H:%M:%SZ"
 _BEGUN = ".begun"
-_LETTER = re.compile(r"([0-9]+)\.$")
+_MESSAGE_FILE = re.compile(r"([0-9]+)\.$")
 _REPORTED = re.compile(r"refreshing index (?:failed: .*?mailbox=<(.+?)>|for (.+?):)")
 
 
 class NotMended(errors.Failed):
-    """A closed mailbox that may not be mended as things are."""
+    """A damaged mailbox cannot be repaired safely in its current state."""
 
 
 class MendedCopy(NamedTuple):
-    """The copy of a mailbox from before it was mended. when: seconds since 1970.
+    """The copy of a mailbox from before its repair.
 
-    begun: whether the mending was stopped before its end.
+    when: seconds since 1970. begun: True if the repair was interrupted.
     """
 
     name: str
@@ -71,190 +72,196 @@ class MendedCopy(NamedTuple):
 
 
 class Mending:
-    """One look at all mailboxes of a Cyrus that runs on this node.
+    """One repair run over all mailboxes of a Cyrus that runs on this node.
 
-    resource, service: it, as its start has recorded it. known: its list of mailboxes. tell: prints
-    a line for the administrator.
+    service: that Cyrus, as recorded by the start of the resource. report: prints a line for the
+    administrator.
     """
 
-    def __init__(self, machine: Machine, resource: str, service: Service, known: MailboxList,
-                 tell: Callable[[str], None]) -> None:
+    def __init__(self, machine: Machine, resource: str, service: Service, mailbox_list: MailboxList,
+                 report: Callable[[str], None]) -> None:
         self._machine = machine
         self._resource = resource
         self._unit = service.unit
-        self._list = known
-        self._tell = tell
+        self._list = mailbox_list
+        self._report = report
         self._begin = machine.clock.wall()
         self._last_report = -REPORTS
         self._mount_points: list[str] | None = None
 
     def run(self) -> dict[str, str]:
-        """Mend what is closed; return why the others stay so, by directory.
+        """Repair the damaged mailboxes. Return the reason for each that stays unusable.
 
-        A mailbox that an upgrade has dropped is among them, by its name: it has no directory.
-        Raises errors.Failed if the list of mailboxes cannot be read.
+        The key is the directory, or the name for a mailbox that an upgrade has dropped. Raises
+        errors.Failed if the list of mailboxes cannot be read.
         """
         listed = self._list.listed()
         refused = self._dropped(listed)
-        names = [self._list.external(each) for each in listed]
+        names = [self._list.external(name) for name in listed]
         for copy in copies(self._machine, self._list.partitions()):
             if copy.begun:
                 for directory in self._list.directories([copy.name]):
-                    self._try(Mailbox(copy.name, directory), refused, copy)
+                    self._try_repair(Mailbox(copy.name, directory), refused, copy)
         for directory in self._in_order(self._list.indexes(names)):
             if directory not in refused and index.is_closed(f"{directory}/{index.NAME}"):
-                found = self._list.mailbox(directory, names)
-                if found is not None:       # else it was deleted or renamed meanwhile
-                    self._try(found, refused)
+                mailbox = self._list.mailbox(directory, names)
+                if mailbox is not None:       # else it was deleted or renamed meanwhile
+                    self._try_repair(mailbox, refused)
         damaged_mailboxes.remember(self._machine, self._resource, refused)
         return refused
 
     def _dropped(self, listed: Sequence[str]) -> dict[str, str]:
-        """Return a sentence for each mailbox that an upgrade has dropped, by its name."""
-        gone = upgrade.dropped(self._machine, self._list.imapd, listed)
-        found = {each: f"{self._list.external(each)}: {upgrade.DROPPED}" for each in gone}
-        for why in found.values():
-            self._tell(why)
+        """Return a message for each mailbox that an upgrade has dropped, by its name."""
+        dropped = upgrade.dropped(self._machine, self._list.imapd, listed)
+        reasons = {name: f"{self._list.external(name)}: {upgrade.DROPPED}" for name in dropped}
+        for reason in reasons.values():
+            self._report(reason)
         try:
-            # Only these are looked for the next time: users may delete the others.
-            upgrade.expect(self._machine, self._list.imapd, gone)
+            # Expect only these from now on, because users may delete the other mailboxes.
+            upgrade.expect(self._machine, self._list.imapd, dropped)
         except errors.Failed as error:
-            self._tell(str(error))
-        return found
+            self._report(str(error))
+        return reasons
 
     def _in_order(self, directories: Sequence[str]) -> Iterator[str]:
-        """Yield all directories: first what Cyrus has refused somebody, then what changed last."""
+        """Yield all directories: those in Cyrus's error log first, then the latest changed."""
         changed = []
-        for each in directories:
+        for directory in directories:
             yield from self._reported()
-            changed.append((_changed(each), each))
-        for _, each in sorted(changed, reverse=True):
+            changed.append((_changed(directory), directory))
+        for _, directory in sorted(changed, reverse=True):
             yield from self._reported()
-            yield each
+            yield directory
 
     def _reported(self) -> list[str]:
-        """Return the mailboxes that Cyrus says it cannot open, if its log was not read just now."""
+        """Return the directories of mailboxes in Cyrus's error log; [] if it was just read."""
         now = self._machine.clock.monotonic()
         if now < self._last_report + REPORTS:
             return []
         self._last_report = now
-        said = managers.lines(self._machine, self._unit, self._begin - RECENT, "err")
-        found = [match[1] or match[2] for match in map(_REPORTED.search, said) if match]
-        names = [self._list.external(name) for name in dict.fromkeys(found)]
+        lines = managers.lines(self._machine, self._unit, self._begin - RECENT, "err")
+        reported = [match[1] or match[2] for match in map(_REPORTED.search, lines) if match]
+        names = [self._list.external(name) for name in dict.fromkeys(reported)]
         return self._list.directories(names) if names else []
 
-    def _try(self, mailbox: Mailbox, refused: dict[str, str], copy: MendedCopy | None = None
-             ) -> None:
-        """Mend one mailbox, or add to the refused why not."""
+    def _try_repair(self, mailbox: Mailbox, refused: dict[str, str], copy: MendedCopy | None = None
+                    ) -> None:
+        """Repair one mailbox. If that fails, add the reason to refused."""
         try:
-            self._mend(mailbox, copy)
+            self._repair(mailbox, copy)
         except (errors.MailhaError, OSError) as error:
             refused[mailbox.directory] = f"{mailbox.name}: {error}"
-            self._tell(f"{mailbox.name} is closed, and cannot be mended: {error}")
+            self._report(f"{mailbox.name} is damaged, and cannot be repaired: {error}")
 
-    def _mend(self, mailbox: Mailbox, copy: MendedCopy | None) -> None:
-        """Mend a mailbox that is closed, or whose mending was stopped.
+    def _repair(self, mailbox: Mailbox, copy: MendedCopy | None) -> None:
+        """Repair a mailbox that is damaged, or whose repair was interrupted.
 
-        Raises errors.MailhaError and OSError; it stays as it is then.
+        Raises errors.MailhaError and OSError, and then leaves the mailbox as it is.
         """
         if set(mailbox.name) & set("*%"):
-            raise NotMended("for reconstruct its name means other mailboxes, too",
+            raise NotMended("its name contains a wildcard, so reconstruct would match others, too",
                             remedy="rename it, or restore it from a backup")
         with LockedIndex(f"{mailbox.directory}/{index.NAME}") as locked:
-            is_closed = locked.closed()
-            if not is_closed and copy is None:
+            is_damaged = locked.closed()
+            if not is_damaged and copy is None:
                 return
             self._require_disks()
-            places = self._places(mailbox)
-            _require_letters(locked.letters(), places)
-            if is_closed:
+            places = self._message_directories(mailbox)
+            _require_messages(locked.letters(), places)
+            if is_damaged:
                 if copy is not None:
                     shutil.rmtree(copy.path)
-                copy = self._keep(mailbox, places)
+                copy = self._make_copy(mailbox, places)
                 locked.correct()
         assert copy is not None
         for line in self._list.run("reconstruct", "--", mailbox.name).splitlines():
             if line != mailbox.name:
-                self._tell(f"reconstruct: {line}")
+                self._report(f"reconstruct: {line}")
         kept = copy.path[:-len(_BEGUN)]
         os.rename(copy.path, kept)
-        self._tell(f"{mailbox.name} was closed by a power cut, and is open again; a copy from "
-                   f"before is kept for 14 days in {kept}")
+        self._report(f"{mailbox.name} was damaged by a power cut, and is repaired; a copy from "
+                     f"before the repair is kept for 14 days in {kept}")
 
     def _require_disks(self) -> None:
-        """Raise NotMended unless everything is mounted that belongs to a partition."""
+        """Raise NotRepairable unless all disks of the partitions are mounted."""
         if self._mount_points is None:
             self._mount_points = _mount_points(self._machine)
         table = mounts.mounts(self._machine)
         partitions = self._list.partitions()
-        for place in self._mount_points:
-            if any(mounts.overlap(place, each) for each in partitions) \
-                    and table.find(place).mount_point != place:
-                raise NotMended(f"{place} is not mounted, and letters may be there",
+        for mount_point in self._mount_points:
+            if any(mounts.overlap(mount_point, partition) for partition in partitions) \
+                    and table.find(mount_point).mount_point != mount_point:
+                raise NotMended(f"{mount_point} is not mounted, and may hold messages",
                                 remedy="mount it")
 
-    def _places(self, mailbox: Mailbox) -> list[str]:
-        """Return the directories with the letters of a mailbox. Raises errors.Failed.
+    def _message_directories(self, mailbox: Mailbox) -> list[str]:
+        """Return the directories with the messages of a mailbox. Raises errors.Failed.
 
-        One for old letters is only there when a letter has become old.
+        The archive directory exists only after a message has been archived.
         """
         kinds = ["-D"]
         if any(use.purpose == ARCHIVE for use in self._list.imapd.uses):
             kinds.append("-A")
-        found = [self._list.directories([mailbox.name], kind) for kind in kinds]
-        if not all(found):
-            raise NotMended("Cyrus does not say where its letters are", remedy="mend it by hand")
-        return [directory for each in found for directory in each if os.path.isdir(directory)]
+        by_kind = [self._list.directories([mailbox.name], kind) for kind in kinds]
+        if not all(by_kind):
+            raise NotMended("Cyrus does not report where its messages are",
+                            remedy="repair it by hand")
+        return [directory for directories in by_kind
+                for directory in directories if os.path.isdir(directory)]
 
-    def _keep(self, mailbox: Mailbox, places: Sequence[str]) -> MendedCopy:
-        """Copy a mailbox: its letters as hard links, what Cyrus changes as it is now."""
+    def _make_copy(self, mailbox: Mailbox, places: Sequence[str]) -> MendedCopy:
+        """Copy a mailbox: hard links to the messages, and real copies of the other files."""
         now = self._machine.clock.wall()
-        name = f"{time.strftime(_FORM, time.gmtime(now))} {quote(mailbox.name, safe=' @')[:200]}"
+        timestamp = time.strftime(_TIME_FORMAT, time.gmtime(now))
+        name = f"{timestamp} {quote(mailbox.name, safe=' @')[:200]}"
         first = ""
         for directory in dict.fromkeys([mailbox.directory, *places]):
-            partition = max((each for each in self._list.partitions()
-                             if mounts.is_at_or_below(directory, each)), key=len)
+            partition = max((path for path in self._list.partitions()
+                             if mounts.is_at_or_below(directory, path)), key=len)
             copy = f"{partition}/{COPIES}/{name}{_BEGUN if not first else ''}"
             first = first or copy
             os.makedirs(copy, 0o700, exist_ok=True)
             with os.scandir(directory) as entries:
                 for entry in entries:
-                    if _LETTER.match(entry.name):
+                    if _MESSAGE_FILE.match(entry.name):
                         os.link(entry.path, f"{copy}/{entry.name}")
                     elif entry.is_file(follow_symlinks=False):
                         shutil.copy2(entry.path, f"{copy}/{entry.name}")
-                        found = entry.stat()
-                        os.chown(f"{copy}/{entry.name}", found.st_uid, found.st_gid)
+                        status = entry.stat()
+                        os.chown(f"{copy}/{entry.name}", status.st_uid, status.st_gid)
         return MendedCopy(mailbox.name, now, first, True)
 
 
-def _require_letters(letters: Sequence[int], places: Sequence[str]) -> None:
-    """Raise NotMended unless each letter has its file in one of the directories."""
-    there = set()
+def _require_messages(uids: Sequence[int], places: Sequence[str]) -> None:
+    """Raise NotRepairable unless each message has its file in one of the directories."""
+    present = set()
     for directory in places:
-        there |= {int(match[1]) for match in map(_LETTER.match, os.listdir(directory)) if match}
-    missing = [uid for uid in letters if uid not in there]
+        present |= {int(match[1])
+                    for match in map(_MESSAGE_FILE.match, os.listdir(directory)) if match}
+    missing = [uid for uid in uids if uid not in present]
     if missing:
-        raise NotMended(f"{len(missing)} of its {len(letters)} letters have no file in "
-                        f"{' and '.join(places)}, and reconstruct would forget them",
-                        remedy="see whether all disks are mounted, or restore it from a backup")
+        raise NotMended(f"{len(missing)} of its {len(uids)} messages have no file in "
+                        f"{' and '.join(places)}, and reconstruct would drop them",
+                        remedy="check that all disks are mounted, or restore it from a backup")
 
 
 def _mount_points(machine: Machine) -> list[str]:
-    """Return where the cluster, or this node by its fstab, mounts a disk."""
-    found = contents.directories(machine)
+    """Return the mount points in the cluster configuration and in this node's fstab."""
+    directories = contents.directories(machine)
     try:
-        known = cib.read(machine, CIB_TIMEOUT)
-        found += [each.value("directory") for each in disks.filesystems(known)]
+        configuration = cib.read(machine, CIB_TIMEOUT)
+        directories += [resource.value("directory")
+                        for resource in disks.filesystems(configuration)]
     except errors.MailhaError:
-        pass                # without a cluster there is the fstab
+        pass                # without a cluster, only the fstab counts
     try:
         lines = machine.files.read("/etc/fstab").decode("utf-8", "replace").splitlines()
-        found += [fields[1] for fields in (line.partition("#")[0].split() for line in lines)
-                  if len(fields) > 2]
+        directories += [fields[1] for fields in (line.partition("#")[0].split() for line in lines)
+                        if len(fields) > 2]
     except OSError:
         pass
-    return [each.rstrip("/") for each in found if each.startswith("/") and each != "/"]
+    return [directory.rstrip("/")
+            for directory in directories if directory.startswith("/") and directory != "/"]
 
 
 def _changed(directory: str) -> float:
@@ -283,71 +290,75 @@ def report_unusable(machine: Machine, mailbox_list: MailboxList, report: Callabl
     return dropped + damaged
 
 
-def states(machine: Machine, known: cib.Cib, agent: str, unknown: list[str]
+def states(machine: Machine, configuration: cib.Cib, agent: str, unknown: list[str]
            ) -> dict[str, MailboxState]:
-    """Return the state of the mailboxes of each resource of an agent that runs a Cyrus here.
+    """Return the state of the mailboxes for each resource of an agent that runs a Cyrus here.
 
-    unknown: gets what could not be found out.
+    unknown: a list to which the checks that could not be made are appended.
     """
-    found: dict[str, MailboxState] = {}
-    for name in (each.identifier for each in cib.every(known) if each.agent == agent):
+    by_resource: dict[str, MailboxState] = {}
+    for name in (resource.identifier
+                 for resource in cib.every(configuration) if resource.agent == agent):
         try:
-            its = _state(machine, name)
+            state = _state(machine, name)
         except errors.MailhaError as error:
-            unknown.append(f"whether mailboxes of '{name}' are closed: {error}")
+            unknown.append(f"whether mailboxes of '{name}' are damaged: {error}")
             continue
-        if its is not None:
-            found[name] = its
-    return found
+        if state is not None:
+            by_resource[name] = state
+    return by_resource
 
 
 def _state(machine: Machine, resource: str) -> MailboxState | None:
-    """Return which mailboxes are closed, mended and dropped; None if none of them are here.
+    """Return the damaged, repaired and dropped mailboxes; None if Cyrus does not run here.
 
-    Where there are too many to look at now, those of the last mending count for the rest. Raises
-    errors.Failed, also if there was none.
+    If there is no time to check all mailboxes, the result of the last repair run counts for the
+    rest. Raises errors.Failed, also if there was no such run.
     """
     service = mailboxes.running(machine, resource)
     if service is None:
         return None
     end = machine.clock.monotonic() + CHECK_TIMEOUT
-    known = MailboxList(machine, service, CHECK_TIMEOUT)
-    left = damaged_mailboxes.remembered(machine, resource)
-    listed = known.listed()
-    names = [known.external(each) for each in listed]
-    directories = known.indexes(names)
-    found, number = damaged_mailboxes.look(machine,
-                                           [*filter(os.path.isabs, left or ()), *directories],
-                                           max(1.0, end - machine.clock.monotonic()))
-    if number < len(directories) and left is None:
-        raise errors.Failed(f"there was time for {number} of {len(directories)}",
+    mailbox_list = MailboxList(machine, service, CHECK_TIMEOUT)
+    unrepaired = damaged_mailboxes.remembered(machine, resource)
+    listed = mailbox_list.listed()
+    names = [mailbox_list.external(name) for name in listed]
+    directories = mailbox_list.indexes(names)
+    damaged, checked = damaged_mailboxes.look(machine,
+                                              [*filter(os.path.isabs, unrepaired or ()),
+                                               *directories],
+                                              max(1.0, end - machine.clock.monotonic()))
+    if checked < len(directories) and unrepaired is None:
+        raise errors.Failed(f"timed out after {checked} of {len(directories)} mailboxes",
                             remedy=f"mailha mailboxes {resource}")
-    kept = copies(machine, known.partitions())
+    kept = copies(machine, mailbox_list.partitions())
     return MailboxState(
-        [getattr(known.mailbox(each, names), "name", each) for each in dict.fromkeys(found)],
-        list(dict.fromkeys(each.name for each in kept if not each.begun)),
-        [known.external(each) for each in upgrade.dropped(machine, known.imapd, listed)])
+        [getattr(mailbox_list.mailbox(directory, names), "name", directory)
+         for directory in dict.fromkeys(damaged)],
+        list(dict.fromkeys(copy.name for copy in kept if not copy.begun)),
+        [mailbox_list.external(name)
+         for name in upgrade.dropped(machine, mailbox_list.imapd, listed)])
 
 
-def forget_dropped(machine: Machine, resource: str, known: MailboxList) -> list[str]:
-    """End the report of mailboxes that an upgrade has dropped, and return their names.
+def forget_dropped(machine: Machine, resource: str, mailbox_list: MailboxList) -> list[str]:
+    """Stop reporting the mailboxes that an upgrade has dropped, and return their names.
 
     Raises errors.Failed.
     """
-    gone = upgrade.dropped(machine, known.imapd, known.listed())
-    upgrade.expect(machine, known.imapd, [])
-    left = damaged_mailboxes.remembered(machine, resource)
-    if left:
-        damaged_mailboxes.remember(machine, resource, {place: why for place, why in left.items()
-                                                       if os.path.isabs(place)})
-    return [known.external(each) for each in gone]
+    dropped = upgrade.dropped(machine, mailbox_list.imapd, mailbox_list.listed())
+    upgrade.expect(machine, mailbox_list.imapd, [])
+    unrepaired = damaged_mailboxes.remembered(machine, resource)
+    if unrepaired:
+        damaged_mailboxes.remember(machine, resource, {
+            key: reason for key, reason in unrepaired.items() if os.path.isabs(key)})
+    return [mailbox_list.external(name) for name in dropped]
 
 
 # The copies
 
 def copies(machine: Machine, partitions: Sequence[str]) -> list[MendedCopy]:
-    """Return the copies that are kept, the newest first. One of several partitions counts once."""
-    found: dict[str, MendedCopy] = {}
+    """Return the kept copies, the newest first. A copy on several partitions counts once."""
+    by_name: dict[str, MendedCopy] = {}
     for partition in partitions:
         directory = f"{partition}/{COPIES}"
         for entry in machine.files.names(directory):
@@ -355,26 +366,26 @@ def copies(machine: Machine, partitions: Sequence[str]) -> list[MendedCopy]:
             begun = name.endswith(_BEGUN)
             name = name[:-len(_BEGUN)] if begun else name
             try:
-                when = float(calendar.timegm(time.strptime(moment, _FORM)))
+                when = float(calendar.timegm(time.strptime(moment, _TIME_FORMAT)))
             except ValueError:
                 continue
-            if f"{moment} {name}" not in found or begun:
-                found[f"{moment} {name}"] = MendedCopy(unquote(name), when,
-                                                       f"{directory}/{entry}", begun)
-    return sorted(found.values(), key=lambda each: each.when, reverse=True)
+            if f"{moment} {name}" not in by_name or begun:
+                by_name[f"{moment} {name}"] = MendedCopy(unquote(name), when,
+                                                         f"{directory}/{entry}", begun)
+    return sorted(by_name.values(), key=lambda copy: copy.when, reverse=True)
 
 
 def remove_old(machine: Machine, partitions: Sequence[str]) -> float:
-    """Remove the copies whose time is over; return seconds until that of the next one, or 0."""
-    left = []
+    """Remove the expired copies. Return the seconds until the next expiry, or 0."""
+    remaining = []
     for partition in partitions:
         for copy in copies(machine, [partition]):
             end = copy.when + KEPT_FOR - machine.clock.wall()
             if end <= 0:
                 shutil.rmtree(copy.path, ignore_errors=True)
             else:
-                left.append(end)
-    return min(left, default=0.0)
+                remaining.append(end)
+    return min(remaining, default=0.0)
 
 
 def expire_copies(machine: Machine, partitions: Sequence[str]) -> None:

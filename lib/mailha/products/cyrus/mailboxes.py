@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The mailboxes of a Cyrus that runs here, by its own commands: their names, and where they lie."""
+"""Query a running Cyrus for the names and directories of its mailboxes, with its commands."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ from mailha.services import records
 from mailha.services.service import Service
 
 DISK_TIMEOUT = 10.0
-"""Seconds for the configuration."""
+"""Seconds for reading the configuration."""
 
 PAUSE = 1.0
-"""Seconds between two looks at a Cyrus that prepares its start."""
+"""Seconds between two checks of a Cyrus that is still starting."""
 
 AT_ONCE = 2000
-"""Mailboxes that one command is asked for. Their names have 490 bytes at most, and Linux takes a
-command line of 2 MB."""
+"""The most mailboxes in one command. A name has at most 490 bytes, and Linux allows a command line
+of 2 MB."""
 
 
 class Mailbox(NamedTuple):
-    """name: as Cyrus's commands take it, "user/anna/Sent". directory: of its index."""
+    """A mailbox. name: as Cyrus's commands expect it, "user/anna/Sent". directory: of its index."""
 
     name: str
     directory: str
@@ -39,8 +39,8 @@ class Mailbox(NamedTuple):
 class MailboxList:
     """The list of mailboxes of the Cyrus that a resource runs on this node.
 
-    service: as the start of the resource has recorded it. seconds: for all questions together.
-    Raises errors.Failed where the configuration cannot be read, and as require_started().
+    service: as recorded by the start of the resource. seconds: the time for all queries together.
+    Raises errors.Failed if the configuration cannot be read, and as require_started().
     """
 
     def __init__(self, machine: Machine, service: Service, seconds: float) -> None:
@@ -53,73 +53,74 @@ class MailboxList:
         self._separator = ""
 
     def partitions(self) -> list[str]:
-        """Return every directory in which letters, indexes or old letters lie."""
+        """Return every directory that holds messages, indexes or archived messages."""
         return [use.path for use in self.imapd.uses if use.purpose in (DATA, METADATA, ARCHIVE)]
 
     def listed(self) -> list[str]:
-        """Return the names of all mailboxes as they are in the list. Raises errors.Failed."""
+        """Return the internal names of all mailboxes. Raises errors.Failed."""
         return names(self.run("ctl_mboxlist", "-d"))
 
     def names(self) -> list[str]:
-        """Return the names of all mailboxes as commands take them. Raises errors.Failed."""
+        """Return the names of all mailboxes as commands expect them. Raises errors.Failed."""
         return [self.external(name) for name in self.listed()]
 
     def directories(self, mailboxes: Sequence[str], kind: str = "-m") -> list[str]:
-        """Return where these mailboxes lie; one that is no longer there is left out.
+        """Return the directories of these mailboxes. Mailboxes that no longer exist are skipped.
 
-        kind: "-m" for their indexes, "-D" for their letters, "-A" for their old letters. Raises
+        kind: "-m" for the indexes, "-D" for the messages, "-A" for the archived messages. Raises
         errors.Failed.
         """
-        # Before 3.2 the letters need no option, and an unknown one prints nothing.
+        # The message directory needs no option, and before 3.2 mbpath prints nothing for -D.
         options = [] if kind == "-D" else [kind]
-        found: list[str] = []
+        directories: list[str] = []
         for first in range(0, len(mailboxes), AT_ONCE):
-            some = mailboxes[first:first + AT_ONCE]
-            # Since 3.6 names are UTF-8 unless -7 says that they are as in the list.
-            said = self.run("mbpath", "-7", *options, "--", *some, may_refuse=True) \
-                or self.run("mbpath", *options, "--", *some, may_refuse=True)
-            found += said.splitlines()
-        return found
+            batch = mailboxes[first:first + AT_ONCE]
+            # Since 3.6 mbpath expects UTF-8 names. With -7 it accepts the encoding of the list.
+            output = self.run("mbpath", "-7", *options, "--", *batch, may_refuse=True) \
+                or self.run("mbpath", *options, "--", *batch, may_refuse=True)
+            directories += output.splitlines()
+        return directories
 
     def indexes(self, mailboxes: Sequence[str]) -> list[str]:
-        """Return the directories with the indexes of all mailboxes.
+        """Return the index directories of the mailboxes.
 
-        Raises errors.Failed, also if there is none: "nothing is closed" would be a false answer.
+        Raises errors.Failed, also if none is found, because "no mailbox is damaged" would be false.
         """
-        found = self.directories(mailboxes)
-        if mailboxes and not found:
-            raise errors.Failed(f"Cyrus does not say where its {len(mailboxes)} mailboxes lie",
-                                remedy=f"see what 'mbpath -m {shlex.quote(mailboxes[0])}' prints")
-        return found
+        directories = self.directories(mailboxes)
+        if mailboxes and not directories:
+            raise errors.Failed(
+                f"Cyrus does not report the directories of its {len(mailboxes)} mailboxes",
+                remedy=f"check the output of 'mbpath -m {shlex.quote(mailboxes[0])}'")
+        return directories
 
     def mailbox(self, directory: str, among: Sequence[str]) -> Mailbox | None:
-        """Return the mailbox with its index in a directory, None if none of these names has it.
+        """Return the mailbox whose index is in a directory; None if it is not among the names.
 
-        No command of Cyrus gives the name of a directory in every release, so the names are halved
-        until one is left. Raises errors.Failed.
+        No Cyrus command maps a directory to a name in every release, so this is a binary search.
+        Raises errors.Failed.
         """
-        left = list(among)
-        while left and directory in self.directories(left):
-            if len(left) == 1:
-                return Mailbox(left[0], directory)
-            half = left[:len(left) // 2]
-            left = half if directory in self.directories(half) else left[len(half):]
+        candidates = list(among)
+        while candidates and directory in self.directories(candidates):
+            if len(candidates) == 1:
+                return Mailbox(candidates[0], directory)
+            half = candidates[:len(candidates) // 2]
+            candidates = half if directory in self.directories(half) else candidates[len(half):]
         return None
 
     def external(self, name: str) -> str:
-        """Return a name as commands take it: "example.com!user.ben^b" is "user/ben.b@example.com".
+        """Convert an internal name to the form that commands expect. Raises errors.Failed.
 
-        Raises errors.Failed.
+        "example.com!user.ben^b" becomes "user/ben.b@example.com".
         """
         domain, at, local = name.rpartition("!")
-        if self._is_like_unix():
+        if self._uses_slash():
             local = local.translate({ord("."): "/", ord("^"): "."})
         return f"{local}@{domain}" if at else local
 
-    def _is_like_unix(self) -> bool:
-        """Tell whether "/" separates the parts of a name. What is usual depends on the release."""
+    def _uses_slash(self) -> bool:
+        """Return True if "/" is the hierarchy separator. The default depends on the release."""
         if not self._separator:
-            # The file first: Cyrus 2.4 has no cyr_info.
+            # Try imapd.conf first, because Cyrus 2.4 has no cyr_info.
             value = self.imapd.value("unixhierarchysep").lower()
             is_set = means_on(value) if value \
                 else "unixhierarchysep: yes" in self.run("cyr_info", "conf-all")
@@ -127,11 +128,10 @@ class MailboxList:
         return self._separator == "/"
 
     def run(self, name: str, *arguments: str, may_refuse: bool = False) -> str:
-        """Return what a command of Cyrus prints, called for the user who owns the data.
+        """Run a Cyrus command as the owner of the data, and return its output.
 
-        Raises errors.Failed if it fails.
-
-        may_refuse: whether one that ends with an error has an answer all the same.
+        may_refuse: True to return the output even if the command exits with an error. Raises
+        errors.Failed if it fails.
         """
         environment = {**ENVIRONMENT, "CYRUS_USER": _owner(self._machine, self.imapd.directory)}
         try:
@@ -144,29 +144,29 @@ class MailboxList:
             raise errors.Failed(error.reason, remedy=error.remedy or "see Cyrus's log") from None
 
     def _program(self, name: str) -> str:
-        """Return the path of a command: beside the master, or where packages have it."""
-        above = self._home.rpartition("/")[0]
-        homes = [self._home, *profile.PROGRAM_DIRECTORIES, f"{above}/sbin", "/usr/sbin"]
+        """Return the path of a command: next to the master, or in a directory of the packages."""
+        prefix = self._home.rpartition("/")[0]
+        homes = [self._home, *profile.PROGRAM_DIRECTORIES, f"{prefix}/sbin", "/usr/sbin"]
         return next((path for path in (f"{home}/{name}" for home in homes)
                      if self._machine.files.exists(path)), name)
 
 
 def _owner(machine: Machine, directory: str) -> str:
-    """Return who owns a directory; a command that root calls becomes that user."""
+    """Return the owner of a directory. A Cyrus command that root runs switches to that user."""
     try:
         return pwd.getpwuid(os.stat(machine.root + directory).st_uid).pw_name
     except (OSError, KeyError):
         return profile.USER
 
 
-def names(said: str) -> list[str]:
-    """Return the names in what 'ctl_mboxlist -d' prints.
+def names(output: str) -> list[str]:
+    """Return the names in the output of 'ctl_mboxlist -d'.
 
-    Since 3.6 it is JSON, before that a line for each mailbox.
+    The output is JSON since 3.6, and one line for each mailbox before that.
     """
-    if said.startswith("{"):
-        return list(json.loads(said))
-    return [line.partition("\t")[0] for line in said.splitlines() if "\t" in line]
+    if output.startswith("{"):
+        return list(json.loads(output))
+    return [line.partition("\t")[0] for line in output.splitlines() if "\t" in line]
 
 
 def running(machine: Machine, resource: str) -> Service | None:
@@ -176,10 +176,10 @@ def running(machine: Machine, resource: str) -> Service | None:
     """
     record = records.read(machine, resource)
     services = record.services if record is not None else ()
-    service = next((each for each in services if each.name == NAME), None)
+    service = next((recorded for recorded in services if recorded.name == NAME), None)
     if service is None or service.program:
         return service
-    # BlueMind's is known by its unit alone.
+    # For BlueMind's Cyrus only the unit is recorded.
     process = master.find(machine, profile.CONFIGURATION, DISK_TIMEOUT)
     return service._replace(configuration=profile.CONFIGURATION,
                             program=process.executable if process is not None else "")
@@ -198,24 +198,24 @@ def require_running(machine: Machine, resource: str) -> Service:
 
 
 class Preparing(errors.Failed):
-    """Cyrus has not come to the end of START in cyrus.conf."""
+    """Cyrus is still running the START section of cyrus.conf."""
 
 
 def require_started(machine: Machine, service: Service) -> None:
-    """Raise Preparing while Cyrus recovers or upgrades its list, errors.Failed if it does not run.
+    """Raise StillStarting while Cyrus recovers or upgrades its list, errors.Failed if it is down.
 
-    A list that is read meanwhile says nothing, and no mailbox may be changed.
+    During that time the list is not reliable, and no mailbox may be changed.
     """
     process = master.find(machine, service.configuration, DISK_TIMEOUT)
     if process is None:
         raise errors.Failed(f"the Cyrus of {service.configuration} does not run",
-                            remedy="call this again when the cluster has started it")
+                            remedy="run this again when the cluster has started it")
     if not master.listens(machine, process):
-        raise Preparing("Cyrus still prepares its start", remedy="call this again when it serves")
+        raise Preparing("Cyrus is still starting", remedy="run this again when it has started")
 
 
 def wait_until_started(machine: Machine, service: Service) -> None:
-    """Return when Cyrus has come to the end of START. Raises errors.Failed if it does not run."""
+    """Wait until Cyrus has finished its START section. Raises errors.Failed if it is down."""
     while True:
         try:
             return require_started(machine, service)

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The deeper monitor: the greeting of each service on the instance's own address.
+"""The depth 10 monitor: read the banner of each service on the instance's address.
 
-A greeting comes from a process that has read imapd.conf and opened the list of mailboxes, so it
-proves more than an open port. What keeps it away without any fault is a service of which maxchild
-processes are in use: the next client waits until one leaves. A restart would cut all of them, so
-that is "degraded".
+A banner comes from a process that has read imapd.conf and opened the list of mailboxes, so it
+proves more than an open port. A healthy service sends no banner while all its maxchild processes
+are in use, because the next client must wait. A restart would disconnect all clients, so this is
+only "degraded".
 """
 
 from __future__ import annotations
@@ -23,38 +23,38 @@ from mailha.services.service import Group, Service
 
 RETRY_TIME = 5.0
 RETRY_PAUSE = 0.5
-"""Seconds for which a bad greeting is asked for again, and between two tries."""
+"""Seconds for which a bad banner is retried, and seconds between two attempts."""
 
 
-def check_greetings(call: Call, machine: Machine, group: Group, seen: list[Health]) -> None:
-    """Read every greeting.
+def check_greetings(call: Call, machine: Machine, group: Group, states: list[Health]) -> None:
+    """Read every banner.
 
-    Raises errors.Degraded where all processes of a service are in use, errors.Failed where one does
-    not greet without that.
+    Raises errors.Degraded if all processes of a service are in use, and errors.Failed if a banner
+    is missing or wrong for another reason.
     """
-    for state in seen:
+    for state in states:
         if state.serves:
             _check_service(call, machine, state.service)
 
 
 def _check_service(call: Call, machine: Machine, service: Service) -> None:
-    """Read the greetings of one service; raises as check_greetings()."""
-    unfit = _ask(call, machine, service)
+    """Read the banners of one service. Raises as check_banners()."""
+    bad_banner = _read_banners(call, machine, service)
     end = machine.clock.monotonic() + min(RETRY_TIME, call.left() / 2)
-    while unfit is not None and machine.clock.monotonic() < end:
+    while bad_banner is not None and machine.clock.monotonic() < end:
         machine.clock.sleep(RETRY_PAUSE)
-        unfit = _ask(call, machine, service)
-    if unfit is None:
+        bad_banner = _read_banners(call, machine, service)
+    if bad_banner is None:
         return
-    busy = _busy(call, machine, service) if unfit.cause == "timeout" else ""
+    busy = _busy(call, machine, service) if bad_banner.cause == "timeout" else ""
     if busy:
-        raise errors.Degraded(f"{unfit.reason}: {busy}",
-                              remedy="raise maxchild, or see who holds the connections")
-    raise errors.Failed(unfit.reason)
+        raise errors.Degraded(f"{bad_banner.reason}: {busy}",
+                              remedy="raise maxchild, or check which clients hold the connections")
+    raise errors.Failed(bad_banner.reason)
 
 
-def _ask(call: Call, machine: Machine, service: Service) -> banners.BadGreeting | None:
-    """Return what is wrong with the first bad greeting, None if all are right."""
+def _read_banners(call: Call, machine: Machine, service: Service) -> banners.BadGreeting | None:
+    """Return the error for the first bad banner; None if all are correct."""
     try:
         banners.check(machine, service, max(0.1, call.left() / 2))
     except banners.BadGreeting as error:
@@ -63,7 +63,7 @@ def _ask(call: Call, machine: Machine, service: Service) -> banners.BadGreeting 
 
 
 def _busy(call: Call, machine: Machine, service: Service) -> str:
-    """Return which services run as many processes as they may, "" if none does."""
+    """Return a message that names the services that have reached maxchild; "" if none has."""
     configurations = Configurations(call, machine, Instance(call))
     try:
         configurations.read()
@@ -79,14 +79,14 @@ def _busy(call: Call, machine: Machine, service: Service) -> str:
 
 
 def full_services(places: Sequence[Place], programs: Sequence[str]) -> list[Place]:
-    """Return the services of which as many processes run as cyrus.conf allows.
+    """Return the services that run as many processes as cyrus.conf allows.
 
-    programs: the file names of the programs of all processes of the instance.
+    programs: the program name of each process of the instance.
     """
-    found = []
+    full = []
     for place in places:
-        name, most = place.entry.program, place.entry.most_children
-        # Services of one program share the count here: too many is taken for full, never too few.
-        if 0 <= most <= programs.count(name) and place.speaks != NO_GREETING:
-            found.append(place)
-    return found
+        name, limit = place.entry.program, place.entry.most_children
+        # Services with the same program share one count, so a full service is never missed.
+        if 0 <= limit <= programs.count(name) and place.speaks != NO_GREETING:
+            full.append(place)
+    return full

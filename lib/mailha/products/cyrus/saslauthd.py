@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""saslauthd: the daemon that Cyrus asks for passwords where they are in PAM or in a directory.
+"""Start saslauthd, which checks Cyrus's passwords against PAM or a directory.
 
-Without it Cyrus takes mail and greets, and refuses every login. It works on no shared data, so it
-may run on all nodes at any time.
+Without it Cyrus accepts mail and sends its banners, but refuses every login. saslauthd uses no
+shared data, so it may run on all nodes at any time.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ CONNECT = 1.0
 """Seconds for a connection to its socket."""
 
 START = 5.0
-"""Seconds that a start of Cyrus waits for it at most."""
+"""The most seconds that a start of Cyrus waits for saslauthd."""
 
 PAUSE = 0.1
 
@@ -25,7 +25,7 @@ SETTINGS = ("/etc/default/saslauthd", "/etc/sysconfig/saslauthd")
 
 
 def listens(machine: Machine, path: str) -> bool:
-    """Tell whether somebody listens at a socket. One that is too busy to answer listens, too."""
+    """Return True if a process listens on a socket, even if it is too busy to answer."""
     try:
         machine.sockets.connect(path, CONNECT).close()
     except ConnectionFailed as error:
@@ -34,9 +34,9 @@ def listens(machine: Machine, path: str) -> bool:
 
 
 def provide(machine: Machine, path: str, timeout: float) -> None:
-    """Start saslauthd if nobody listens at its socket. timeout: seconds for that.
+    """Start saslauthd if no process listens on its socket. timeout: seconds for the start.
 
-    Raises errors.Degraded if nobody listens there afterwards.
+    Raises errors.Degraded if still no process listens afterwards.
     """
     if listens(machine, path):
         return
@@ -44,11 +44,11 @@ def provide(machine: Machine, path: str, timeout: float) -> None:
     try:
         unit = machine.systemd.units([UNIT], timeout=timeout)[UNIT]
         if unit.load == "not-found":
-            raise _no_logins("there is no saslauthd on this node", "install it: it is in Debian's "
-                             "sasl2-bin, and in cyrus-sasl of others")
+            raise _no_logins("saslauthd is not installed on this node", "install sasl2-bin on "
+                             "Debian, or cyrus-sasl on other distributions")
         if unit.active == "active" and unit.sub == "running":
-            # Others may use it where it listens, so it is not restarted.
-            raise _no_logins(f"saslauthd does not listen at {path}", "name one directory in "
+            # It is not restarted, because other services may use its current socket.
+            raise _no_logins(f"saslauthd does not listen at {path}", "set the same directory in "
                              f"{' or '.join(SETTINGS)} (-m) and in imapd.conf "
                              "(sasl_saslauthd_path), then: systemctl restart saslauthd")
         # Not "start": an init script counts as active when its daemon is gone.
@@ -60,7 +60,7 @@ def provide(machine: Machine, path: str, timeout: float) -> None:
             machine.clock.sleep(PAUSE)
         if not listens(machine, path):
             raise _no_logins("saslauthd does not start", "see 'journalctl -u saslauthd'; Debian 12 "
-                             f"wants START=yes in {SETTINGS[0]}; then: systemctl restart saslauthd")
+                             f"needs START=yes in {SETTINGS[0]}; then: systemctl restart saslauthd")
     except errors.Degraded:
         raise
     except errors.MailhaError as error:
@@ -68,4 +68,4 @@ def provide(machine: Machine, path: str, timeout: float) -> None:
 
 
 def _no_logins(reason: str, remedy: str) -> errors.Degraded:
-    return errors.Degraded(f"nobody can log in: {reason}", remedy=remedy)
+    return errors.Degraded(f"no user can log in: {reason}", remedy=remedy)

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The agent ocf:mailha:cyrus-storage: Cyrus starts only on storage that is fit for it.
+"""The agent ocf:mailha:cyrus-storage: Cyrus starts only on suitable storage.
 
-It stands in the group between Filesystem and the mail service. start examines and tries every path,
-and only then leaves a marker in /run. monitor asks whether what start found fit is still fit, for
-this node and for the running Cyrus. All parameters can be changed while the mail runs: every action
-reads them again.
+Its place in the group is between Filesystem and the mail service. start checks every path and
+writes to every disk, and only then creates a marker in /run. monitor checks that these paths are
+still fit, for this node and for the running Cyrus. All parameters can be changed while Cyrus runs,
+because every action reads them again.
 """
 
 from __future__ import annotations
@@ -32,52 +32,54 @@ PARAMETERS = (
     Parameter("policy", Choice(STRICT, SPLIT), default=STRICT, reloadable=True,
               short="what may be on NFS: nothing, or all but the metadata",
               long="""\
-strict: all that lasts must be on block devices, as BlueMind's English documents demand of
-/var/spool/cyrus and /var/lib/cyrus. split: only Cyrus's metadata (metapartition-*) must be, as the
-French ones say; messages, archive and configdirectory may be on NFS. A partition counts as free of
-metadata only if metapartition_files in imapd.conf names all of them and the partition has a
-metapartition of its own; else it must be on a block device, too. Cyrus itself advises against NFS
-for any of it."""),
+strict: all persistent data must be on block devices, as BlueMind's English documentation requires
+for /var/spool/cyrus and /var/lib/cyrus. split: only Cyrus's metadata (metapartition-*) must be, as
+the French documentation allows; messages, archive and configdirectory may be on NFS. A partition
+counts as free of metadata only if it has a metapartition and metapartition_files in imapd.conf
+lists all kinds of metadata. Otherwise it must be on a block device, too. Cyrus itself advises
+against NFS for all of these paths."""),
     Parameter("imapd_conf", Path(), default=CONFIGURATION, reloadable=True,
               short="Cyrus's configuration file",
               long="""\
-The imapd.conf from which the paths are taken: configdirectory, every partition, metapartition,
+The imapd.conf from which the paths are read: configdirectory, every partition, metapartition,
 archive and search partition, every *_db_path, sievedir, and the directories for locks, proc and
-temporary files. The same path as in the option -C of Cyrus's master."""),
+temporary files. Use the same path as in the option -C of Cyrus's master."""),
     Parameter("partitions_file", Path(), default=PARTITIONS, reloadable=True,
               short="BlueMind's file with more partitions",
               long="""\
-A file with further partitions in the form of imapd.conf, which BlueMind writes. It is read if it is
-there and not included by imapd_conf."""),
+A file in the format of imapd.conf in which BlueMind defines more partitions. It is read if it
+exists and imapd_conf does not include it."""),
     Parameter("profile", Choice(*PRODUCTS), default="cyrus", reloadable=True,
               short="the product that Cyrus is part of",
               long="""\
-cyrus: nothing but what imapd.conf names. bluemind3, bluemind4: also what BlueMind's documents name
-where imapd.conf names nothing in it: /var/spool/cyrus and /var/lib/cyrus (strict), or
-/var/spool/cyrus/meta (split); the archive may be on NFS whatever the policy. bluemind4: also
-/var/spool/bm-elasticsearch and /var/lib/postgresql, which the table of services wants on block
-devices. bluemind3 knows that Cyrus 2.4 has fewer metapartition_files."""),
+cyrus: only the paths in imapd.conf are checked. bluemind3, bluemind4: the directories from
+BlueMind's documentation are also checked, unless imapd.conf names paths in them: /var/spool/cyrus
+and /var/lib/cyrus (strict), or /var/spool/cyrus/meta (split). The archive may be on NFS under any
+policy. bluemind4 also checks /var/spool/bm-elasticsearch and /var/lib/postgresql, for which
+BlueMind's table of services requires block devices. bluemind3 uses the shorter list of
+metapartition_files of Cyrus 2.4."""),
     Parameter("paths", Paths(), reloadable=True,
               short="further paths that must be on block devices",
               long="""\
-Absolute paths, separated by blanks or commas, that must be on block devices besides those that
-imapd.conf names."""),
+Absolute paths that must be on block devices, in addition to those in imapd.conf. Separate them with
+blanks or commas."""),
     Parameter("device", Devices(), reloadable=True,
-              short="what must be mounted there",
+              short="the device that must be mounted",
               long="""\
-The right disk, so that the disk of another server is refused: a path in /dev or UUID=... for all
-paths of imapd.conf that must be on a block device. For more than one disk, PATH=DEVICE for what
-lies at or below PATH; the longest PATH counts, and one that holds for no path is refused. LABEL=,
-PARTUUID= and PARTLABEL= do as well. Of a path on NFS, SERVER:/EXPORT. Separated by blanks or
-commas. Not set: any fit device that is not the disk of the operating system; so name it where the
-mail's disk is mounted below another one of this node, whose directory would do as well."""),
+The expected disk, so that the disk of another server is refused. A path in /dev or UUID=... applies
+to all paths of imapd.conf that must be on a block device. LABEL=, PARTUUID= and PARTLABEL= also
+work. For a path on NFS, use SERVER:/EXPORT. With several disks, PATH=DEVICE applies to everything
+at or below PATH. The longest PATH counts, and a PATH that matches nothing is refused. Separate the
+entries with blanks or commas. If not set, any suitable device except the system disk is accepted.
+Set it if the mail disk is mounted below another data disk, because the empty mount point on that
+disk would be accepted, too."""),
     Parameter("require_mount", Boolean(), default="true", reloadable=True,
-              short="require that something is mounted there",
+              short="require a separately mounted disk",
               long="""\
-Whether all that lasts must be on something that is mounted for it. Without a mount a path is a
-directory on the disk of the operating system, and after a failover the mail is not there. Say
-false only where the data really is on that disk; what does not exist is refused then, as nothing
-else would show that it is missing."""),
+If true, all persistent data must be on a separately mounted disk. Without a mount, a path is a
+directory on the system disk, and the mail is missing after a failover. Set it to false only if the
+data really is on the system disk. A path that does not exist is then refused, because nothing else
+would show that the data is missing."""),
 )
 
 DIRECTORY = "/run/mailha/cyrus-storage"
@@ -85,49 +87,49 @@ DIRECTORY = "/run/mailha/cyrus-storage"
 _OWN, _ANY = "mounted", "anywhere"
 
 SHARE_OF_TRIAL = 0.5
-"""Of what is left of the timeout, for the trial of one disk. It takes 3 ms, but a disk that is busy
-with a backup may be slow for long, and serves all the same; there must be time to say that one is
-dead."""
+"""The share of the remaining timeout for the write probe of one disk. A probe takes 3 ms, but a
+healthy disk can be slow for a long time during a backup. The rest is needed to report a dead
+disk."""
 
 SHARE_OF_READING = 0.2
-"""Of what is left of the timeout, for each file or directory that may lie on a slow disk."""
+"""The share of the remaining timeout for each file or directory that may be on a slow disk."""
 
 RELOAD = "reload-agent"
 
 TRIAL_LEVEL = 10
-"""The check level from which on a probe file is written."""
+"""The lowest check level at which the monitor writes to the disks."""
 
 REFUSED = "the next start will be refused"
 
 
 class Marker(Mark):
-    """What start leaves behind in /run: "the storage was fit on this node, in this boot".
+    """The file that start creates in /run. It means that the storage was fit since this boot.
 
-    It also keeps which paths were examined under which rule, for a monitor that finds the
-    configuration unreadable: a file that somebody is just editing does not take down a service that
-    serves. Raises errors.Failed for a name that no resource has.
+    It also lists the checked paths and their rules. The monitor uses that list if the configuration
+    is unreadable, so that editing imapd.conf does not stop a running service. Raises errors.Failed
+    for an invalid resource name.
     """
 
     def __init__(self, machine: Machine, resource: str) -> None:
         super().__init__(machine, DIRECTORY, resource)
-        self._examined: set[tuple[str, str, bool]] | None = None
+        self._checked: set[tuple[str, str, bool]] | None = None
 
     def leave(self, targets: Iterable[StoragePath]) -> None:
-        """Leave the marker, or renew it. Raises errors.Failed."""
+        """Create or update the marker. Raises errors.Failed."""
         lines = []
         for target in targets:
             where = _OWN if target.rule.own_mount else _ANY
-            # The path last, as it alone can have blanks in it.
+            # The path comes last, because only the path can contain blanks.
             lines.append(f"{target.rule.name} {where} {','.join(target.names)} {target.path}")
         self.write(pack(lines))
-        self._examined = None
+        self._checked = None
 
     def targets(self) -> list[StoragePath]:
-        """Return what the last start examined; nothing if the marker is damaged.
+        """Return the paths that the last start has checked; [] if the marker is damaged.
 
         Raises errors.Failed if it cannot be read.
         """
-        found = []
+        targets = []
         try:
             lines = unpack(self.read())
         except ValueError:
@@ -138,51 +140,51 @@ class Marker(Mark):
                 rule = storage_rules.BY_NAME.get(parts[0], BLOCK)
                 if parts[1] == _ANY:
                     rule = storage_rules.anywhere(rule)
-                found.append(StoragePath(parts[3], rule, tuple(parts[2].split(","))))
-        return found
+                targets.append(StoragePath(parts[3], rule, tuple(parts[2].split(","))))
+        return targets
 
     def has(self, target: StoragePath) -> bool:
-        """Tell whether the last start examined this path under this rule. Raises as targets()."""
-        if self._examined is None:
-            self._examined = set(map(_key, self.targets()))
-        return _key(target) in self._examined
+        """Return True if the last start has checked this path and rule. Raises as targets()."""
+        if self._checked is None:
+            self._checked = set(map(_key, self.targets()))
+        return _key(target) in self._checked
 
 
 def _key(target: StoragePath) -> tuple[str, str, bool]:
-    """Return what makes two targets the same, whichever options name them."""
+    """Return the identity of a target, regardless of the options that name it."""
     return target.path, target.rule.name, target.rule.own_mount
 
 
 # start and validate-all
 
 def start(call: Call, machine: Machine) -> None:
-    """Leave the marker if every path is fit.
+    """Create the marker if every path is fit.
 
-    Raises errors.NotAllowedHere if one is not, or if the configuration is of no use; errors.Failed
-    if that cannot be found out or the marker cannot be left.
+    Raises errors.NotAllowedHere if a path is unfit or the configuration is invalid. Raises
+    errors.Failed if the check cannot be made or the marker cannot be written.
     """
     marker = Marker(machine, call.resource)
     requirements = Requirements(call.parameters)
     imapd, verdicts = _require_fit(call, machine, requirements)
-    messages = _try_disks(call, machine, verdicts, errors.NotAllowedHere)
+    messages = _probe_disks(call, machine, verdicts, errors.NotAllowedHere)
     messages += requirements.warnings(imapd)
-    for each in verdicts:
-        messages += each.warnings
+    for verdict in verdicts:
+        messages += verdict.warnings
     process = master.find(machine, requirements.configuration, call.left() * SHARE_OF_READING)
     if process is not None:
         messages.insert(0, f"Cyrus (process {process.pid}) was started before {call.resource}: put "
-                           "that before Cyrus in the group")
+                           f"{call.resource} before Cyrus in the group")
     for warning in dict.fromkeys(messages):
         call.log.warning(warning)
-    marker.leave(each.target for each in verdicts)
+    marker.leave(verdict.target for verdict in verdicts)
     call.log.info(f"{len(verdicts)} paths of {requirements.configuration} are fit (policy "
                   f"{requirements.policy})")
 
 
 def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
-    """Yield what a start on this node would be refused for. Nothing is tried and nothing written.
+    """Yield the reasons for which start would refuse this node. Nothing is written.
 
-    A configuration that only root may read is no finding for another user.
+    A configuration that only root can read is not a finding for other users.
     """
     requirements = Requirements(call.parameters)
     try:
@@ -199,22 +201,22 @@ def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
 
 def _require_fit(call: Call, machine: Machine, requirements: Requirements
                  ) -> tuple[Imapd, list[Verdict]]:
-    """Return the configuration and the verdict about each path, all of them fit.
+    """Return the configuration and the verdict for each path, if all paths are fit.
 
-    Raises errors.NotAllowedHere for a path that is not, for a parameter that does not fit the
-    configuration, and for a list of mailboxes that is gone.
+    Raises errors.NotAllowedHere for an unfit path, for a parameter that does not match the
+    configuration, and for a missing list of mailboxes.
     """
     for _ in range(2):
-        # A table of mounts that changes while it is read lacks some of them (before Linux 5.8), and
-        # a refusal lasts until somebody has cleaned it up, or for failure-timeout.
+        # Before Linux 5.8, mounts can be missing if the mount table changes while it is read. So
+        # check twice, because a refusal bans the node until a cleanup or failure-timeout.
         survey = Survey(machine, timeout=call.left() * SHARE_OF_READING)
         imapd = config_reader.read_imapd(machine, requirements.configuration,
                                          call.left() * SHARE_OF_READING, requirements.partitions,
                                          survey.own_table)
         targets = requirements.targets(imapd)
         requirements.refuse_unknown_paths(targets)
-        verdicts = _examine(survey, requirements, targets)
-        if all(each.fit for each in verdicts):
+        verdicts = _check_paths(survey, requirements, targets)
+        if all(verdict.fit for verdict in verdicts):
             break
     storage_check.look_for(machine, verdicts, call.left() * SHARE_OF_READING)
     _raise_errors(verdicts)
@@ -225,19 +227,19 @@ def _require_fit(call: Call, machine: Machine, requirements: Requirements
     return imapd, verdicts
 
 
-def _examine(survey: Survey, requirements: Requirements, targets: Sequence[StoragePath]
-             ) -> list[Verdict]:
-    """Return the verdict about each path. Raises errors.Failed if one cannot be found out."""
+def _check_paths(survey: Survey, requirements: Requirements, targets: Sequence[StoragePath]
+                 ) -> list[Verdict]:
+    """Return the verdict for each path. Raises errors.Failed if a path cannot be checked."""
     verdicts = storage_check.examine_all(survey, requirements, targets)
     _raise_errors(verdicts)
     return verdicts
 
 
 def _raise_errors(verdicts: Iterable[Verdict]) -> None:
-    """Raise the first error that kept a verdict from being found out."""
-    for each in verdicts:
-        if each.error is not None:
-            raise each.error
+    """Raise the error of the first path that could not be checked."""
+    for verdict in verdicts:
+        if verdict.error is not None:
+            raise verdict.error
 
 
 # monitor
@@ -245,7 +247,7 @@ def _raise_errors(verdicts: Iterable[Verdict]) -> None:
 def monitor(call: Call, machine: Machine) -> None:
     """Return if the storage is still fit. Raises as _require_still_fit().
 
-    A disk that does not answer is "degraded" for as long as storage may take to come back.
+    A disk that does not answer is "degraded" for as long as the storage may take to recover.
     """
     begin = machine.clock.monotonic()
     try:
@@ -258,51 +260,52 @@ def monitor(call: Call, machine: Machine) -> None:
 
 
 def _require_still_fit(call: Call, machine: Machine) -> None:
-    """Return if start has left its marker in this boot and every path is still fit.
+    """Return if start has created its marker since the boot and every path is still fit.
 
-    The marker first: without it nothing else is looked at. Then the verdict of start again, by the
-    configuration of this moment. Only a path that start has examined can fail: an administrator may
-    add a partition before its disk is mounted. A configuration that cannot be read is no fault of
-    the storage, so what the marker remembers of it counts then. Then the same paths in the mount
-    namespace of Cyrus's master, if that has one of its own. At depth 10 the trial of the disks,
-    too.
+    Without the marker nothing else is checked. With it, the checks of start are repeated with the
+    current configuration. Only a path that start has checked can fail the monitor, because an
+    administrator may add a partition before its disk is mounted. If the configuration is
+    unreadable, the paths in the marker are used. If Cyrus's master has a private mount namespace,
+    the paths are also checked there. Depth 10 also writes to the disks.
 
-    Raises errors.NotRunning without the marker, errors.Failed for a path that was fit at the start
-    and has become unfit, and errors.Degraded where the mail goes on and an administrator is wanted.
+    Raises errors.NotRunning without the marker, errors.Failed for a path that has become unfit
+    since the start, and errors.Degraded for a problem that does not stop the mail.
     """
     marker = Marker(machine, call.resource)
     if not marker.is_set():
         raise errors.NotRunning("it has not been started since this node booted, or was stopped")
     requirements = Requirements(call.parameters)
     for _ in range(2):
-        # A table of mounts that changes while it is read lacks some of them (before Linux 5.8).
+        # Before Linux 5.8, mounts can be missing if the mount table changes while it is read.
         survey = Survey(machine, timeout=call.left() * SHARE_OF_READING)
-        verdicts = _examine(survey, requirements, _targets_now(call, survey, requirements, marker))
-        if all(each.fit for each in verdicts):
+        verdicts = _check_paths(survey, requirements,
+                                _targets_now(call, survey, requirements, marker))
+        if all(verdict.fit for verdict in verdicts):
             break
     if call.action == RELOAD:
         try:
-            requirements.refuse_unknown_paths(each.target for each in verdicts)
+            requirements.refuse_unknown_paths(verdict.target for verdict in verdicts)
         except errors.NotAllowedHere as error:
             call.log.warning(f"{REFUSED}: {error}")
     _remember_added(call, marker, verdicts)
-    # What the configuration or a parameter demands since the start, the mail does without.
-    old = [each for each in verdicts if marker.has(each.target)]
-    reason, remedy = storage_check.unfit(each for each in old if not each.mild)
+    # The running Cyrus does not depend on requirements that were added after the start.
+    checked_at_start = [verdict for verdict in verdicts if marker.has(verdict.target)]
+    reason, remedy = storage_check.unfit(verdict
+                                         for verdict in checked_at_start if not verdict.mild)
     if reason:
         raise errors.Failed(reason, remedy=remedy)
-    _require_fit_for_cyrus(call, survey, requirements, old)
+    _require_fit_for_cyrus(call, survey, requirements, checked_at_start)
     silence = disk_hang.silence(call, machine)
     if call.check_level >= TRIAL_LEVEL or silence.is_known():
-        for warning in _try_disks(call, machine, old, errors.Failed):
+        for warning in _probe_disks(call, machine, checked_at_start, errors.Failed):
             call.log.warning(warning)
         silence.end()
-        full = data.full_disk(call, machine, _mail_mount_points(old),
+        full = data.full_disk(call, machine, _mail_mount_points(checked_at_start),
                               call.left() * SHARE_OF_READING)
         if full is not None:
             _report(call, full.reason, full.remedy)
     reason, remedy = storage_check.unfit(verdicts)
-    damaged = next((each.damage for each in verdicts if each.damage), "")
+    damaged = next((verdict.damage for verdict in verdicts if verdict.damage), "")
     if reason:
         _report(call, f"{REFUSED}: {reason}", remedy)
     elif damaged:
@@ -311,61 +314,62 @@ def _require_still_fit(call: Call, machine: Machine) -> None:
 
 def _targets_now(call: Call, survey: Survey, requirements: Requirements, marker: Marker
                  ) -> list[StoragePath]:
-    """Return the paths by the configuration of this moment, else those that start examined."""
+    """Return the paths of the current configuration; if it is unreadable, those of the marker."""
     try:
         return requirements.targets(config_reader.read_imapd(
             survey.machine, requirements.configuration, call.left() * SHARE_OF_READING,
             requirements.partitions, survey.own_table))
     except errors.MailhaError as error:
-        call.log.warning(f"{error}; going on with the paths that were examined at the start")
+        call.log.warning(f"{error}; using the paths that were checked at the start")
         return marker.targets()
 
 
 def _remember_added(call: Call, marker: Marker, verdicts: Sequence[Verdict]) -> None:
-    """Add fit paths that are new in the configuration to those that start has examined."""
-    if any(each.fit and not marker.has(each.target) for each in verdicts) and marker.is_set():
+    """Add the paths that are new in the configuration and fit to the marker."""
+    if any(verdict.fit and not marker.has(verdict.target)
+           for verdict in verdicts) and marker.is_set():
         try:
-            marker.leave([each.target for each in verdicts
-                          if each.fit or marker.has(each.target)])
+            marker.leave([verdict.target for verdict in verdicts
+                          if verdict.fit or marker.has(verdict.target)])
         except errors.MailhaError as error:
             call.log.warning(str(error))
 
 
 def _require_fit_for_cyrus(call: Call, survey: Survey, requirements: Requirements,
                            verdicts: Sequence[Verdict]) -> None:
-    """Examine the paths as the running Cyrus sees them. Raises errors.Failed."""
+    """Check the paths in the mount namespace of the running Cyrus. Raises errors.Failed."""
     machine = survey.machine
     process = master.find(machine, requirements.configuration, call.left() * SHARE_OF_READING)
     if process is None or not master.sees_other_mounts(machine, process):
         return
-    # Links are not followed in the mounts of another process, so it counts where they lead for us.
-    # Directories of other services may be hidden from Cyrus by its unit, as they should.
-    targets = [StoragePath(each.real, each.target.rule, each.target.names)
-               for each in verdicts if each.target.of_cyrus]
+    # Links are not followed in another namespace, so the paths as resolved in ours are used. Only
+    # Cyrus's paths are checked, because its unit may hide the directories of other services.
+    targets = [StoragePath(verdict.real, verdict.target.rule, verdict.target.names)
+               for verdict in verdicts if verdict.target.of_cyrus]
     unfit: list[Verdict] = []
     try:
-        # Twice, for the same reason as with our own table of mounts.
+        # Twice, because this mount table can also change while it is read.
         for _ in range(2):
-            theirs = survey.seen_by(str(process.pid))
-            unfit = [each for each in _examine(theirs, requirements, targets)
-                     if not each.fit and not each.mild]
+            cyrus_view = survey.seen_by(str(process.pid))
+            unfit = [verdict for verdict in _check_paths(cyrus_view, requirements, targets)
+                     if not verdict.fit and not verdict.mild]
             if not unfit:
                 return
     except errors.MailhaError:
         if not machine.processes.is_same(process):
-            return      # it has ended meanwhile, which is no business of the storage
+            return      # Cyrus has exited meanwhile, which is not a storage failure
         raise
     if not machine.processes.is_same(process):
         return
     path = unfit[0].real
     disk = survey.own_table.find(path)
-    if theirs.is_of_system(theirs.table.find(path)) and not survey.is_of_system(disk):
+    if cyrus_view.is_of_system(cyrus_view.table.find(path)) and not survey.is_of_system(disk):
         raise errors.Failed(
             f"Cyrus (process {process.pid}) was started before its disk: put Filesystem and "
             f"{call.resource} before Cyrus in the group",
             remedy=f"then restart Cyrus, which does not see what is mounted at {disk.mount_point}")
     reason, remedy = storage_check.unfit(unfit)
-    raise errors.Failed(f"Cyrus (process {process.pid}) sees other mounts than this node: "
+    raise errors.Failed(f"Cyrus (process {process.pid}) sees different mounts than this node: "
                         f"{reason}", remedy=remedy)
 
 
@@ -376,29 +380,29 @@ def _mail_mount_points(verdicts: Sequence[Verdict]) -> list[str]:
 
 
 def _report(call: Call, reason: str, remedy: str) -> None:
-    """Raise errors.Degraded in a recurring monitor; elsewhere that would be a failure."""
+    """Raise errors.Degraded in a recurring monitor. In other actions, only log a warning."""
     finding = errors.Degraded(reason, remedy=remedy)
     if call.is_recurring:
         raise finding
     call.log.warning(str(finding))
 
 
-def _try_disks(call: Call, machine: Machine, verdicts: Iterable[Verdict],
-               failure: type[errors.MailhaError]) -> list[str]:
-    """Write a file to each disk once, and return warnings: a full disk is no failure.
+def _probe_disks(call: Call, machine: Machine, verdicts: Iterable[Verdict],
+                 failure: type[errors.MailhaError]) -> list[str]:
+    """Write to each disk once. Return warnings for full disks, which are not a failure.
 
-    Only what must be on a block device is tried. Raises failure if a disk does not take it,
-    paths.DiskSilent if it does not answer in time, and errors.Failed if this machine lacks memory
-    or the like.
+    Only paths that must be on a block device are probed. Raises `failure` if a write fails,
+    paths.DiskSilent at the timeout, and errors.Failed if this machine is out of memory or other
+    resources.
     """
     disks: dict[tuple[str, str], Verdict] = {}
-    for each in verdicts:
-        if each.target.rule.name == BLOCK.name:
-            disks.setdefault((each.mount_point, each.source), each)
+    for verdict in verdicts:
+        if verdict.target.rule.name == BLOCK.name:
+            disks.setdefault((verdict.mount_point, verdict.source), verdict)
     warnings = []
-    for each in disks.values():
+    for verdict in disks.values():
         try:
-            warnings.append(data.probe_write(machine, each.real, mount_point=each.mount_point,
+            warnings.append(data.probe_write(machine, verdict.real, mount_point=verdict.mount_point,
                                              timeout=call.left() * SHARE_OF_TRIAL))
         except data.DiskFailed as error:
             raise failure(error.reason, remedy=error.remedy) from None
@@ -408,7 +412,7 @@ def _try_disks(call: Call, machine: Machine, verdicts: Iterable[Verdict],
 # The other actions, and the declaration
 
 def _stop(call: Call, machine: Machine) -> None:
-    """Take the marker away and touch nothing else. Never fails."""
+    """Remove the marker and change nothing else. Never fails."""
     disk_hang.silence(call, machine).end()
     warning = Marker(machine, call.resource).clear()
     if warning:
@@ -416,39 +420,40 @@ def _stop(call: Call, machine: Machine) -> None:
 
 
 def _reload_agent(call: Call, machine: Machine) -> None:
-    """Fail as the next monitor would if what runs is not fit under the changed parameters."""
+    """Run the monitor with the changed parameters, and fail if it fails."""
     monitor(call, machine)
     call.log.info("the changed parameters are in force")
 
 
 AGENT = Agent(
     "cyrus-storage",
-    short="Lets Cyrus start only on storage that is fit for it",
+    short="Allows Cyrus to start only on suitable storage",
     long="""
-Cyrus loses mail on a network file system. In a directory on which nothing is mounted it is an empty
-mail server. It starts in both cases. This resource prevents that: put it into the group after the
-Filesystem resources and before Cyrus (or BlueMind).
+Cyrus loses mail on a network file system. On an unmounted directory it is an empty mail server. It
+starts in both cases. This resource prevents that: put it into the group after the Filesystem
+resources and before Cyrus (or BlueMind).
 
-start checks every path in Cyrus's configuration, with @include and BlueMind's
-/etc/cyrus-partitions, and those of the parameters. Each must be mounted, writable and without
-errors, on ext4, xfs, btrfs and others on local disks, LVM, md, multipath, Fibre Channel, iSCSI or
-DRBD, or on GFS2 or OCFS2. It refuses NFS and the like, FUSE, overlays, automounters, read-only file
-systems, loop devices with a file on a server, and any other disk than that in the parameter device.
-Locks, temporary files and caches may be in memory.
+start checks every path in Cyrus's configuration, including @include files and BlueMind's
+/etc/cyrus-partitions, and the paths in the parameters. Each path must be mounted, writable and free
+of errors. Allowed are ext4, xfs, btrfs and similar file systems on local disks, LVM, md, multipath,
+Fibre Channel, iSCSI or DRBD, and also GFS2 and OCFS2. start refuses NFS and other network file
+systems, FUSE, overlays, automounters, read-only file systems, loop devices whose file is on a
+server, and any disk other than that in the parameter device. Locks, temporary files and caches may
+be in memory.
 
-An unfit path is refused with "not installed" (5) and the reason, so that the other node may try.
-The node is banned until a cleanup, or until failure-timeout is over. A dead server cannot delay the
-answer.
+For an unfit path, start fails with "not installed" (5) and the reason, so that the other node can
+try. This node is banned until a cleanup, or until failure-timeout expires. A dead NFS server cannot
+delay the result.
 
-monitor gives the same verdicts (depth 0), also for the mounts that the running Cyrus sees. It fails
-if a path that was fit at the start is not any more. A new path that would refuse the next start is
-"degraded", and so are errors that ext4 has recorded. Depth 10 writes a probe file to each disk; a
-full disk is "degraded". So is one that does not answer, until it fails after two minutes; iSCSI and
-multipath may have longer. Without a start in this boot monitor says "not running", whatever is
-mounted. start also refuses a server with mail whose list of mailboxes is missing, because Cyrus
-would create an empty one. stop touches nothing and always succeeds.
+monitor repeats these checks (depth 0), also in the mount namespace of the running Cyrus. It fails
+if a path has become unfit since the start. It reports "degraded" for a new path that would fail the
+next start, and for errors that ext4 has recorded. Depth 10 writes a temporary file to each disk. A
+full disk is "degraded". A disk that does not answer is "degraded" for two minutes, and then fails
+the monitor; iSCSI and multipath may get more time. Without a start since the boot, monitor reports
+"not running", whatever is mounted. start also refuses a server that has mail but no list of
+mailboxes, because Cyrus would create an empty list. stop changes no data and always succeeds.
 
-'mailha storage' shows the same verdicts as a table, also before there is a cluster.
+'mailha storage' shows the same verdicts as a table, and works without a cluster.
 """,
     parameters=PARAMETERS,
     actions=(

@@ -1,15 +1,17 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Does this path keep its rule? The one answer for agents and for people.
+"""Check whether a path meets its storage rule. The agent and 'mailha storage' both use this.
 
-The order of the evidence: the kernel's table of mounts says on which mount the path lies, with each
-symbolic link followed only on file systems that need no server; the type of that mount must be one
-that the rule allows; it must be a mount of its own, whole and writable; its devices are followed
-down to the disks, and must be those that are named for it, if any are; and what is mounted below
-the path must be as good where it can hold files that may not be lost. The first thing that is wrong
-is the reason.
+The checks run in this order, and the first failure is the reason:
 
-Nothing is touched before the mount on which it lies has been accepted, so a dead server is refused
-as quickly as a living one.
+1. The kernel's mount table gives the mount of the path. Symbolic links are followed only on local
+   file systems.
+2. The rule must allow the type of that mount.
+3. The mount must be separate from the system disk, intact and writable.
+4. Its devices are followed down to the disks. They must match the configured device, if any.
+5. Mounts below the path must pass the same checks if they can hold persistent data.
+
+A path is accessed only after its mount has been accepted, so a dead NFS server is refused as
+quickly as a working one.
 """
 
 from __future__ import annotations
@@ -27,14 +29,14 @@ from mailha.products.cyrus import imapd
 from mailha.products.cyrus.storage_rules import LASTING, Requirements, StoragePath, StorageRule
 
 SYSTEM = ("/", "/var", "/var/lib", "/var/spool")
-"""What is mounted at one of these is the disk of the operating system and of this node, as is each
-subvolume of it. A directory there is what is left where the mail's own disk is not mounted."""
+"""A file system that is mounted at one of these counts as a system disk, with all its subvolumes.
+If the mail disk is not mounted, its mount point is a directory on a system disk."""
 
 TIMEOUT = 5.0
 """Seconds for following symbolic links on a disk that answers slowly."""
 
 WRITABLE = "it must be writable"
-"""The rule, of whatever is read-only."""
+"""The rule that a read-only mount breaks."""
 
 _TAGS = {"UUID": "/dev/disk/by-uuid", "LABEL": "/dev/disk/by-label",
          "PARTUUID": "/dev/disk/by-partuuid", "PARTLABEL": "/dev/disk/by-partlabel"}
@@ -46,23 +48,26 @@ _BAD_NFS = {
     "local_lock=all": "the other node does not see its locks",
     "local_lock=posix": "the other node does not see its locks",
     "local_lock=flock": "the other node does not see its locks",
-    "async": "the server says that it has written what it has not",
+    "async": "the server acknowledges writes before they are on its disk",
 }
 
-_THERE, _NOT_THERE, _UNKNOWN = b"+", b"-", b"?"
+_EXISTS, _MISSING, _UNKNOWN = b"+", b"-", b"?"
 
 
 class Verdict:
-    """What was found out about a path.
+    """The result of checking one path.
 
-    target: the path as it was asked for, and its rule. real: the path without symbolic links, as
-    far as they were followed. mount_point, type, source: of the mount on which it lies. chain:
-    names of what is under it, down to the disks. fit: whether the rule is kept; if not, reason says
-    what was found, where and which rule it breaks, and remedy what to do. mild: whether mail that
-    runs there goes on all the same: only something below the path is of the wrong kind, or the
-    device is not the one that is named. damage: what the file system has noted of its own errors,
-    "" for none. warnings: what is allowed and unwise. exists: whether anything is there, None as
-    long as :func:`look_for` has not found it out. error: why there is no verdict, None if there is.
+    target: the requested path and its rule.
+    real: the path with symbolic links resolved, as far as they were followed.
+    mount_point, type, source: the mount that the path is on.
+    chain: the names of the devices under the mount, down to the disks.
+    fit: True if the rule is met. If not, reason and remedy describe the problem and what to do.
+    mild: True if a running mail server still works, because only a mount below the path has the
+    wrong type, or the device is not the configured one.
+    damage: the errors that the file system has recorded, "" for none.
+    warnings: settings that are allowed but not recommended.
+    exists: True if the path exists; None until :func:`check_existence` has found out.
+    error: why the path could not be checked; None if it was checked.
     """
 
     def __init__(self, target: StoragePath, error: errors.MailhaError | None = None) -> None:
@@ -83,15 +88,15 @@ class Verdict:
 
     @property
     def path(self) -> str:
-        """The path as it was asked for."""
+        """The path as it was requested."""
         return self.target.path
 
 
 class Survey:
-    """What several examinations of one moment share: tables of mounts, links, devices.
+    """The data that the checks of several paths share: mount tables, links and devices.
 
-    own_table: our mounts. table: those that are examined. timeout: seconds for following the links
-    on one disk. Raises mounts.MountTableDamaged.
+    own_table: this process's mounts. table: the mounts that are checked. timeout: seconds for
+    following the links on one disk. Raises mounts.MountTableDamaged.
     """
 
     def __init__(self, machine: Machine, timeout: float = TIMEOUT) -> None:
@@ -102,45 +107,45 @@ class Survey:
         self._chains: dict[tuple[str, str, str], Chain] = {}
 
     def seen_by(self, process: str) -> Survey:
-        """Return the same for the mount namespace of a process, by its number.
+        """Return a survey of the mount namespace of a process, given by its pid.
 
-        Symbolic links are followed in ours all the same, and the files of loop devices are looked
-        for there. Raises mounts.MountTableDamaged.
+        Symbolic links and the files of loop devices are still resolved in our namespace. Raises
+        mounts.MountTableDamaged.
         """
-        other = copy.copy(self)
-        other.table = mounts.mounts(self.machine, process)
-        return other
+        survey = copy.copy(self)
+        survey.table = mounts.mounts(self.machine, process)
+        return survey
 
     def is_of_system(self, mount: Mount) -> bool:
-        """Tell whether a mount is of the disk of the operating system."""
+        """Return True if a mount is on a system disk."""
         return mount.device in {self.table.find(path).device for path in SYSTEM}
 
-    def follow(self, together: Iterable[str]) -> None:
-        """Follow the symbolic links of several paths, with one child for each disk.
+    def follow(self, requested: Iterable[str]) -> None:
+        """Resolve the symbolic links of several paths, with one child process for each disk.
 
-        A dead disk must not hide what the others would answer, and is waited for only once.
+        A dead disk then does not hide the results of the other disks, and is waited for only once.
         """
         by_disk: dict[str, list[str]] = {}
-        for path in together:
+        for path in requested:
             if path not in self._real:
                 mount = self.own_table.find(path)
-                # What is in memory answers as long as this machine does.
+                # A file system in memory cannot hang, so it needs no separate child.
                 in_memory = mounts.kind_of(mount.fstype) is mounts.MEMORY
                 by_disk.setdefault("/" if in_memory else mount.mount_point, []).append(path)
         root = self.own_table.find("/").identifier
-        for each in by_disk.values():
+        for disk_paths in by_disk.values():
             self._real.update(paths.resolve_each(
-                self.machine, each, table=self.own_table, timeout=self._timeout,
-                # This program came from the root of the machine, whatever its type.
+                self.machine, disk_paths, table=self.own_table, timeout=self._timeout,
+                # The root file system is accepted whatever its type: this program runs from it.
                 accept=lambda mount: mount.identifier == root or mounts.is_local(mount)))
 
     def real(self, path: str) -> str:
         """Return a path without symbolic links. Raises as :func:`paths.resolve`."""
         self.follow([path])
-        found = self._real[path]
-        if isinstance(found, errors.MailhaError):
-            raise found
-        return found
+        result = self._real[path]
+        if isinstance(result, errors.MailhaError):
+            raise result
+        return result
 
     def chain(self, mount: Mount, rule: StorageRule) -> Chain:
         """Return the devices under a mount. Raises as disks.follow()."""
@@ -152,67 +157,66 @@ class Survey:
 
 def examine_all(survey: Survey, requirements: Requirements, targets: Sequence[StoragePath]
                 ) -> list[Verdict]:
-    """Return the verdict about each path, in their order, or one with the error why there is none.
-    """
+    """Return a verdict for each path, in order. A path that cannot be checked has an error."""
     survey.follow(target.path for target in targets)
     inside = _inside(targets)
-    found = []
+    verdicts = []
     for target in targets:
-        # A partition has a directory for each mailbox, of any name; configdirectory has its own.
+        # In a partition any name can be a mailbox. configdirectory has a fixed set of names.
         used = imapd.is_state if target.names == (imapd.DIRECTORY,) else _anything
         try:
-            found.append(examine(survey, target, device=requirements.device(target),
-                                 apart=inside[target.path], used=used))
+            verdicts.append(examine(survey, target, device=requirements.device(target),
+                                    apart=inside[target.path], used=used))
         except errors.MailhaError as error:
-            found.append(Verdict(target, error))
-    return found
+            verdicts.append(Verdict(target, error))
+    return verdicts
 
 
 def _inside(targets: Sequence[StoragePath]) -> dict[str, list[str]]:
-    """Return for each path the others that are below it.
+    """Return for each path the other paths that are below it.
 
-    Upwards from each: BlueMind has two for each of thousands of domains, and to compare all of them
-    with each other would take longer than the time that a monitor has.
+    It walks up from each path. BlueMind has two paths for each of thousands of domains, and
+    comparing all pairs would exceed the timeout of a monitor.
     """
-    found: dict[str, list[str]] = {target.path: [] for target in targets}
+    below: dict[str, list[str]] = {target.path: [] for target in targets}
     for target in targets:
-        above = target.path
-        while above not in ("", "/"):
-            above = above.rpartition("/")[0] or "/"
-            if above in found:
-                found[above].append(target.path)
-    return found
+        parent = target.path
+        while parent not in ("", "/"):
+            parent = parent.rpartition("/")[0] or "/"
+            if parent in below:
+                below[parent].append(target.path)
+    return below
 
 
 def _anything(name: str) -> bool:
-    """Return True: of a directory in which every name may be that of a mailbox."""
+    """Return True. Used for a directory in which any name can be a mailbox."""
     return True
 
 
 def examine(survey: Survey, target: StoragePath, *, device: str = "", apart: Sequence[str] = (),
             used: Callable[[str], bool] = _anything) -> Verdict:
-    """Return the verdict whether a path is fit under its rule.
+    """Check one path against its rule.
 
-    device: what must be mounted there, "/dev/..." or "UUID=..." or, for NFS, "server:/export"; ""
-    for anything. apart: paths below this one that are examined by a rule of their own, so that what
-    is mounted there is not held against this one. used: tells of a name directly below the path
-    whether anything that must last is kept there.
+    device: the required device: "/dev/...", "UUID=..." or, for NFS, "server:/export"; "" for any.
+    apart: paths below this one that have their own rule, so their mounts are ignored here. used:
+    returns True if a name directly below the path can hold persistent data.
 
-    Whatever is wrong with the path is in the verdict. Raises errors.Failed (MountTableDamaged,
-    DiskSilent...) only if it cannot be found out, and for a path that is not absolute or has "..".
+    The verdict contains any problem with the path. Raises errors.Failed (MountTableDamaged,
+    DiskSilent...) only if the check cannot be made, or if the path is not absolute or contains
+    "..".
     """
-    return _Examination(survey, target, device, apart, used).verdict
+    return _PathCheck(survey, target, device, apart, used).verdict
 
 
 def look_for(machine: Machine, verdicts: Iterable[Verdict], timeout: float) -> None:
-    """Write into each fit verdict whether its path exists, and judge what is missing.
+    """Record in each fit verdict whether its path exists, and handle missing paths.
 
-    On the disk of the operating system only what is there can be the mail's: a path that is not is
-    the same as a directory on which nothing is mounted. On a mount of its own Cyrus may have to
-    make it yet, or it is the wrong disk: that is a warning.
+    On a system disk, a missing path is refused, because the mail disk may not be mounted. On a
+    separate mount it is a warning: Cyrus may not have created it yet, or the disk may be the wrong
+    one.
 
-    Only what is local is looked at, in one child for each disk. timeout: seconds for one. Where a
-    disk does not answer, the verdicts about its paths get the error.
+    Only local paths are checked, in one child process for each disk. timeout: seconds for each
+    disk. If a disk does not answer, the verdicts of its paths get the error.
     """
     by_disk: dict[str, list[Verdict]] = {}
     for verdict in verdicts:
@@ -221,64 +225,64 @@ def look_for(machine: Machine, verdicts: Iterable[Verdict], timeout: float) -> N
             verdict.exists = True
         elif verdict.fit and (kind.local or kind is mounts.OVERLAY):
             by_disk.setdefault(verdict.mount_point, []).append(verdict)
-    for together in by_disk.values():
-        wanted = [machine.root + _looked_for(verdict) for verdict in together]
+    for on_disk in by_disk.values():
+        lookups = [machine.root + _required_path(verdict) for verdict in on_disk]
 
-        def look(wanted: Sequence[str] = wanted) -> bytes:
-            return b"".join(map(_existence, wanted))
+        def check_all(lookups: Sequence[str] = lookups) -> bytes:
+            return b"".join(map(_existence, lookups))
 
         try:
-            answers = paths.touch(machine, together[0].real, look, timeout)
+            answers = paths.touch(machine, on_disk[0].real, check_all, timeout)
         except errors.MailhaError as error:
-            for verdict in together:
+            for verdict in on_disk:
                 verdict.fit, verdict.error = False, error
             continue
-        for number, verdict in enumerate(together):
+        for number, verdict in enumerate(on_disk):
             answer = answers[number:number + 1]
-            verdict.exists = None if answer == _UNKNOWN else answer == _THERE
+            verdict.exists = None if answer == _UNKNOWN else answer == _EXISTS
             if verdict.exists is False and verdict.target.rule.name in LASTING:
                 _judge_missing(verdict)
 
 
-def _looked_for(verdict: Verdict) -> str:
-    """Return what has to be there: of a database, which Cyrus makes when it needs it, the place."""
+def _required_path(verdict: Verdict) -> str:
+    """Return the path that must exist. Cyrus creates databases, so for them it is the directory."""
     if all(name.endswith("_db_path") for name in verdict.target.names):
         return verdict.real.rpartition("/")[0] or "/"
     return verdict.real
 
 
 def _judge_missing(verdict: Verdict) -> None:
-    """Warn of a path that does not exist, or refuse it where nothing else shows the right disk."""
+    """Warn about a missing path, or refuse it if no mount shows that the disk is the right one."""
     if verdict.target.rule.own_mount:
         verdict.warnings.append(
             f"'{verdict.path}' does not exist on {verdict.source}, mounted at "
-            f"'{verdict.mount_point}': it would begin empty; is that the right disk?")
+            f"'{verdict.mount_point}': it would start empty; is that the right disk?")
         return
     verdict.fit = False
     verdict.reason = (f"'{verdict.path}' does not exist on {verdict.type} '{verdict.source}', "
-                      f"mounted at '{verdict.mount_point}': without require_mount nothing else "
-                      "tells whether the mail is there; it must exist")
-    verdict.remedy = "mount the mail's disk, or, for a new server, make the directory"
+                      f"mounted at '{verdict.mount_point}': with require_mount=false it must "
+                      "exist, because nothing else shows that the mail is there")
+    verdict.remedy = "mount the mail disk, or, for a new server, create the directory"
 
 
 def unfit(verdicts: Iterable[Verdict]) -> tuple[str, str]:
-    """Return reason and remedy of the first path that is unfit; "" if all are fit.
+    """Return the reason and the remedy for the first unfit path; both "" if all are fit.
 
-    The others are named only: crm_mon shows the beginning of a reason.
+    The other unfit paths are only listed, because crm_mon shows just the beginning of a reason.
     """
-    wrong = [each for each in verdicts if not each.fit]
-    if not wrong:
+    failed = [verdict for verdict in verdicts if not verdict.fit]
+    if not failed:
         return "", ""
-    reason = wrong[0].reason
-    others = [each.path for each in wrong[1:]]
+    reason = failed[0].reason
+    others = [verdict.path for verdict in failed[1:]]
     if others:
-        reason += f"; unfit as well: {', '.join(others[:3])}"
+        reason += f"; also unfit: {', '.join(others[:3])}"
         reason += f" and {len(others) - 3} more" if len(others) > 3 else ""
-    return reason, wrong[0].remedy
+    return reason, failed[0].remedy
 
 
-class _Examination:
-    """One examination; the verdict is filled step by step until something is wrong."""
+class _PathCheck:
+    """The check of one path. It fills in the verdict step by step until a step fails."""
 
     def __init__(self, survey: Survey, target: StoragePath, device: str,
                  apart: Sequence[str], used: Callable[[str], bool]) -> None:
@@ -287,21 +291,21 @@ class _Examination:
         self.verdict = Verdict(target)
         try:
             real = self._real()
-        except paths.Endless as circle:
+        except paths.Endless as loop:
             self.verdict.fit = False
-            self.verdict.reason = f"{circle.reason}, so it leads nowhere; {rule.words}"
-            self.verdict.remedy = circle.remedy
+            self.verdict.reason = f"{loop.reason}, so it leads nowhere; {rule.words}"
+            self.verdict.remedy = loop.remedy
             return
         mount = survey.table.find(real)
         self.verdict.real = real
         self.verdict.mount_point = mount.mount_point
         self.verdict.type = mount.fstype
         self.verdict.source = mount.source
-        if self._is_allowed(mount) and self._is_its_own(mount) and self._is_whole(mount) \
+        if self._is_allowed(mount) and self._is_separate(mount) and self._is_writable(mount) \
                 and self._devices_are_allowed(mount) and self._is_expected(mount, device):
             if rule.name in LASTING:
-                self._look_below(self.verdict.path, real, apart, used)
-            self._advise(mount)
+                self._check_submounts(self.verdict.path, real, apart, used)
+            self._add_warnings(mount)
 
     def _real(self) -> str:
         """Return the path without symbolic links, as far as they may be followed."""
@@ -311,161 +315,161 @@ class _Examination:
             rest = "/".join(part for part in refused.rest.split("/") if part not in ("", ".", ".."))
             return f"{refused.path}/{rest}".rstrip("/")
 
-    def _refuse(self, mount: Mount, what: str, remedy: str, *, inside: bool = False,
+    def _refuse(self, mount: Mount, problem: str, remedy: str, *, inside: bool = False,
                 broken: str = "") -> bool:
-        """Make the verdict a refusal, and return False.
+        """Mark the verdict as unfit, and return False.
 
-        inside: of something mounted below the path. broken: the rule, if it is not about the kind
-        of file system.
+        inside: True if the mount is below the path. broken: the broken rule, if it is not the rule
+        about the kind of file system.
         """
         verdict = self.verdict
-        at = f"'{verdict.path}'" if verdict.real == verdict.path else \
-            f"'{verdict.path}' (in truth '{verdict.real}')"
-        lies = "has below it" if inside else "is on"
+        subject = f"'{verdict.path}'" if verdict.real == verdict.path else \
+            f"'{verdict.path}' (resolves to '{verdict.real}')"
+        relation = "contains" if inside else "is on"
         verdict.fit = False
-        verdict.reason = (f"{at} {lies} {mount.fstype} '{mount.source}', mounted at "
-                          f"'{mount.mount_point}': {what}; {broken or self._rule.words}")
+        verdict.reason = (f"{subject} {relation} {mount.fstype} '{mount.source}', mounted at "
+                          f"'{mount.mount_point}': {problem}; {broken or self._rule.words}")
         verdict.remedy = remedy
         return False
 
     def _is_allowed(self, mount: Mount, inside: bool = False) -> bool:
-        """Look at the type."""
+        """Check the type of the file system."""
         kind = mounts.kind_of(mount.fstype)
         if kind in self._rule.kinds:
             return True
-        remedy = "move it to a disk and mount that there"
+        remedy = "move the data to a disk, and mount that disk there"
         if kind is mounts.AUTOMOUNT:
-            remedy = "take it out of the automounter and let the cluster mount the disk"
+            remedy = "remove it from the automounter, and let the cluster mount the disk"
         return self._refuse(mount, f"it is {kind.words}", remedy, inside=inside)
 
-    def _is_its_own(self, mount: Mount, inside: bool = False) -> bool:
-        """See that it is not what is left where the mail's disk is not mounted."""
+    def _is_separate(self, mount: Mount, inside: bool = False) -> bool:
+        """Check that the mount is not a system disk, as it is when the mail disk is unmounted."""
         if not self._rule.own_mount or not self._survey.is_of_system(mount):
             return True
-        return self._refuse(mount, "that is the disk of this node's operating system, so the "
-                            "mail's own is not mounted",
-                            "mount it; in a cluster, let ocf:heartbeat:Filesystem do so earlier in "
-                            "the group", inside=inside,
-                            broken="it must be on a mount of its own")
+        return self._refuse(mount, "that is this node's system disk, so the mail disk is not "
+                            "mounted", "mount it; in a cluster, use an ocf:heartbeat:Filesystem "
+                            "resource earlier in the group", inside=inside,
+                            broken="it must be on a separate mount")
 
-    def _is_whole(self, mount: Mount, inside: bool = False) -> bool:
-        """See that it can be written to and is still there."""
+    def _is_writable(self, mount: Mount, inside: bool = False) -> bool:
+        """Check that the mount is writable and that its directory still exists."""
         if mount.deleted:
             return self._refuse(mount, "the directory that is mounted there has been removed",
                                 "unmount it and mount the disk again", inside=inside,
                                 broken=WRITABLE)
         if mount.read_only:
-            return self._refuse(mount, "it is read-only", "find out why in the kernel's log, check "
+            return self._refuse(mount, "it is read-only", "find the cause in the kernel log, check "
                                 "the file system, and mount it again", inside=inside,
                                 broken=WRITABLE)
         for option in mount.super_options.split(","):
             if option in ("emergency_ro", "shutdown"):
-                return self._refuse(mount, f"the file system has given up ({option})",
-                                    "see the kernel's log, unmount it, and check it with fsck",
+                return self._refuse(mount, f"the file system has stopped after errors ({option})",
+                                    "see the kernel log, unmount it, and check it with fsck",
                                     inside=inside, broken=WRITABLE)
         return True
 
     def _devices_are_allowed(self, mount: Mount, inside: bool = False) -> bool:
-        """Follow the devices down to the disks."""
-        found = self._survey.chain(mount, self._rule)
+        """Check the devices under the mount, down to the disks."""
+        chain = self._survey.chain(mount, self._rule)
         if not inside:
-            self.verdict.chain = list(found.names)
-        self.verdict.warnings.extend(found.warnings)
-        if found.damage:
-            self.verdict.damage = found.damage
-            self.verdict.warnings.append(f"{found.damage}; {disks.REPAIR}")
-        for fault in found.faults:
+            self.verdict.chain = list(chain.names)
+        self.verdict.warnings.extend(chain.warnings)
+        if chain.damage:
+            self.verdict.damage = chain.damage
+            self.verdict.warnings.append(f"{chain.damage}; {disks.REPAIR}")
+        for fault in chain.faults:
             return self._refuse(mount, fault.reason, fault.remedy, inside=inside)
         return True
 
     def _is_expected(self, mount: Mount, device: str) -> bool:
-        """See that it is the very device that should be there, and not the other group's."""
+        """Check that the configured device is mounted, and not the disk of another group."""
         if not device or device == mount.source and not device.startswith("/"):
             return True
         tag, _, value = device.partition("=")
-        wanted = f"{_TAGS[tag]}/{_escaped(value)}" if tag in _TAGS and value else device
+        link = f"{_TAGS[tag]}/{_escaped(value)}" if tag in _TAGS and value else device
         number = ""
-        if wanted.startswith("/"):
-            number = disks.number_of(self._survey.machine, wanted)
+        if link.startswith("/"):
+            number = disks.number_of(self._survey.machine, link)
         if number and number in self._survey.chain(mount, self._rule).numbers:
             return True
         self.verdict.mild = True
-        known = f"which is {number}" if number else "which this node does not have"
-        return self._refuse(mount, f"not what should be there: {device}"
-                            + (f" ({known})" if wanted.startswith("/") else ""),
-                            "mount the right one, or correct the parameter that names it",
-                            broken="it must be on the device that is named for it")
+        detail = f"which is {number}" if number else "which this node does not have"
+        return self._refuse(mount, f"the expected device is {device}"
+                            + (f" ({detail})" if link.startswith("/") else ""),
+                            "mount the right device, or correct the parameter that names it",
+                            broken="it must be on the configured device")
 
-    def _look_below(self, path: str, real: str, apart: Sequence[str],
-                    used: Callable[[str], bool]) -> None:
-        """Look at what is mounted below the path, where some of the mail may lie."""
+    def _check_submounts(self, path: str, real: str, apart: Sequence[str],
+                         used: Callable[[str], bool]) -> None:
+        """Check the mounts below the path that may hold mail."""
         others = [mounts.lexical(other) for other in apart]
         others += [real + other[len(path):] for other in others if other.startswith(path + "/")]
-        found = []
+        submounts = []
         for mount in self._survey.table.below(real):
             point = mount.mount_point
             names = point[len(real):].strip("/").split("/")
             if not any(mounts.is_at_or_below(point, other) for other in others) \
                     and used(names[0]) and _can_hold_mail(mount, names):
-                # An error of the disk makes the file system read-only, "mount -o ro" the mount too.
+                # "mount -o ro" sets this option. A disk error sets it only on the file system.
                 if "ro" in mount.options.split(","):
                     self.verdict.warnings.append(
                         f"'{point}' is mounted read-only: no mail can be stored there")
                 else:
-                    found.append(mount)
-        # What is broken first: with it mail fails now.
-        for mount in found:
-            if not (self._is_whole(mount, True) and self._devices_are_allowed(mount, True)):
+                    submounts.append(mount)
+        # Report broken mounts first, because they make mail fail now.
+        for mount in submounts:
+            if not (self._is_writable(mount, True) and self._devices_are_allowed(mount, True)):
                 return
-        for mount in found:
-            if not (self._is_allowed(mount, True) and self._is_its_own(mount, True)):
+        for mount in submounts:
+            if not (self._is_allowed(mount, True) and self._is_separate(mount, True)):
                 self.verdict.mild = True
                 return
 
-    def _advise(self, mount: Mount) -> None:
-        """Warn of what is allowed and unwise."""
+    def _add_warnings(self, mount: Mount) -> None:
+        """Add warnings about settings that are allowed but not recommended."""
         warnings = self.verdict.warnings
         if mounts.kind_of(mount.fstype) is mounts.NFS:
             warnings.append(f"'{self.verdict.path}' is on NFS ('{mount.source}'): the rule allows "
-                            "it, Cyrus advises against it")
+                            "it, but Cyrus advises against it")
             options = mount.super_options.split(",")
             warnings.extend(f"'{mount.mount_point}' is mounted with '{option}': {why}"
                             for option, why in _BAD_NFS.items() if option in options)
         table = self._survey.table
         warnings.extend(
-            f"the way to '{self.verdict.real}' leads over {each.fstype} '{each.source}' at "
-            f"'{each.mount_point}', and every access waits for it"
-            for each in table.passed(mount.mount_point)[:-1]
-            if each.mount_point != "/" and not mounts.is_local(each))
-        if any(each.fstype == "autofs" for each in table.at(mount.mount_point)):
-            warnings.append(f"'{mount.mount_point}' is watched by an automounter, which may take "
-                            "the disk away while the cluster counts on it")
-        # An administrator needs each of them once, whatever number of paths there are.
+            f"the path '{self.verdict.real}' passes through {parent.fstype} '{parent.source}' at "
+            f"'{parent.mount_point}', and every access waits for that mount"
+            for parent in table.passed(mount.mount_point)[:-1]
+            if parent.mount_point != "/" and not mounts.is_local(parent))
+        if any(stacked.fstype == "autofs" for stacked in table.at(mount.mount_point)):
+            warnings.append(f"'{mount.mount_point}' is managed by an automounter, which may "
+                            "unmount the disk while the cluster uses it")
+        # Remove duplicates.
         self.verdict.warnings = list(dict.fromkeys(warnings))
 
 
 def _existence(path: str) -> bytes:
-    """Return _THERE, _NOT_THERE or _UNKNOWN for a path."""
+    """Return _EXISTS, _MISSING or _UNKNOWN for a path."""
     try:
         os.lstat(path)
     except (FileNotFoundError, NotADirectoryError):
-        return _NOT_THERE
+        return _MISSING
     except OSError:
         return _UNKNOWN
-    return _THERE
+    return _EXISTS
 
 
 def _can_hold_mail(mount: Mount, names: Sequence[str]) -> bool:
-    """Tell whether mail software may keep files on a mount below its directory.
+    """Return True if a mail server may store files on a mount below its directory.
 
-    names: the parts of the path from that directory to the mount. Not so in hidden directories, in
-    which file systems show their snapshots (.zfs, .snapshots).
+    names: the path components from that directory to the mount. Hidden directories do not count,
+    because file systems show their snapshots there (.zfs, .snapshots).
     """
     return not any(name.startswith(".") for name in names) \
         and mounts.kind_of(mount.fstype) not in (mounts.KERNEL, mounts.IMAGE)
 
 
 def _escaped(label: str) -> str:
-    """Write a label as udev writes it into a name (encode_devnode_name)."""
-    return "".join(each if each.isalnum() or each in "#+-.:=@_" or ord(each) > 127
-                   else f"\\x{ord(each):02x}" for each in label)
+    """Escape a label as udev does in a device name (encode_devnode_name)."""
+    return "".join(character if character.isalnum() or character in "#+-.:=@_"
+                   or ord(character) > 127
+                   else f"\\x{ord(character):02x}" for character in label)

@@ -1,10 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Which file systems each path of a Cyrus may lie on.
+"""The rules for the file systems that each Cyrus path may be on.
 
-All that decides it is here: what a rule allows, which rule a policy has for which purpose, what the
-documents of a product add, and the paths of one server with their rules. The types of file systems
-are sorted into kinds in :mod:`mailha.node.mounts`; whether a path keeps its rule is found out in
-:mod:`mailha.products.cyrus.storage_check`.
+This module defines what each rule allows, which rule a policy sets for each purpose, and what a
+product's documentation adds. :mod:`mailha.node.mounts` sorts file system types into kinds, and
+:mod:`mailha.products.cyrus.storage_check` checks a path against its rule.
 """
 
 from __future__ import annotations
@@ -21,11 +20,11 @@ _DISKS = (mounts.DISK, mounts.CLUSTER, mounts.POOL)
 
 
 class StorageRule(NamedTuple):
-    """What is demanded of a path.
+    """The requirements for a path.
 
-    name: for tables and JSON. words: the rule as a sentence about "it". kinds: the file systems
-    that are fit. own_mount: whether it must be on something that is mounted for it, and not on the
-    disk of the operating system.
+    name: for tables and JSON. words: the rule as a sentence that begins with "it". kinds: the
+    allowed kinds of file systems. own_mount: True if the path must be on a separate mount, not on
+    the system disk.
     """
 
     name: str
@@ -40,20 +39,20 @@ ANY_LASTING = StorageRule("lasting", "it must be on a block device or on NFS",
                           (*_DISKS, mounts.NFS))
 
 EPHEMERAL = StorageRule("ephemeral",
-                        "it may be in memory, but must be on no network file system",
+                        "it may be in memory, but must not be on a network file system",
                         (*_DISKS, mounts.MEMORY, mounts.OVERLAY), own_mount=False)
 
 WITH_STATE = StorageRule("with-state",
-                         "it may be in memory, and on NFS where configdirectory is",
+                         "it may be in memory, or on NFS if configdirectory is",
                          (*EPHEMERAL.kinds, mounts.NFS), own_mount=False)
-"""For locks and the like that no option places. If configdirectory may be on NFS, they may be, too.
-Where an option names them, they must not be on a server."""
+"""For locks and similar files at their default location. They may be on NFS if configdirectory may.
+If an option sets their path, they must not be on a network file system."""
 
 BY_NAME = {rule.name: rule for rule in (WITH_STATE, EPHEMERAL, ANY_LASTING, BLOCK)}
 """All rules, the strictest last."""
 
 LASTING = (BLOCK.name, ANY_LASTING.name)
-"""The rules of what may not be lost."""
+"""The names of the rules for data that must not be lost."""
 
 STRICT = "strict"
 SPLIT = "split"
@@ -67,21 +66,22 @@ RULES = {
 }
 """The rule for each purpose of a path, by policy.
 
-BlueMind's documents disagree. The English ones for 3.5 and 4 want all of /var/spool/cyrus and of
-/var/lib/cyrus on block devices: that is the policy "strict". The French ones want it of
-/var/spool/cyrus/meta alone and allow NFS for the rest: "split". Cyrus's own documents advise
-against NFS for any of it; where a rule allows it, the verdict has a warning."""
+BlueMind's documents disagree. The English ones for 3.5 and 4 require block devices for all of
+/var/spool/cyrus and /var/lib/cyrus: that is the policy "strict". The French ones require them only
+for /var/spool/cyrus/meta and allow NFS for the rest: "split". Cyrus's documentation advises against
+NFS for all paths, so the verdict has a warning where a rule allows NFS.
+"""
 
 
-# What the documents of a product demand besides
+# Additional requirements from a product's documentation
 
 class StorageProfile(NamedTuple):
-    """What a product's documents say about its storage.
+    """The storage requirements in a product's documentation.
 
-    documented: by policy, directories that must be on a block device even where imapd.conf names
-    nothing in them yet. further: directories of other services for which the same is demanded.
-    metadata_files: the values that metapartition_files has in the Cyrus that the product brings.
-    archive_anywhere: whether old messages may be on NFS whatever the policy.
+    metadata_files: the values that the product's Cyrus version allows in metapartition_files.
+    documented: by policy, directories that must be on a block device even if imapd.conf names
+    nothing in them yet. further: directories of other services that must be on a block device.
+    archive_anywhere: True if old messages may be on NFS under any policy.
     """
 
     metadata_files: tuple[str, ...]
@@ -97,26 +97,26 @@ _CYRUS_3 = (*_CYRUS_2_4, "annotations", "lock", "dav", "archivecache")
 
 PRODUCTS = {
     "cyrus": StorageProfile(_CYRUS_3),
-    # BlueMind 3.x brings Cyrus 2.4, which refuses the names that came later.
+    # BlueMind 3.x ships Cyrus 2.4, which refuses the newer values.
     "bluemind3": StorageProfile(_CYRUS_2_4, _BLUEMIND, archive_anywhere=True),
-    # Its table of services wants two more directories on block devices; the archive is "NFS or a
-    # local mount on /var/spool/bm-hsm" (Archivage).
+    # Its table of services requires two more directories on block devices. The archive is "NFS or
+    # a local mount on /var/spool/bm-hsm" (Archivage).
     "bluemind4": StorageProfile(_CYRUS_3, _BLUEMIND,
                                 ("/var/spool/bm-elasticsearch", "/var/lib/postgresql"),
                                 archive_anywhere=True),
 }
-"""By the value of the parameter "profile"."""
+"""The profiles, by the value of the parameter "profile"."""
 
 
 # The paths of one server
 
 PARAMETER = "paths"
 PROFILE = "profile"
-"""The names of a path that does not come from imapd.conf, in place of its option."""
+"""Shown in place of an option name for a path that does not come from imapd.conf."""
 
 
 class StoragePath(NamedTuple):
-    """One path that is examined. names: the options that name it. rule: the strictest of theirs."""
+    """One path to check. names: the options that set it. rule: the strictest of their rules."""
 
     path: str
     rule: StorageRule
@@ -124,14 +124,14 @@ class StoragePath(NamedTuple):
 
     @property
     def of_cyrus(self) -> bool:
-        """Whether Cyrus's own configuration names it, and not only a parameter or a profile."""
+        """True if imapd.conf names the path, and not only a parameter or a profile."""
         return not {PARAMETER, PROFILE}.issuperset(self.names)
 
 
 class Requirements:
-    """What is required of the storage of one Cyrus.
+    """The storage requirements of one Cyrus instance.
 
-    parameters: the values of those of ocf:mailha:cyrus-storage, by name.
+    parameters: the parameter values of ocf:mailha:cyrus-storage, by name.
     """
 
     def __init__(self, parameters: Mapping[str, Any]) -> None:
@@ -145,23 +145,23 @@ class Requirements:
 
     def targets(self, imapd: Imapd) -> list[StoragePath]:
         """Return every path with its rule, each path once."""
-        found: dict[str, StoragePath] = {}
+        by_path: dict[str, StoragePath] = {}
         for use in imapd.uses:
-            _add(found, use.path, self._rule(imapd, use), use.key)
+            _add(by_path, use.path, self._rule(imapd, use), use.key)
         for path in self._product.documented.get(self.policy, ()):
-            # What is in it has been named in full; the directory itself may then hold nothing else.
-            if not any(is_at_or_below(each, path) for each in found):
-                _add(found, path, BLOCK, PROFILE)
+            # If imapd.conf names paths in it, they are checked instead of the directory itself.
+            if not any(is_at_or_below(named, path) for named in by_path):
+                _add(by_path, path, BLOCK, PROFILE)
         for path in self._product.further:
-            _add(found, path, BLOCK, PROFILE)
+            _add(by_path, path, BLOCK, PROFILE)
         for path in self._paths:
-            _add(found, path, BLOCK, PARAMETER)
+            _add(by_path, path, BLOCK, PARAMETER)
         if self._require_mount:
-            return list(found.values())
-        return [target._replace(rule=anywhere(target.rule)) for target in found.values()]
+            return list(by_path.values())
+        return [target._replace(rule=anywhere(target.rule)) for target in by_path.values()]
 
     def _rule(self, imapd: Imapd, use: Use) -> StorageRule:
-        """Return the rule for one thing that Cyrus keeps."""
+        """Return the rule for one path of imapd.conf."""
         if use.left_out and self.policy == SPLIT and is_at_or_below(use.path, imapd.directory):
             return WITH_STATE
         rule = RULES[self.policy][use.purpose]
@@ -169,8 +169,8 @@ class Requirements:
             rule = ANY_LASTING
         if use.purpose not in (DATA, ARCHIVE) or rule is BLOCK:
             return rule
-        # Where metadata stay beside the messages, the partition is metadata, too. So a
-        # configuration that splits nothing is no error as long as nothing of it is on NFS.
+        # A partition that also holds metadata has the rule for metadata. So a configuration
+        # without metapartitions is valid as long as none of its partitions is on NFS.
         staying = imapd.staying(use, self._product.metadata_files)
         if not staying:
             return rule
@@ -180,51 +180,50 @@ class Requirements:
                               f"({', '.join(staying)}: {why})")
 
     def device(self, target: StoragePath) -> str:
-        """Return what must be mounted at a path, "" for anything.
+        """Return the device that must be mounted at a path; "" for any device.
 
-        The longest path of the parameter "device" counts. Its device for all is that of Cyrus
-        itself: it says nothing of what may be elsewhere, nor of what other services or a person
-        have named.
+        The entry of the parameter "device" with the longest matching PATH counts. An entry without
+        PATH applies only to paths of imapd.conf that must be on a block device.
         """
-        found, length = "", -1
+        best, length = "", -1
         for path, device in self._devices:
             if path:
-                fits = is_at_or_below(target.path, path)
+                applies = is_at_or_below(target.path, path)
             else:
-                fits = target.rule.name == BLOCK.name and target.of_cyrus
-            if fits and len(path) > length:
-                found, length = device, len(path)
-        return found
+                applies = target.rule.name == BLOCK.name and target.of_cyrus
+            if applies and len(path) > length:
+                best, length = device, len(path)
+        return best
 
     def refuse_unknown_paths(self, targets: Iterable[StoragePath]) -> None:
-        """Raise errors.NotAllowedHere if a PATH of "device" is at or above none of the targets.
+        """Raise errors.NotAllowedHere if a PATH in the parameter "device" matches no target.
 
-        It would be ignored, and the disk of another server taken for the right one.
+        Otherwise the entry would be ignored, and the disk of another server would be accepted.
         """
-        known = sorted(target.path for target in targets)
+        known_paths = sorted(target.path for target in targets)
         for path, device in self._devices:
-            if path and not any(is_at_or_below(each, path) for each in known):
+            if path and not any(is_at_or_below(known_path, path) for known_path in known_paths):
                 raise errors.NotAllowedHere(
-                    f"device: {path}={device} holds for no path of {self.configuration}",
-                    remedy=f"those that it names are {', '.join(known)}")
+                    f"device: {path}={device} matches no path of {self.configuration}",
+                    remedy=f"its paths are {', '.join(known_paths)}")
 
     def warnings(self, imapd: Imapd) -> list[str]:
-        """Return what is strange about the configuration and keeps nothing from starting."""
-        found = list(imapd.warnings)
+        """Return the warnings about the configuration. They do not prevent a start."""
+        warnings = list(imapd.warnings)
         if self.policy == SPLIT and not any(use.purpose == METADATA for use in imapd.uses):
-            found.append(f"policy=split, but {imapd.path} has no metapartition: all metadata stay "
-                         "beside the mail, so everything has to be on block devices")
-        return found
+            warnings.append(f"policy=split, but {imapd.path} has no metapartition: all metadata "
+                            "stay next to the mail, so everything must be on block devices")
+        return warnings
 
 
 def anywhere(rule: StorageRule) -> StorageRule:
-    """Return the same rule for a path that may lie on the disk of the operating system."""
+    """Return the same rule, but allow the system disk."""
     return rule._replace(own_mount=False)
 
 
-def _add(found: dict[str, StoragePath], path: str, rule: StorageRule, name: str) -> None:
-    """Take up a path, or one more name and perhaps a stricter rule of it."""
-    before = found.get(path, StoragePath(path, rule))
+def _add(by_path: dict[str, StoragePath], path: str, rule: StorageRule, name: str) -> None:
+    """Add a path. If it is already present, add the name and keep the stricter rule."""
+    before = by_path.get(path, StoragePath(path, rule))
     order = list(BY_NAME)
-    strictest = max(before.rule, rule, key=lambda each: order.index(each.name))
-    found[path] = StoragePath(path, strictest, tuple(dict.fromkeys((*before.names, name))))
+    strictest = max(before.rule, rule, key=lambda candidate: order.index(candidate.name))
+    by_path[path] = StoragePath(path, strictest, tuple(dict.fromkeys((*before.names, name))))

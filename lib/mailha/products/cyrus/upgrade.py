@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The upgrade to Cyrus 3.6, which drops mailboxes from their list and ends well.
+"""Detect mailboxes that the upgrade to Cyrus 3.6 silently drops from the list of mailboxes.
 
-Since 3.6 each mailbox needs an identifier in the list. At the first start `ctl_cyrusdb -r` takes a
-missing one from the mailbox itself, and drops a mailbox that it cannot open. LMTP then says "User
-unknown", and letters bounce at once (seen from 3.2.6 to 3.6.1).
+Since 3.6 each mailbox needs a unique id in the list. At the first start, `ctl_cyrusdb -r` reads a
+missing id from the mailbox, and drops any mailbox that it cannot open. LMTP then replies "User
+unknown", and mail bounces at once (seen from 3.2.6 to 3.6.1).
 
-Such a mailbox is found before, while the release from before can still start. And the names are
-written down with the data: after the start the mending of mailboxes looks whether all of them are
-there. Those that are not stay written down, so that every node reports them.
+Such mailboxes are detected before the upgrade, while the old release can still start. The names of
+all mailboxes are also saved with the data. After the start, the mailbox repair checks that all
+still exist. The missing names stay in the file, so that every node reports them.
 """
 
 from __future__ import annotations
@@ -29,72 +29,73 @@ from mailha.products.cyrus import files, index
 from mailha.products.cyrus.imapd import DATA, METADATA, Imapd
 
 RELEASE = (3, 6)
-"""The first one with such a list."""
+"""The first release that needs the ids."""
 
 FIT = (Version("3.2.10"), Version("3.4.4"))
-"""The oldest ones that put all in order for it when they run. Who comes from an older one is to run
-one of them before, says Cyrus's own guide."""
+"""The oldest releases that prepare the list for 3.6. Cyrus's upgrade guide requires one of them to
+run before an upgrade from an older release."""
 
 DEBIAN = "3.2.6-2+deb11u"
-"""Debian 11 has that in the second update of its 3.2.6."""
+"""Debian 11 prepares the list since the second update of its 3.2.6."""
 
 NAME = ".mailha-before-upgrade"
-"""In configdirectory: the names of the mailboxes that have to be there after the upgrade."""
+"""The file in configdirectory that names the mailboxes that must exist after the upgrade."""
 
-DROPPED = "the upgrade has dropped it from the list, so its letters bounce"
+DROPPED = "the upgrade has dropped it from the list, so its mail bounces"
 
 HEADER = "cyrus.header"
 MOST_NAMES = 3
 
 DISK_TIMEOUT = 10.0
-"""Seconds for the file with the names."""
+"""Seconds for reading or writing the file with the names."""
 
 _MAGIC = b"\xa1\x02\x8b\rCyrus mailbox header\n"
 _HEADER_LINES = 6
-"""Three lines that are always the same, then identifier, flags and rights. Since 3.6 these are one
-line that begins with "%("."""
+"""Three constant lines, then id, flags and ACL. Since 3.6 the last three are one line that begins
+with "%("."""
 
 _MISSING = "is missing"
 
 _ENTRY = re.compile(r"(?:(\d+) (\S+) |%\((?!.*\bT ).*\bP (\S+))")
-"""What a list from before 3.6 says of a mailbox: its kind and its partition."""
+"""Matches the type and the partition of a mailbox in a list from before 3.6."""
 
 _NOT_HERE = 1 | 2 | 16 | 256
-"""Kinds without letters here: remote, reserved, deleted, and mere names above others."""
+"""The mailbox types without local messages: remote, reserved, deleted and intermediate."""
 
 
 def concerns(before: Version, installed: Version) -> bool:
-    """Tell whether the list is upgraded when this release starts after that one."""
+    """Return True if the list is upgraded when `installed` starts on the data of `before`."""
     return before.release < RELEASE <= installed.release
 
 
 def caution(before: Version | None, installed: Version) -> str:
-    """Return which release must have run before, "" if the step is as Cyrus wants it.
+    """Return a warning that an intermediate release must run first; "" if none is needed.
 
-    before: what ran last, None if that is not known.
+    before: the release that ran last, None if it is unknown.
     """
     if before is None:
         if installed.release < RELEASE:
             return ""
-        told = "if an older release than 3.6 ran last"
-    elif not concerns(before, installed) or _is_fit(before):
+        condition = "if a release older than 3.6 ran last"
+    elif not concerns(before, installed) or _prepares_list(before):
         return ""
     else:
-        told = f"and {before} is older"
-    return (f"before {installed}, Cyrus 3.2.10, 3.4.4 or Debian's {DEBIAN}2 must have run on the "
-            f"data, {told}: else mailboxes can vanish from the list, and their letters bounce")
+        condition = f"and {before} is older"
+    return (f"Cyrus 3.2.10, 3.4.4 or Debian's {DEBIAN}2 must have run on the data before "
+            f"{installed}, {condition}: otherwise mailboxes can vanish from the list, and their "
+            "mail bounces")
 
 
-def _is_fit(release: Version) -> bool:
-    """Tell whether a release before 3.6 puts the list in order."""
+def _prepares_list(release: Version) -> bool:
+    """Return True if a release before 3.6 prepares the list for the upgrade."""
     update = re.search(rf"{re.escape(DEBIAN)}(\d+)", release.text)
     if update:
         return int(update[1]) >= 2
-    return any(each.release == release.release and not release.older(each) for each in FIT)
+    return any(minimum.release == release.release and not release.older(minimum) for minimum in FIT)
 
 
 class MailboxRecord:
-    """A mailbox in a list from before 3.6. identified: whether its identifier is there."""
+    """A mailbox in a list from before 3.6. identified: True if the list has its unique id."""
 
     def __init__(self, name: str, partition: str, *, identified: bool) -> None:
         self.name = name
@@ -102,9 +103,9 @@ class MailboxRecord:
         self.identified = identified
 
 
-def parse(shown: str) -> Iterator[MailboxRecord]:
-    """Yield the mailboxes in what `cyr_dbtool show` prints of a list from before 3.6."""
-    for line in shown.splitlines():
+def parse(output: str) -> Iterator[MailboxRecord]:
+    """Yield the mailboxes in the output of `cyr_dbtool show` for a list from before 3.6."""
+    for line in output.splitlines():
         name, _, value = line.partition("\t")
         entry = _ENTRY.match(value)
         if entry and not name.startswith("$") and not int(entry[1] or 0) & _NOT_HERE:
@@ -114,34 +115,35 @@ def parse(shown: str) -> Iterator[MailboxRecord]:
 
 def examine(machine: Machine, imapd: Imapd, command: Sequence[str], user: str, timeout: float
             ) -> None:
-    """Write down which mailboxes there are, and refuse an upgrade that would drop one.
+    """Save the names of all mailboxes, and refuse an upgrade that would drop one.
 
-    command: cyr_dbtool for this instance. user: of Cyrus. timeout: seconds. Raises
-    errors.NotAllowedHere with the names, and errors.Failed where the list cannot be read. A mailbox
-    whose place is not certain counts as good. One that was deleted does not count: it waits for
-    cyr_expire, and gets no letters.
+    command: cyr_dbtool for this instance. user: Cyrus's user. timeout: seconds. Raises
+    errors.NotAllowedHere with the names, and errors.Failed if the list cannot be read.
+
+    A mailbox whose location is uncertain passes. A deleted mailbox is ignored, because it only
+    waits for cyr_expire and receives no mail.
     """
     path = next((use.path for use in imapd.uses if use.key == "mboxlist_db_path"),
                 f"{imapd.directory}/mailboxes.db")
 
-    def kind() -> bytes:
+    def database_type() -> bytes:
         with open(machine.root + path, "rb") as file:
             return b"skiplist" if b"skiplist" in file.read(32) else b"twoskip"
 
-    def look_at_mailboxes() -> bytes:
-        return pickle.dumps(_lost(machine.root, imapd, found, user))
+    def check_mailboxes() -> bytes:
+        return pickle.dumps(_lost(machine.root, imapd, mailboxes, user))
 
     deleted = imapd.value("deletedprefix", "DELETED") + "."
     try:
-        form = paths.touch(machine, path, kind, timeout / 4).decode()
-        shown = machine.children.run(
-            [*command, path, form, "show"], environment={**ENVIRONMENT, "CYRUS_USER": user},
+        backend = paths.touch(machine, path, database_type, timeout / 4).decode()
+        output = machine.children.run(
+            [*command, path, backend, "show"], environment={**ENVIRONMENT, "CYRUS_USER": user},
             timeout=timeout / 2).stdout.decode("utf-8", "replace")
-        found = [each for each in parse(shown)
-                 if not each.name.rpartition("!")[2].startswith(deleted)]
-        # First, so that the names are compared also where the time is too short for the rest.
-        expect(machine, imapd, [each.name for each in found])
-        lost: dict[str, str] = pickle.loads(paths.touch(machine, path, look_at_mailboxes, timeout))
+        mailboxes = [mailbox for mailbox in parse(output)
+                     if not mailbox.name.rpartition("!")[2].startswith(deleted)]
+        # Save the names first, so that they are compared later even if the rest times out.
+        expect(machine, imapd, [mailbox.name for mailbox in mailboxes])
+        lost: dict[str, str] = pickle.loads(paths.touch(machine, path, check_mailboxes, timeout))
     except ChildFailed as error:
         raise errors.Failed(f"cannot read {path}: {error.reason}") from None
     if lost:
@@ -151,15 +153,15 @@ def examine(machine: Machine, imapd: Imapd, command: Sequence[str], user: str, t
         more = f" and {len(lost) - MOST_NAMES} more" if len(lost) > MOST_NAMES else ""
         raise errors.NotAllowedHere(
             f"the upgrade would drop the mailbox {', '.join(names[:MOST_NAMES])}{more}: Cyrus "
-            f"cannot open it ({lost[names[0]]})", remedy="start the release from before, on the "
-            "other node or after a downgrade of this one; there correct the owner, run "
+            f"cannot open it ({lost[names[0]]})", remedy="start the previous release, on the "
+            "other node or after a downgrade of this one; then correct the mailbox's owner, run "
             "'reconstruct' for it or delete it, and try again")
 
 
-# The names from before
+# The names from before the upgrade
 
 def expect(machine: Machine, imapd: Imapd, names: Sequence[str]) -> None:
-    """Write down which mailboxes have to be in the list, or that none has. Raises errors.Failed."""
+    """Save which mailboxes must be in the list; [] removes the file. Raises errors.Failed."""
     path = f"{imapd.directory}/{NAME}"
 
     def write() -> bytes:
@@ -173,11 +175,11 @@ def expect(machine: Machine, imapd: Imapd, names: Sequence[str]) -> None:
         paths.touch(machine, path, write, DISK_TIMEOUT)
     except ChildFailed as error:
         raise errors.Failed(f"cannot write {path}: {error.reason}",
-                            remedy="see whether its disk is full or read-only") from None
+                            remedy="check whether its disk is full or read-only") from None
 
 
 def dropped(machine: Machine, imapd: Imapd, names: Sequence[str]) -> list[str]:
-    """Return the mailboxes that are expected and not among these names, which are now's.
+    """Return the expected mailboxes that are missing from the current names.
 
     Raises errors.Failed.
     """
@@ -194,54 +196,59 @@ def dropped(machine: Machine, imapd: Imapd, names: Sequence[str]) -> list[str]:
     return sorted(set(before) - set(names))
 
 
-# What Cyrus cannot open
+# Mailboxes that Cyrus cannot open
 
 def _lost(root: str, imapd: Imapd, mailboxes: Sequence[MailboxRecord], user: str) -> dict[str, str]:
     """Return the mailboxes that the upgrade would drop, each with the reason.
 
-    To be called in a child, which becomes the user of Cyrus. A directory counts as missing only
-    where that of a similar mailbox was found: else they may all lie in a way that is unknown here.
+    Call it in a child, because it switches to Cyrus's user. A directory counts as missing only if
+    that of a similar mailbox was found. Otherwise the spool may use a layout that is unknown here.
     """
-    places = {each: _places(root, imapd, each) for each in mailboxes}
-    known = {(each.partition, "!" in each.name) for each, found in places.items() if found}
+    places = {mailbox: _directories(root, imapd, mailbox) for mailbox in mailboxes}
+    known_layouts = {(mailbox.partition, "!" in mailbox.name)
+                     for mailbox, directories in places.items() if directories}
     files.become(user)
-    reasons = {each.name: _complaint(found) for each, found in places.items()
-               if not each.identified and (each.partition, "!" in each.name) in known}
+    reasons = {mailbox.name: _mailbox_problem(directories)
+               for mailbox, directories in places.items()
+               if not mailbox.identified
+               and (mailbox.partition, "!" in mailbox.name) in known_layouts}
     return {name: reason for name, reason in reasons.items() if reason}
 
 
-def _places(root: str, imapd: Imapd, mailbox: MailboxRecord) -> list[str]:
-    """Return the directories of a mailbox that are there.
+def _directories(root: str, imapd: Imapd, mailbox: MailboxRecord) -> list[str]:
+    """Return the existing directories of a mailbox.
 
-    Between partition and name there may be one letter, by which Cyrus spreads them (hashimapspool).
+    With hashimapspool, there is a one-character directory between the partition and the name.
     """
     domain, at, local = mailbox.name.rpartition("!")
-    way = glob.escape(local.replace(".", "/"))
-    ways = [f"domain/{glob.escape(domain)}/{way}", f"domain/?/{glob.escape(domain)}/?/{way}"] \
-        if at else [way, f"?/{way}"]
+    relative = glob.escape(local.replace(".", "/"))
+    patterns = [f"domain/{glob.escape(domain)}/{relative}",
+                f"domain/?/{glob.escape(domain)}/?/{relative}"] \
+        if at else [relative, f"?/{relative}"]
     return [place for use in imapd.uses
             if use.purpose in (DATA, METADATA) and use.partition == mailbox.partition
-            for each in ways for place in glob.glob(f"{glob.escape(root + use.path)}/{each}")]
+            for pattern in patterns
+            for place in glob.glob(f"{glob.escape(root + use.path)}/{pattern}")]
 
 
-def _complaint(places: Sequence[str]) -> str:
+def _mailbox_problem(places: Sequence[str]) -> str:
     """Return why Cyrus cannot open the mailbox with these directories, "" if it can.
 
-    Header and index may each lie in the partition or in its metapartition.
+    The header and the index may each be in the partition or in its metapartition.
     """
     if not places:
         return "it has no directory"
-    for name, flags, is_whole in ((HEADER, os.O_RDONLY, _is_header),
+    for name, flags, is_valid in ((HEADER, os.O_RDONLY, _is_header),
                                   (index.NAME, os.O_RDWR, index.opens)):
-        found = [_file_complaint(f"{place}/{name}", flags, is_whole) for place in places]
-        if all(found):
-            return next((f"{place}/{name} {each}" for place, each in zip(places, found)
-                         if each != _MISSING), f"its {name} {_MISSING}")
+        problems = [_file_problem(f"{place}/{name}", flags, is_valid) for place in places]
+        if all(problems):
+            return next((f"{place}/{name} {problem}" for place, problem in zip(places, problems)
+                         if problem != _MISSING), f"its {name} {_MISSING}")
     return ""
 
 
-def _file_complaint(path: str, flags: int, is_whole: Callable[[int], bool]) -> str:
-    """Return what is wrong with a file that is opened as Cyrus does it, "" if nothing."""
+def _file_problem(path: str, flags: int, is_valid: Callable[[int], bool]) -> str:
+    """Open a file as Cyrus does. Return what is wrong with it, "" if nothing is."""
     try:
         descriptor = os.open(path, flags | os.O_NONBLOCK | os.O_CLOEXEC)
     except FileNotFoundError:
@@ -249,13 +256,13 @@ def _file_complaint(path: str, flags: int, is_whole: Callable[[int], bool]) -> s
     except PermissionError:
         return "has the wrong owner or mode"
     try:
-        return "" if is_whole(descriptor) else "is damaged"
+        return "" if is_valid(descriptor) else "is damaged"
     finally:
         os.close(descriptor)
 
 
 def _is_header(descriptor: int) -> bool:
-    """Tell whether a cyrus.header has all its lines."""
+    """Return True if a cyrus.header has all its lines."""
     content = os.pread(descriptor, os.fstat(descriptor).st_size, 0)
     return content.startswith(_MAGIC) and (content.count(b"\n") >= _HEADER_LINES
                                            or b"\n%(" in content)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Whether this node is fit to run an instance of Cyrus, beside those that run here already."""
+"""Validate that this node can run a Cyrus instance next to those that already run here."""
 
 from __future__ import annotations
 
@@ -24,58 +24,59 @@ from mailha.services.validation import Examination
 
 
 def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
-    """Yield what validate-all finds, the gravest first; a user who is not root sees less."""
+    """Yield the findings of validate-all, the most serious first. Non-root users see fewer."""
     try:
-        examination = CyrusExamination(call, machine)
-        for finding in examination.findings():
+        validation = CyrusExamination(call, machine)
+        for finding in validation.findings():
             if not isinstance(finding, Hidden) or os.geteuid() == 0:
                 yield finding
-        for name, meant in examination.misspelt().items():
-            call.log.warning(f"{examination.instance.configuration}: Cyrus knows no option {name}, "
-                             f"and ignores it; write {meant} if you mean that")
+        for name, suggestion in validation.misspelt().items():
+            call.log.warning(f"{validation.instance.configuration}: Cyrus ignores the unknown "
+                             f"option {name}; did you mean {suggestion}?")
     except errors.MailhaError as error:
         yield error
 
 
 def dangers(call: Call, machine: Machine) -> list[tuple[str, str, str]]:
-    """Return what the next start would refuse, or else ignore: each with damage and remedy.
+    """Return the settings that the next start would refuse or ignore, with effect and remedy.
 
     Raises errors.Failed.
     """
-    examination = CyrusExamination(call, machine)
-    fault = _refusal(examination, is_active=records.is_active(machine, call.resource))
+    validation = CyrusExamination(call, machine)
+    fault = _refusal(validation, is_active=records.is_active(machine, call.resource))
     if fault is not None:
         return [(f"a configuration that its next start refuses ({fault.reason})",
-                 f"after a restart or a failover '{call.resource}' does not start, and nobody gets "
-                 "mail", fault.remedy)]
-    return [(f"an unknown option {name} in {examination.instance.configuration}",
-             "it is ignored", f"write {meant} if you mean that")
-            for name, meant in examination.misspelt().items()]
+                 f"after a restart or a failover '{call.resource}' does not start, and no user "
+                 "gets mail", fault.remedy)]
+    return [(f"an unknown option {name} in {validation.instance.configuration}",
+             "it is ignored", f"write {suggestion} if you mean that")
+            for name, suggestion in validation.misspelt().items()]
 
 
-def _refusal(examination: CyrusExamination, *, is_active: bool) -> ConfigurationUnusable | None:
-    """Return what the next start would have against the configuration, None if nothing is known.
+def _refusal(validation: CyrusExamination, *, is_active: bool) -> ConfigurationUnusable | None:
+    """Return the configuration error that would fail the next start; None if none is known.
 
-    On a standby node only the text counts, if it is there: all else may lie on the shared disk.
+    On a standby only the text of the files is checked, because all else may be on the shared disk.
     """
-    found: Iterable[errors.MailhaError]
+    problems: Iterable[errors.MailhaError]
     if is_active:
-        found = examination.configuration()
+        problems = validation.configuration()
     else:
         try:
-            found = examination.entries(examination.configurations.read())
+            problems = validation.entries(validation.configurations.read())
         except Missing:
             return None
         except ConfigurationUnusable as error:
-            found = [error]
-    return next((each for each in found
-                 if isinstance(each, ConfigurationUnusable) and not isinstance(each, Hidden)), None)
+            problems = [error]
+    return next((problem for problem in problems
+                 if isinstance(problem, ConfigurationUnusable)
+                 and not isinstance(problem, Hidden)), None)
 
 
 class CyrusExamination(Examination):
-    """One examination of whether this node is fit to run the instance.
+    """One check of whether this node can run the instance.
 
-    instance: where its things are, the program found. configurations: what its files say.
+    instance: its paths, including the master once it is found. configurations: its parsed files.
     """
 
     def __init__(self, call: Call, machine: Machine) -> None:
@@ -84,9 +85,10 @@ class CyrusExamination(Examination):
         self.configurations = Configurations(call, machine, self.instance)
 
     def findings(self) -> Iterator[errors.MailhaError]:
-        """Yield what keeps the instance from running here, the gravest first.
+        """Yield the problems that keep the instance from running here, the most serious first.
 
-        The disk before the files, since these lie on it: what is not mounted yet is not missing.
+        The disk is checked before the files on it, so that an unmounted file is not reported as
+        missing.
         """
         yield from self.software()
         if self.instance.data:
@@ -94,13 +96,13 @@ class CyrusExamination(Examination):
         yield from self.configuration()
         yield from self.sharing()
         yield from self.addresses()
-        yield from self._ports_taken()
+        yield from self._ports_in_use()
 
     def examine(self) -> Group:
         """Return the group as this node would run it.
 
-        Raises the first finding, as ever; what else the configuration has against it is logged, so
-        that nobody has to try again for each line.
+        Raises the first finding. Any further configuration errors are logged, so that the
+        administrator can correct all lines at once.
         """
         first: errors.MailhaError | None = None
         for finding in self.findings():
@@ -115,47 +117,47 @@ class CyrusExamination(Examination):
         return self.group()
 
     def service(self, name: str) -> Service:
-        """Return the instance with what its configuration says."""
+        """Return the instance as a service, with the listeners from its configuration."""
         return self.instance.service(self._call, self.configurations.places)
 
     def package(self, name: str) -> str:
-        """Return the package that brings the unit."""
+        """Return what to install to get the unit."""
         return "Cyrus" if self.instance.alone else "mailha's package again"
 
     def without_units(self) -> str:
-        """Return how an instance is run without systemd."""
+        """Return the remedy for a node without systemd."""
         return "" if self.instance.alone else "set manager=direct"
 
     def source(self, name: str) -> str:
-        """Return the file that says on which addresses it listens."""
+        """Return the file that sets the listen addresses."""
         return self.instance.services
 
     def data_directory(self) -> str:
-        """Return the directory of the data: where below the tree a disk is mounted, or the tree."""
-        its = self.instance
-        if its.root and its.data == its.root:
-            inner = its.root + "/data"
+        """Return the data directory. It is instance_root/data if a disk is mounted there."""
+        instance = self.instance
+        if instance.root and instance.data == instance.root:
+            inner = instance.root + "/data"
             if mounts.is_mountpoint(self._machine, inner):
-                its.data = inner
-        return its.data
+                instance.data = inner
+        return instance.data
 
     def data_paths(self) -> Iterator[tuple[str, str]]:
-        """Yield what lasts, with the file that names it."""
+        """Yield each path with persistent data, and the file that sets it."""
         for use in self.configurations.imapd.uses if self.configurations.imapd is not None else ():
             if use.purpose != TRANSIENT:
                 yield use.path, self.instance.configuration
 
     def software(self) -> Iterator[errors.MailhaError]:
-        """Find a unit that is not there; the programs may lie on the disk, and are looked for
-        after it."""
+        """Find a missing unit. The programs may be on the disk, so they are checked later."""
         if self.manager == SYSTEMD:
             yield from super().software()
 
     def configuration(self) -> Iterator[errors.MailhaError]:
-        """Find a master that is not there, and what is wrong with the two files."""
-        call, machine, its = self._call, self._machine, self.instance
+        """Find a missing master, and errors in imapd.conf and cyrus.conf."""
+        call, machine, instance = self._call, self._machine, self.instance
         try:
-            its.program = master.installed(machine, its.directories(call), disk_timeout(call))
+            instance.program = master.installed(machine, instance.directories(call),
+                                                disk_timeout(call))
             imapd = self.configurations.read()
         except ConfigurationUnusable as error:
             yield error
@@ -166,63 +168,66 @@ class CyrusExamination(Examination):
             return
         for warning in self.configurations.warnings:
             call.log.warning(warning)
-        refused = master.complaint(machine, its.program, its.configuration, disk_timeout(call))
+        refused = master.complaint(machine, instance.program, instance.configuration,
+                                   disk_timeout(call))
         if refused:
-            yield ConfigurationUnusable(f"Cyrus refuses {its.configuration}: {refused}",
+            yield ConfigurationUnusable(f"Cyrus refuses {instance.configuration}: {refused}",
                                         remedy="correct it")
         yield from self.entries(imapd)
-        if its.data:
+        if instance.data:
             yield from self._own_disks()
         else:
-            its.data = imapd.directory
+            instance.data = imapd.directory
             yield from self.data()
         try:
             files.require_owner(machine, imapd, call.parameters["user"], disk_timeout(call))
             files.require_list_of_mailboxes(machine, imapd, disk_timeout(call))
         except errors.MailhaError as error:
             yield error
-        yield from self._named(imapd)
+        yield from self._missing_files(imapd)
 
     def misspelt(self) -> dict[str, str]:
-        """Return the misspelt options of an imapd.conf that was read, with those that are meant.
+        """Return the misspelt options of the imapd.conf, each with the option probably meant.
 
-        No start is refused for one.
+        A misspelt option never prevents a start.
         """
-        its = self.instance
-        if not its.program or self.configurations.imapd is None:
+        instance = self.instance
+        if not instance.program or self.configurations.imapd is None:
             return {}
-        return master.misspelt(self._machine, its.program, its.configuration, its.services,
+        return master.misspelt(self._machine, instance.program, instance.configuration,
+                               instance.services,
                                disk_timeout(self._call))
 
     def entries(self, imapd: Imapd) -> Iterator[ConfigurationUnusable]:
-        """Find what is wrong with the two files that were read, by their text alone."""
-        read, its = self.configurations, self.instance
-        yield from conflicts.findings(read.entries, read.places, path=its.services,
-                                      configuration=its.configuration,
+        """Find the errors that the text of the two parsed files shows."""
+        parsed, instance = self.configurations, self.instance
+        yield from conflicts.findings(parsed.entries, parsed.places, path=instance.services,
+                                      configuration=instance.configuration,
                                       address=self._call.parameters["ip"])
-        yield from conflicts.partitions(read.entries, imapd)
+        yield from conflicts.partitions(parsed.entries, imapd)
 
-    def _named(self, imapd: Imapd) -> Iterator[errors.MailhaError]:
-        """Find programs, certificates and passwords that are named and not there."""
-        call, machine, its = self._call, self._machine, self.instance
+    def _missing_files(self, imapd: Imapd) -> Iterator[errors.MailhaError]:
+        """Find configured programs, certificates and password files that are missing."""
+        call, machine, instance = self._call, self._machine, self.instance
         timeout = disk_timeout(call)
         try:
-            found = [*files.missing_programs(machine, self.configurations.entries, its.homes(),
-                                             timeout),
-                     *files.unreadable_files(machine, imapd, self.configurations.places,
-                                             call.parameters["user"], timeout)]
+            problems = [*files.missing_programs(machine, self.configurations.entries,
+                                                instance.homes(),
+                                                timeout),
+                        *files.unreadable_files(machine, imapd, self.configurations.places,
+                                                call.parameters["user"], timeout)]
         except ChildFailed as error:
-            yield errors.Failed(f"cannot look at what {its.services} and {imapd.path} name: "
-                                f"{error.reason}", remedy="see whether their disks are well")
+            yield errors.Failed(f"cannot check the files named in {instance.services} and "
+                                f"{imapd.path}: {error.reason}", remedy="check their disks")
             return
-        for finding, is_grave in found:
-            if is_grave:
+        for finding, is_fatal in problems:
+            if is_fatal:
                 yield finding
             else:
                 call.log.warning(str(finding))
 
     def _own_disks(self) -> Iterator[errors.MailhaError]:
-        """Find data beside the tree that is on the node's own disk; now it is known where it is."""
+        """Find paths of imapd.conf that are outside the data directory and on a system disk."""
         if not self._call.parameters["require_mount"]:
             return
         try:
@@ -232,7 +237,7 @@ class CyrusExamination(Examination):
             yield error
 
     def sharing(self) -> Iterator[errors.MailhaError]:
-        """Find another instance on this node that has a path of ours, or our configuration."""
+        """Find another instance on this node that shares a path or the configuration."""
         imapd = self.configurations.imapd
         if imapd is None:
             return
@@ -241,65 +246,66 @@ class CyrusExamination(Examination):
             if service.name != NAME or service.option != "-C" \
                     or not (records.lives(self._machine, service)
                             or records.is_held(self._machine, resource)):
-                continue        # nothing lives of it, and no start of it is under way
+                continue        # it neither runs nor is starting
             if service.configuration == self.instance.configuration:
                 yield errors.NotAllowedHere(
                     f"'{resource}' runs on this node with the same {service.configuration}",
-                    remedy="one instance belongs into one resource only")
+                    remedy="configure only one resource for each instance")
                 continue
             finding = conflicts.conflict(own, self._claims_of(service), resource)
             if finding is not None:
                 yield finding
         if self.instance.root:
             name = self.instance.root.rpartition("/")[2]
-            # The other instance may be on another node now, and come here when that is dead.
+            # The other instance may run on another node now, and come here after a failover.
             for claim in conflicts.outside(own, self.instance.root):
                 if name not in claim.path and self._call.resource not in claim.path:
                     self._call.log.warning(
                         f"{claim.place}: '{claim.path}' is not in {self.instance.root} and does "
-                        f"not have its name; if another instance has it, too, the two cannot run "
-                        "on one node")
+                        "not contain the instance's name; if another instance uses it, too, the "
+                        "two cannot run on one node")
 
     def _claims_of(self, service: Service) -> list[Claim]:
         """Return the paths of another instance; its sockets are known from its record."""
-        found = [Claim(path, f"a service of {service.configuration}")
-                 for path in service.pipes]
+        sockets = [Claim(path, f"a service of {service.configuration}")
+                   for path in service.pipes]
         try:
             imapd = config_reader.read_imapd(self._machine, service.configuration,
                                              disk_timeout(self._call))
         except errors.MailhaError as error:
             self._call.log.warning(f"cannot compare paths with the other instance: {error}")
-            return found
-        return [*conflicts.claims(imapd, ()), *found]
+            return sockets
+        return [*conflicts.claims(imapd, ()), *sockets]
 
-    def _ports_taken(self) -> Iterator[errors.MailhaError]:
-        """Find listeners on our addresses; Cyrus would leave out the service silently."""
-        wanted = self.instance.service(self._call, self.configurations.places).listens
-        if not wanted:
+    def _ports_in_use(self) -> Iterator[errors.MailhaError]:
+        """Find other listeners on our addresses, because Cyrus would silently skip the service."""
+        endpoints = self.instance.service(self._call, self.configurations.places).listens
+        if not endpoints:
             return
-        here = self._machine.sockets.listeners()
-        for each in wanted:
-            inodes = {one.inode for one in here if listens(one, each.host, each.port)}
-            finding = self._taken(each, inodes) if inodes else None
+        listeners = self._machine.sockets.listeners()
+        for endpoint in endpoints:
+            inodes = {listener.inode
+                      for listener in listeners if listens(listener, endpoint.host, endpoint.port)}
+            finding = self._port_conflict(endpoint, inodes) if inodes else None
             if finding is not None:
                 yield finding
-                return      # the others are mostly taken by the same one
+                return      # the same process usually holds the other ports, too
 
-    def _taken(self, each: Listening, inodes: set[int]) -> errors.MailhaError | None:
-        """Return the finding about a port with listeners; None if they are our own."""
+    def _port_conflict(self, endpoint: Listening, inodes: set[int]) -> errors.MailhaError | None:
+        """Return the finding for a port with listeners; None if they belong to this instance."""
         for process in self._machine.processes.all():
             if not process.alive \
                     or not inodes & self._machine.sockets.owned_inodes(process.pid, inodes):
                 continue
-            its = self.instance.service(self._call)
-            in_unit = usual(its.unit) == process.cgroup()
-            if in_unit or process.executable in its.programs() and its.claims(process):
+            service = self.instance.service(self._call)
+            in_unit = usual(service.unit) == process.cgroup()
+            if in_unit or process.executable in service.programs() and service.claims(process):
                 return None
-            remedy = "end it and see what has started it"
+            remedy = "stop that process, and find out what started it"
             if master.is_program(process.executable) and not self.instance.alone:
-                remedy += "; the distribution's own cyrus-imapd.service must be disabled"
+                remedy += "; the distribution's cyrus-imapd.service must be disabled"
             return errors.Failed(
-                f"{each} is taken by {process.executable or process.command} (process "
+                f"{endpoint} is in use by {process.executable or process.command} (process "
                 f"{process.pid}, {process.cgroup() or 'control group unknown'})", remedy=remedy)
-        return errors.Failed(f"somebody listens on {each} already",
-                             remedy="see 'ss -ltnp' for who it is, and end it")
+        return errors.Failed(f"another process already listens on {endpoint}",
+                             remedy="find it with 'ss -ltnp', and stop it")
