@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""How a task becomes root on the other node, without a question and without a permanent key.
+"""Give a task a root login on the other node, without a prompt and without a permanent key.
 
-The task makes an SSH key in /run, and puts its hash into an attribute of the cluster for a moment.
-It then offers the key by the pairing key of config-sync. The other node accepts it only if the
-hash is there, and only for a day. Only root on a node can set the attribute, so a stolen pairing
-key gains nothing. The task deletes its key on both nodes when it ends.
+The task creates an SSH key in /run, and puts its hash into a cluster attribute for a moment. It
+then sends the key over the pairing connection of config-sync. The other node accepts the key only
+if the hash is there, and only for a day. Only root on a node can set the attribute, so a stolen
+pairing key is of no use. The task deletes its key on both nodes when it ends.
 """
 
 from __future__ import annotations
@@ -27,19 +27,20 @@ ATTRIBUTE = "mailha-join"
 COMMENT = "mailha-task"
 
 OFFER, LIFETIME = 600, 24 * 3600
-"""Seconds for which a hash is valid if the task dies before it deletes it, and an accepted key."""
+"""Seconds for which a hash stays valid if the task dies, and for which an accepted key is valid."""
 
 TIMEOUT = 60.0
 
 REFUSED = "Permission denied"
-"""What ssh says if a machine answers, and accepts none of the keys."""
+"""ssh's error if a machine responds, but accepts none of the keys."""
 
 
 @contextlib.contextmanager
 def other_node(machine: Machine, name: str) -> Iterator[SiteNode]:
-    """Yield another node of the cluster with a login as root. Raises errors.Failed.
+    """Yield another node of the cluster with a root login. Raises errors.Failed.
 
-    Without pairing, or with an earlier release there, it needs a key of root or `setup --join`.
+    If the nodes are not paired, or the other node has an earlier release, the login needs a key of
+    root or `setup --join`.
     """
     address = name
     with contextlib.suppress(errors.Failed):
@@ -51,17 +52,17 @@ def other_node(machine: Machine, name: str) -> Iterator[SiteNode]:
         except Unreachable as error:
             if REFUSED not in error.reason:
                 raise Unreachable(error.reason, remedy="this command needs both nodes; if "
-                                  f"{node.name} is a new machine, call 'mailha replace {name}' "
+                                  f"{node.name} is a new machine, run 'mailha replace {name}' "
                                   "first") from None
             raise errors.Failed(f"root cannot log in to {node.name}", remedy=(
-                "its sshd needs 'PermitRootLogin prohibit-password'; if it has that, call this "
+                "its sshd needs 'PermitRootLogin prohibit-password'; if that is set, run this "
                 f"there and try again: mailha setup --join '{public_key(machine)}'")) from None
         yield node
 
 
 @contextlib.contextmanager
 def granted(machine: Machine, address: str) -> Iterator[None]:
-    """Have a key that the paired node accepts, if that is possible. address: of that node."""
+    """Provide a temporary key that the paired node accepts, if possible. address: of that node."""
     machine.files.make_directory(DIRECTORY, 0o700)
     key, accepted = task_key(), ""
     try:
@@ -93,7 +94,7 @@ def trust(machine: Machine, address: str, keys: Sequence[str]) -> None:
 
 
 def scan(machine: Machine, address: str) -> list[str]:
-    """Return the host keys that a machine shows, the one that ssh prefers first."""
+    """Return the host keys that a machine presents. The key that ssh prefers comes first."""
     lines = local(machine).ask(f"ssh-keyscan -T 20 -- {shlex.quote(address)}").splitlines()
     return sorted((line.partition(" ")[2] for line in lines if not line.startswith("#")),
                   key=lambda key: (not key.startswith("ssh-ed25519"), key))
@@ -115,20 +116,21 @@ def _offer(machine: Machine, node: str, key: str) -> None:
 
 
 def accept(machine: Machine, offered: str) -> None:
-    """Let a key log in as root if the cluster has its hash. Raises errors.Failed."""
+    """Authorize a key for root if the cluster has its hash. Raises errors.Failed."""
     key, now = peers.checked_key(offered.strip()), machine.clock.wall()
     offers = [value.partition(":") for value in
               pacemaker.attributes(machine, ATTRIBUTE, TIMEOUT).values()]
     if not any(digest == _digest(key) and end.isdigit() and now < int(end)
                for digest, _, end in offers):
         raise errors.Failed("no node of this cluster has announced this key",
-                            remedy="see that the clocks of both nodes are right")
+                            remedy="check the clocks of both nodes")
+    peers.authorize(machine, lambda line: line.endswith(f" {COMMENT}") and line < key_expiry(now),
+                    [f"{key_expiry(now + LIFETIME)} {key} {COMMENT}"])
 
-    def stamp(moment: float) -> str:
-        return time.strftime('expiry-time="%Y%m%d%H%M"', time.localtime(moment))
 
-    peers.authorize(machine, lambda line: line.endswith(f" {COMMENT}") and line < stamp(now),
-                    [f"{stamp(now + LIFETIME)} {key} {COMMENT}"])
+def key_expiry(moment: float) -> str:
+    """Return the option of authorized_keys that makes a key expire. sshd reads local time."""
+    return time.strftime('expiry-time="%Y%m%d%H%M"', time.localtime(moment))
 
 
 def _digest(key: str) -> str:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a backup covers and what it stops, in any cluster with one mail service."""
+"""The paths that a backup covers and the resources that it stops, in any cluster."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ UNIT = "mailha-backup"
 """The name of the transient service that exists during a backup, and of its constraint."""
 
 DIRECTORY = "/var/backups/mailha/dumps"
-"""On the node's own disk, so that a dump takes no space from the mail."""
+"""It is on the node's local disk, so that a dump takes no space from the mail."""
 
 CONFIGURATION = ("/etc", "/usr/local")
 
@@ -40,11 +40,11 @@ _TIME = "%Y-%m-%d %H:%M:%SZ"
 
 
 class Resources(NamedTuple):
-    """The resources that a backup needs to know.
+    """The resources that matter for a backup.
 
-    members: the mail server, what it needs, and what moves with those. disks: the ones that mount
-    its data. services: the ones that --stop stops. jobs: cron and timers. They are not stopped,
-    because one of them may have started the backup.
+    members: the mail server, its dependencies, and the resources colocated with them. disks: the
+    resources that mount its data. services: the resources that --stop stops. jobs: cron and timers.
+    They are not stopped, because one of them may have started the backup.
     """
 
     members: list[Resource]
@@ -54,7 +54,7 @@ class Resources(NamedTuple):
 
 
 class Database(NamedTuple):
-    """A database to dump. name: of its unit or resource. script: writes the file."""
+    """A database to dump. name: the name of its unit or resource. script: writes the file."""
 
     name: str
     file: str
@@ -67,18 +67,19 @@ def resources(cib: Cib, server: str) -> Resources:
     single = [resource for resource in every(cib) if not resource.is_cloned]
     needed = constraints.closure({server}, needs)
     # A database may have a group of its own, which is only ordered before the mail server.
-    near = {name for resource in single if resource.identifier in needed
-            for name in constraints.on_same_node(cib, resource.identifier)}
-    members = [resource for resource in single if resource.identifier in near]
-    if any(other.identifier not in near for other in mail_servers(cib)):
+    colocated = {name for resource in single if resource.identifier in needed
+                 for name in constraints.on_same_node(cib, resource.identifier)}
+    members = [resource for resource in single if resource.identifier in colocated]
+    if any(resource.identifier not in colocated for resource in mail_servers(cib)):
         raise errors.Failed("this cluster has several mail servers, which move separately",
                             remedy="back up each with 'mailha here RESOURCE && PROGRAM'")
     local = {resource.identifier for resource in filesystems(cib)}
     disks = [resource for resource in members
              if resource.identifier in local or resource.agent == MOUNTS_AGENT]
     if not disks:
-        raise errors.Failed(f"the cluster mounts no disk for '{server}' on its node alone, so the "
-                            "place of the mail is unknown", remedy="use 'mailha here && PROGRAM'")
+        raise errors.Failed(f"the cluster mounts no disk exclusively for '{server}', so the "
+                            "location of the mail is unknown",
+                            remedy="use 'mailha here && PROGRAM'")
     kept = constraints.closure({disk.identifier for disk in disks}, needs)
     jobs = [resource.identifier for resource in members
             if resource.agent == SERVICES_AGENT and resource.value("part") == JOBS]
@@ -95,18 +96,18 @@ def node_with_disks(status: Status, disks: Sequence[Resource]) -> str:
     for name, nodes in places.items():
         if not nodes or name in status.changing:
             raise errors.Failed(f"'{name}' is {'moving' if nodes else 'mounted on no node'}, so "
-                                "no backup was made", remedy="'mailha status' says why")
+                                "no backup was made", remedy="'mailha status' shows why")
     nodes = set().union(*places.values())
     if len(nodes) != 1:
         where = ", ".join(f"'{name}' on {min(place)}" for name, place in places.items())
-        raise errors.Failed(f"no node has all disks of the mail: {where or 'they are stopped'}",
-                            remedy="bring them to one node, or back up each node with "
+        raise errors.Failed(f"no node has all mail disks: {where or 'they are stopped'}",
+                            remedy="move them to one node, or back up each node with "
                                    "'mailha here RESOURCE && PROGRAM'")
     return nodes.pop()
 
 
 def listed(machine: Machine) -> Contents:
-    """Return the list of the site; an empty one in a cluster without it. Raises errors.Failed."""
+    """Return the site list, or an empty list if the cluster has none. Raises errors.Failed."""
     try:
         return contents.read(machine)
     except errors.NotInstalled:
@@ -121,14 +122,14 @@ def mount_points(machine: Machine, disks: Sequence[Resource], site: Contents) ->
     points = {real(disk.value("directory")): real(disk.value("device"))
               if {"bind", "rbind"} & set(disk.value("options").split(",")) else ""
               for disk in disks if disk.agent == FILESYSTEM and not disk.is_stopped}
-    # What is listed and not mounted yet is read at its place on the disk.
+    # A listed directory that is not mounted yet is read from its source on the disk.
     mounted = mounts.mounts(machine).points()
     return {**{point: source for point, source in site.mounts.items() if point in mounted},
             **points}
 
 
 def data(machine: Machine, points: dict[str, str]) -> list[str]:
-    """Return paths that cover the disks once: each directory at the place where programs use it."""
+    """Return paths that cover the disks once, with each directory at its usual path."""
     sources = set(filter(None, points.values()))
 
     def without_sources(path: str) -> Iterator[str]:
@@ -144,7 +145,7 @@ def data(machine: Machine, points: dict[str, str]) -> list[str]:
 
 
 def configuration(machine: Machine, members: Sequence[Resource], site: Contents) -> list[str]:
-    """Return the paths with the configuration: /etc, and what else config-sync would copy."""
+    """Return the configuration paths: /etc, and all other paths that config-sync would copy."""
     paths = [*CONFIGURATION, *site.files]
     for resource in members:
         if resource.provider == "mailha" and resource.type in PROFILES:
@@ -157,14 +158,14 @@ def configuration(machine: Machine, members: Sequence[Resource], site: Contents)
 
 def paths(machine: Machine, members: Sequence[Resource], site: Contents, points: dict[str, str]
           ) -> list[str]:
-    """Return all that the backup program gets."""
+    """Return all paths that the backup program gets."""
     moving = data(machine, points)
     return [*moving, *(path for path in configuration(machine, members, site)
                        if not is_within(path, moving)), DIRECTORY]
 
 
 def databases(machine: Machine, members: Sequence[Resource], site: Contents) -> list[Database]:
-    """Return the databases that run here, and those of the site that should."""
+    """Return the databases that run here, and the site's databases that should be running."""
     running = machine.children.run(
         ["systemctl", "list-units", "--plain", "--no-legend", "--full", "--state=running", "--",
          *(pattern for dump in DUMPS for pattern in dump.units)], timeout=QUESTION).stdout.decode()
@@ -184,9 +185,9 @@ def databases(machine: Machine, members: Sequence[Resource], site: Contents) -> 
 
 
 def ban(services: Collection[str], until: float) -> str:
-    """Return the constraint that keeps some resources off all nodes until a time.
+    """Return the constraint that bans these resources from all nodes until a time.
 
-    Unlike target-role it ends by itself, so the mail starts again if this node dies.
+    Unlike target-role it expires, so the mail services start again if this node dies.
     """
     references = "".join(f'<resource_ref id="{name}"/>' for name in services)
     return (f'<rsc_location id="{UNIT}"><resource_set id="{UNIT}-services">{references}'
@@ -195,7 +196,7 @@ def ban(services: Collection[str], until: float) -> str:
 
 
 def ban_end(until: float) -> str:
-    """Return the element of that constraint that says when it ends."""
+    """Return the element that holds the expiry time of that constraint."""
     return (f'<date_expression id="{UNIT}-end" operation="lt" '
             f'end="{time.strftime(_TIME, time.gmtime(until))}"/>')
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A fencing device that setup is about to configure, and what its fence agent says about itself."""
+"""A fencing device that setup is about to configure, and the metadata of its fence agent."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ from mailha.site.node import SiteNode, make_key
 
 BMC_PASSWORD = "/etc/mailha/bmc-password"
 PASSWORD = "/etc/mailha/fencing-password"
-"""Programs that print the password of the BMCs, and that of any other device, so that it stands in
-no configuration."""
+"""The scripts that print the password of the BMCs, and of any other device. They keep the password
+out of the CIB."""
 
 LONGEST = 90.0
-"""Seconds for one answer of an agent."""
+"""Seconds for one action of an agent."""
 
 _SECRET = re.compile(r"(?!.*_(file|path)$)(?!tlskey$).*(passw|secret|token|community|key$|_kg$)",
                      re.IGNORECASE)
-"""Matches the parameters that hold a secret, and not the name of a file with one."""
+"""Matches the parameters that hold a secret, but not those that name a file with a secret."""
 
 _USUAL = ("username", "auth_url", "cloud", "project", "project_name", "region", "zone",
           "resourceGroup", "subscriptionId", "tenantId", "namespace", "kubeconfig",
@@ -34,19 +34,19 @@ _USUAL = ("username", "auth_url", "cloud", "project", "project_name", "region", 
 _BY_PACEMAKER = ("action", "nodename", *PLUG)
 
 _ENCRYPTED = (("ssl_secure", "1"), ("ssh", "1"))
-"""Parameters without which some agents send the password for everybody to read."""
+"""Without these parameters some agents send the password in clear text."""
 
 
 class SaysOff(errors.Failed):
-    """A device says "off" of a machine that runs: it is for another one."""
+    """A device reports a running machine as off, so it belongs to another machine."""
 
 
 @dataclass(frozen=True)
 class FencingDevice:
-    """What switches off one machine, or one of its power supplies.
+    """A device that powers off one machine, or one of its power supplies.
 
-    agent: such as "fence_pve". parameters: of the agent. plug: what the device calls the machine,
-    "" where it has only one.
+    agent: such as "fence_pve". parameters: those of the agent. plug: the device's name for the
+    machine, or "" if it controls only one.
     """
 
     agent: str
@@ -56,18 +56,18 @@ class FencingDevice:
 
     @property
     def place(self) -> str:
-        """By what it differs from the device of another machine."""
+        """The address and plug, which distinguish it from the device of another machine."""
         return " ".join(filter(None, (self.parameters.get("ip", ""),
                                       self.parameters.get("systems_uri", ""), self.plug)))
 
     def command(self, action: str) -> str:
-        """Return a shell command that lets the agent do something, as Pacemaker does.
+        """Return a shell command that runs an action of the agent, as Pacemaker does.
 
-        No parameter is a secret: the agent gets the password from a program.
+        No parameter is a secret: the agent gets the password from a script.
         """
-        given = {**self.parameters, **({PLUG[0]: self.plug} if self.plug else {}),
-                 "nodename": self.node, "action": action}
-        lines = shlex.join(f"{name}={value}" for name, value in given.items())
+        parameters = {**self.parameters, **({PLUG[0]: self.plug} if self.plug else {}),
+                      "nodename": self.node, "action": action}
+        lines = shlex.join(f"{name}={value}" for name, value in parameters.items())
         return f"printf '%s\\n' {lines} | /usr/sbin/{self.agent}"
 
 
@@ -85,31 +85,31 @@ esac
 """
 
 
-def switch_off_and_on(by: SiteNode, several: Sequence[FencingDevice]) -> None:
-    """Let a machine switch another one off, and on when all its devices are off.
+def switch_off_and_on(peer: SiteNode, devices: Sequence[FencingDevice]) -> None:
+    """Make the peer power off a machine, and power it on when all its devices are off.
 
-    In one script without a word: it may be our own machine that is off in between, and then nobody
-    reads it. Raises errors.Failed.
+    This is one script without output, because the local machine may be off meanwhile, and then no
+    process reads the output. Raises errors.Failed.
     """
-    by.run("".join(_call(device, action) for action in ("off", "on") for device in several),
-           timeout=2 * LONGEST * len(several))
+    peer.run("".join(_call(device, action) for action in ("off", "on") for device in devices),
+             timeout=2 * LONGEST * len(devices))
 
 
-def require_on(by: SiteNode, device: FencingDevice) -> None:
-    """Raise SaysOff unless a device says "on" of its machine, which runs; or errors.Failed."""
-    if by.run(_call(device, "status"), timeout=LONGEST) != "on":
-        raise SaysOff(f"{device.place} says that {device.node} is off, and it runs",
-                      remedy="that is another machine: correct the answers")
+def require_on(peer: SiteNode, device: FencingDevice) -> None:
+    """Raise ReportsOff unless a device reports its running machine as on. Raises errors.Failed."""
+    if peer.run(_call(device, "status"), timeout=LONGEST) != "on":
+        raise SaysOff(f"{device.place} reports {device.node} as off, but the node is running",
+                      remedy="the device belongs to another machine: correct the answers")
 
 
 def write_password(host: SiteNode, program: str, password: str) -> None:
-    """Leave a password where the fence agents take it from, for root alone."""
+    """Write the password script of the fence agents, readable only by root."""
     host.write(program, "#!/bin/sh\n# The password for the fencing devices.\n"
                f"printf '%s\\n' {shlex.quote(password)}\n", 0o700)
 
 
 def share_key(hosts: Sequence[SiteNode]) -> str:
-    """Give the machines one key for the devices that want one; return its public half."""
+    """Give the machines one SSH key for the fencing devices, and return the public key."""
     first = hosts[0]
     first.run(f"umask 077; mkdir -p -m 755 {os.path.dirname(KEY)}\n"
               + make_key(KEY, "mailha-fencing"))
@@ -119,10 +119,10 @@ def share_key(hosts: Sequence[SiteNode]) -> str:
     return first.run(f"cat {KEY}.pub")
 
 
-# What an agent says about itself
+# The metadata of an agent
 
 class AgentParameter(NamedTuple):
-    """A parameter that is asked for. text: what it is. default: "" for none."""
+    """A parameter that setup asks for. text: its description. default: "" for none."""
 
     text: str
     default: str
@@ -132,8 +132,8 @@ class AgentParameter(NamedTuple):
 class AgentNeeds(NamedTuple):
     """The parameters of an agent.
 
-    asked: what is asked for. given: what is set without a question. further: what a file of answers
-    may set, too. secrets: what must not be in the cluster's configuration.
+    prompted: setup asks for these. preset: setup sets these without a question. optional: an
+    answers file may also set these. secrets: these must not be in the cluster's configuration.
     """
 
     asked: dict[str, AgentParameter]
@@ -143,28 +143,28 @@ class AgentNeeds(NamedTuple):
 
 
 def needs(hosts: Sequence[SiteNode], offer: SetupOffer) -> AgentNeeds:
-    """Return what an agent needs to know, by its own meta-data.
+    """Return the parameters of an agent, according to its metadata.
 
-    Raises errors.Failed if it is not installed, or would show a secret.
+    Raises errors.Failed if the agent is not installed, or would expose a secret.
     """
     agent = offer.agent
     for host in hosts:
         if not host.ask(f"[ -x /usr/sbin/{agent} ] && echo yes"):
             package = agent.replace("fence_", "fence-agents-").replace("_", "-")
-            raise errors.Failed(f"{host.name} has no {agent}",
+            raise errors.Failed(f"{agent} is not installed on {host.name}",
                                 remedy=f"install the package {package} there, or fence-agents "
-                                       "where one package has all of them")
+                                       "if one package has all agents")
     return parse(hosts[0].run(f"/usr/sbin/{agent} -o metadata 2>/dev/null"), offer)
 
 
 def parse(metadata: str, offer: SetupOffer) -> AgentNeeds:
-    """Return what an agent needs to know. Raises errors.Failed if it would show a secret."""
+    """Return the parameters of an agent. Raises errors.Failed if it would expose a secret."""
     try:
-        declared = {each.get("name", ""): each
-                    for each in ElementTree.fromstring(metadata).iter("parameter")
-                    if each.get("deprecated") != "1"}
+        declared = {element.get("name", ""): element
+                    for element in ElementTree.fromstring(metadata).iter("parameter")
+                    if element.get("deprecated") != "1"}
     except ElementTree.ParseError as error:
-        raise errors.Failed(f"{offer.agent} does not say what it needs: {error}",
+        raise errors.Failed(f"cannot read the metadata of {offer.agent}: {error}",
                             remedy="name another fence agent") from None
     if "snmp_version" in declared:
         raise errors.Failed(f"{offer.agent} shows its password to every user of the machine, in "
@@ -172,7 +172,7 @@ def parse(metadata: str, offer: SetupOffer) -> AgentNeeds:
                             remedy="name an agent for SSH or HTTPS, if the device has one")
     given = {name: value for name, value in (*_ENCRYPTED, *offer.given) if name in declared}
     if offer.agent == "fence_pve":
-        # Pacemaker names the node in "nodename", which the agent otherwise takes for the host.
+        # Pacemaker passes the node in "nodename", which the agent otherwise treats as the host.
         if "pve_node_auto" not in declared:
             raise errors.Failed("this fence_pve looks for a Proxmox host with the name of the "
                                 "cluster node, and so finds no virtual machine",
@@ -188,7 +188,7 @@ def parse(metadata: str, offer: SetupOffer) -> AgentNeeds:
         content = parameter.find("content")
         if _SECRET.match(name):
             if is_required:
-                raise errors.Failed(f"{offer.agent} wants the secret '{name}' in the cluster's "
+                raise errors.Failed(f"{offer.agent} requires the secret '{name}' in the cluster's "
                                     "configuration", remedy="name another fence agent")
             result.secrets.append(name)
         elif is_required or name in _USUAL:

@@ -15,7 +15,7 @@ LVM = "--noheadings --nosuffix --units b"
 
 
 class Device(NamedTuple):
-    """A block device. kind: as lsblk calls it. size: bytes. parents: what it is made of."""
+    """A block device. kind: its type in lsblk. size: in bytes. parents: the devices below it."""
 
     name: str
     kind: str
@@ -24,7 +24,7 @@ class Device(NamedTuple):
 
     @property
     def limit(self) -> int:
-        """The bytes that it can have. A multipath map keeps its size when its paths grow."""
+        """Its possible size in bytes. A multipath map keeps its size when its paths grow."""
         paths = [path.size for path in self.parents if self.kind == "mpath"]
         return max(self.size, min(paths, default=0))
 
@@ -51,7 +51,7 @@ class VolumeGroup(NamedTuple):
 
 
 class DrbdVolume(NamedTuple):
-    """A device of DRBD. disk: the one below it."""
+    """A DRBD device. disk: its backing disk."""
 
     minor: int
     resource: str
@@ -77,7 +77,7 @@ def path_of(device: str) -> str:
 def device(node: SiteNode, path: str, *, rescan: bool = False) -> Device:
     """Return a block device. Raises errors.Failed.
 
-    rescan: first let the kernel ask each SCSI disk below it for its size.
+    rescan: first make the kernel read the size of each SCSI disk below it again.
     """
     lsblk = f"lsblk --inverse {shlex.quote(path)}"
     script = f"""for name in $({lsblk} --noheadings --list --output KNAME); do
@@ -85,22 +85,23 @@ def device(node: SiteNode, path: str, *, rescan: bool = False) -> Device:
     [ ! -e $file ] || echo 1 >$file || :
 done
 """ if rescan else ""
-    listed = node.run(f"{script}{lsblk} --json --bytes --paths --output NAME,TYPE,SIZE")
+    output = node.run(f"{script}{lsblk} --json --bytes --paths --output NAME,TYPE,SIZE")
 
-    def of(row: dict[str, Any]) -> Device:
+    def to_device(row: dict[str, Any]) -> Device:
         return Device(row["name"], row["type"], int(row["size"] or 0),
-                      [of(parent) for parent in row.get("children", [])])
+                      [to_device(parent) for parent in row.get("children", [])])
 
-    rows = json.loads(listed or "{}").get("blockdevices")
+    rows = json.loads(output or "{}").get("blockdevices")
     if not rows:
-        raise errors.Failed(f"{node.name} has no disk {path}", remedy="'mailha check' says why")
-    return of(rows[0])._replace(name=path)
+        raise errors.Failed(f"the disk {path} does not exist on {node.name}",
+                            remedy="'mailha check' shows why")
+    return to_device(rows[0])._replace(name=path)
 
 
 def volume_group(node: SiteNode, volume: Device) -> VolumeGroup | None:
-    """Return the group of a linear logical volume, None for any other device.
+    """Return the volume group of a linear logical volume, or None for any other device.
 
-    The free space of a group does not say how far a thin, striped or mirrored volume can grow.
+    The free space of a group does not show how far a thin, striped or mirrored volume can grow.
     Raises errors.Failed.
     """
     if volume.kind != "lvm":
@@ -121,7 +122,7 @@ def volume_group(node: SiteNode, volume: Device) -> VolumeGroup | None:
 
 
 def drbd_volume(node: SiteNode, path: str) -> DrbdVolume | None:
-    """Return the volume of DRBD that a path names, None for any other. Raises errors.Failed."""
+    """Return the DRBD volume at a path, or None for any other device. Raises errors.Failed."""
     words = node.run(f"""device=$(readlink -m {shlex.quote(path)}); minor=${{device#/dev/drbd}}
 case $minor in [0-9]*) ;; *) exit 0 ;; esac
 for resource in $(drbdadm sh-resources); do

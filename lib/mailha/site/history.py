@@ -22,7 +22,7 @@ FAILOVER = f"{STATE_DIRECTORY}/failover.json"
 
 @dataclass(order=True)
 class Failover:
-    """The mail came to the node "target" after a fault of the node "source"."""
+    """A failover to the node "target" after a fault of the node "source"."""
 
     time: float
     source: str
@@ -30,7 +30,7 @@ class Failover:
 
 
 def last_drill(machine: Machine) -> float | None:
-    """Return when the last drill began that was called on this node."""
+    """Return the start time of the last drill that was run from this node."""
     for name in reversed(machine.files.names(DRILLS)):
         try:
             return time.mktime(time.strptime(name, DRILL_PAGE))

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What on this machine is not the operating system, found by looking at the machine.
+"""Find everything on this machine that is not the operating system.
 
-No configuration of a mail program is parsed for it: the settings that name a path are endless, and
-the places where data can be are few.
+No configuration of a mail program is parsed. There are countless settings that name a path, but
+only a few places where data can be.
 """
 
 from __future__ import annotations
@@ -41,14 +41,14 @@ _CONTAINER = re.compile(r"(?:docker|libpod|crio|cri-containerd)[-/]([0-9a-f]{12}
 class Inventory:
     """The site on one machine.
 
-    units: the site's; staying: the machine's. related: the site's units and all others of their
-    packages. directories, files: see Places. volumes: disks of their own at or below these
-    directories. network: network mounts, which must be the same on both nodes. kept: the paths that
-    stay on the machine although they could be the site's. excluded, owned, packages: see Contents.
-    reassigned: the source packages that are treated as the machine's.
+    units: the site's units. staying: the machine's units. related: the site's units and all other
+    units of their packages. directories, files: see SitePaths. volumes: separate disks at or below
+    these directories. network: network mounts, which must be the same on both nodes. kept: the
+    paths that stay on the machine although they could belong to the site. excluded, owned,
+    packages: see Contents. reassigned: the source packages that are assigned to the machine.
 
-    strays: listeners that no unit would start again. containers: the running ones. selinux: whether
-    it is enforcing.
+    strays: listeners that no unit would start again. containers: the running containers. selinux:
+    True if SELinux is enforcing.
     """
 
     units: list[FoundUnit] = field(default_factory=list)
@@ -69,22 +69,23 @@ class Inventory:
 
     @classmethod
     def of(cls, members: dict[str, Any]) -> Inventory:
-        """Return the inventory that dataclasses.asdict() has described."""
+        """Return the inventory for the result of dataclasses.asdict()."""
         return cls(**{**members, **{name: [FoundUnit(**unit) for unit in members[name]]
                                     for name in ("units", "staying")}})
 
 
-def take(machine: Machine, database: PackageDatabase, everything: Sequence[FoundUnit], *,
+def take(machine: Machine, database: PackageDatabase, all_units: Sequence[FoundUnit], *,
          stays: Sequence[str] = (), both: Sequence[str] = (), moves: Sequence[str] = (),
          taken: Sequence[str] = (), system_users: bool = False) -> Inventory:
     """Return the inventory of this machine. Raises errors.Failed.
 
-    everything: all its units. stays: units, packages and paths that belong to the machine. both:
-    units that run on both nodes. moves: further directories that move. taken: directories that the
-    cluster mounts already. system_users: whether the mail server's users are those of the system.
+    all_units: the units of the machine. stays: units, packages and paths that belong to the
+    machine. both: units that run on both nodes. moves: further directories that move. taken:
+    directories that the cluster already mounts. system_users: True if the mail users are system
+    accounts.
     """
     result = Inventory(selinux=_text(machine, "/sys/fs/selinux/enforce").strip() == "1")
-    _sort_units(machine, database, everything, result, stays, both)
+    _sort_units(machine, database, all_units, result, stays, both)
     table = mounts.mounts(machine)
     result.network = sorted({mount.mount_point for mount in table if mounts.kind_of(mount.fstype)
                              in (mounts.NFS, mounts.NETWORK, mounts.CLUSTER)
@@ -104,7 +105,7 @@ def take(machine: Machine, database: PackageDatabase, everything: Sequence[Found
                and path not in PARENTS | WHOLE and database.kinds(path) <= {SITE}]
     result.directories = sorted(topmost([*places.directories, *written, *(
         path for path in moves if not is_within(path, taken))]))
-    # Such a program stays visible, and alive, below the directory that moves.
+    # A program of the machine below a moving directory must stay visible, and keep running.
     result.kept += {f"{directory}/{path[len(directory) + 1:].partition('/')[0]}"
                     for directory in WHOLE.intersection(result.directories) for path in programs
                     if path.startswith(f"{directory}/")}
@@ -119,24 +120,24 @@ def take(machine: Machine, database: PackageDatabase, everything: Sequence[Found
     return result
 
 
-def _sort_units(machine: Machine, database: PackageDatabase, everything: Sequence[FoundUnit],
+def _sort_units(machine: Machine, database: PackageDatabase, all_units: Sequence[FoundUnit],
                 result: Inventory, stays: Sequence[str], both: Sequence[str]) -> None:
-    """Separate the units of the site from those of the machine, and their packages with them."""
+    """Assign each unit and its package to the site or to the machine."""
     resolvers = {f"{address}:53" for address in re.findall(
         r"^nameserver\s+(127\.\S+)", _text(machine, "/etc/resolv.conf"), re.MULTILINE)}
     resolvers |= {"0.0.0.0:53"} if resolvers else set()
-    chosen = {unit.family for unit in everything if is_named(unit, stays)
-              or resolvers.intersection(unit.listens)}
-    shared = {unit.family for unit in everything if is_named(unit, both)}
-    moving = {unit.family for unit in everything if not unit.of_system} - chosen - shared
-    # A program of which only units of the early boot run is a part of the machine: a VPN, say.
-    chosen |= {unit.family for unit in everything if unit.of_system and unit.package
-               and database.packages[unit.package].kind == SITE} - moving - shared
-    chosen |= {database.packages[name].source for name in stays if name in database.packages}
-    result.reassigned = sorted(chosen)
-    database.reassign(chosen, MACHINE)
+    staying = {unit.family for unit in all_units if is_named(unit, stays)
+               or resolvers.intersection(unit.listens)}
+    shared = {unit.family for unit in all_units if is_named(unit, both)}
+    moving = {unit.family for unit in all_units if not unit.of_system} - staying - shared
+    # A program that runs only early-boot units, such as a VPN, belongs to the machine.
+    staying |= {unit.family for unit in all_units if unit.of_system and unit.package
+                and database.packages[unit.package].kind == SITE} - moving - shared
+    staying |= {database.packages[name].source for name in stays if name in database.packages}
+    result.reassigned = sorted(staying)
+    database.reassign(staying, MACHINE)
     database.reassign(shared, BASE)
-    for unit in everything:
+    for unit in all_units:
         is_moving = not unit.of_system and unit.family in moving
         (result.units if is_moving else result.staying).append(unit)
     result.related = sorted(units.related(machine, database, result.units)
@@ -145,18 +146,18 @@ def _sort_units(machine: Machine, database: PackageDatabase, everything: Sequenc
                        if unit.file.startswith("/etc/") and unit.family not in shared
                        for pattern in (glob.escape(unit.file),
                                        glob.escape(f"/etc/systemd/system/{unit.name}.d"))]
-    result.packages = [unit.package for unit in everything
+    result.packages = [unit.package for unit in all_units
                        if unit.package and unit.family in moving | shared]
 
 
 def is_named(unit: FoundUnit, names: Sequence[str]) -> bool:
-    """Return whether the administrator has named a unit, by its own name or its package."""
+    """Return True if the administrator has named a unit, by its own name or its package."""
     return any(name in (unit.name, unit.name.removesuffix(".service"), unit.package)
                for name in names)
 
 
 def _sort_configuration(database: PackageDatabase, result: Inventory) -> None:
-    """Find what in /etc is the machine's or the site's, and the packages that must be equal."""
+    """Assign the paths in /etc to the machine or the site, and list the packages to align."""
     excluded, owned, packages = [], [], set(result.packages)
     copied = {*result.directories, *result.files}
     for path, names in database.owners.items():
@@ -176,13 +177,13 @@ def _sort_configuration(database: PackageDatabase, result: Inventory) -> None:
 
 def _find_outsiders(machine: Machine, result: Inventory) -> None:
     """Find the containers, and the listeners that no unit has started."""
-    known = {unit.name for unit in (*result.units, *result.staying)} - {"rc-local.service"}
+    managed = {unit.name for unit in (*result.units, *result.staying)} - {"rc-local.service"}
     result.containers = sorted({
         match[1] or match[2] for pid, _ in units.processes(machine)
         for match in [_CONTAINER.search(machine.processes.cgroup_of(pid))] if match})
     result.strays = sorted({
         f"port {port} ({unit})" for unit, sockets in units.listeners(machine).items()
-        if unit and unit not in known for port in units.ports_of(sockets)})
+        if unit and unit not in managed for port in units.ports_of(sockets)})
 
 
 def _written(machine: Machine, site: Iterable[FoundUnit]) -> set[str]:
@@ -202,7 +203,7 @@ def _repositories(machine: Machine) -> list[str]:
 
 
 def _in_root(machine: Machine) -> list[str]:
-    """Return what jobs use in /root, which otherwise belongs to the machine."""
+    """Return the paths in /root that jobs use. The rest of /root belongs to the machine."""
     names = {name for pattern in _JOBS for path in _glob(machine, pattern)
              for name in _IN_ROOT.findall(_text(machine, path))}
     return [f"/root/{name}/" if os.path.isdir(f"{machine.root}/root/{name}") else f"/root/{name}"

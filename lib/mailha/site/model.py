@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The model of the pair. The questions of setup produce it, and a running cluster gives it back."""
+"""The model of the pair. It is built from setup's questions, or read from a running cluster."""
 
 from __future__ import annotations
 
@@ -33,30 +33,32 @@ WITNESS, DISK = "witness", "disk"
 
 SBD = "fence_sbd"
 
-_OF_THE_FENCER = ("pcmk_host_list", "pcmk_host_map", "pcmk_delay_base", "pcmk_reboot_retries",
-                  "race_delay")
+_FENCER_PARAMETERS = ("pcmk_host_list", "pcmk_host_map", "pcmk_delay_base", "pcmk_reboot_retries",
+                      "race_delay")
 
 
 @dataclass
 class Site:
     """A mail site on two nodes.
 
-    title: the name of the mail server. nodes: their names. active: the one with the mail, "" while
-    it runs nowhere. address: the resource of the floating address. address_last: whether that
-    starts after the mail server. address6: the resource of an IPv6 address in addition. volumes:
-    the mail disks.
+    title: the name of the mail server. nodes: the names of the nodes. active: the active node, or
+    "" while the site is stopped. address: the resource of the floating address. address_last: True
+    if the address starts after the mail server. address6: the resource of an additional IPv6
+    address. volumes: the mail disks.
 
     server: the resources of the mail server in start order, the server itself last. database: the
-    resource of MariaDB. needs_database: whether the mail depends on it; only then may its failure
-    restart the mail. mta: the resource that accepts mail. sync: the name of config-sync's resource.
+    resource of MariaDB. needs_database: True if the mail server depends on MariaDB; only then may a
+    database failure restart the mail server. mta: the resource of the MTA. sync: the name of
+    config-sync's resource.
 
-    mirror: the DRBD resource, "" for a shared disk. backing: by node, the disks below DRBD.
-    fencing: by node, the devices that must all be off. gateway: what the nodes ping, "" for
-    nothing. recipient: the email address for alerts, "" for none. watchdog: WITNESS or DISK if
-    Pacemaker relies on the watchdogs, else "". sbd_disk: the disk of the second kind.
+    mirror: the DRBD resource, or "" for a shared disk. backing: the DRBD backing disks of each
+    node. fencing: for each node, the devices that must all be off. gateway: the host that the nodes
+    ping, or "". recipient: the email address for alerts, or "". watchdog: WITNESS or DISK if
+    Pacemaker relies on the watchdogs, else "". sbd_disk: the disk for sbd, with DISK.
 
-    contents: what moves. It has no group for a pair that an earlier release or the administrator
-    has made, where only what has a resource of its own moves.
+    contents: the site list of what moves with the mail. It has no group in a pair that an earlier
+    release or the administrator has created. In such a pair only services with their own resource
+    move.
     """
 
     title: str
@@ -92,16 +94,16 @@ class Site:
 
     @property
     def standby(self) -> str:
-        """The node without the mail."""
+        """The name of the standby."""
         return next(name for name in self.nodes if name != self.active)
 
     def to_json(self) -> str:
-        """Return the site for from_json()."""
+        """Return the site as JSON, for from_json()."""
         return json.dumps({**asdict(self), "contents": self.contents.to_json()})
 
     @classmethod
     def from_json(cls, text: str) -> Site:
-        """Return the site that to_json() has described."""
+        """Return the site for the result of to_json()."""
         members: dict[str, Any] = json.loads(text)
         members.update(
             {name: members.get(name) and Primitive(**members[name])
@@ -115,7 +117,7 @@ class Site:
 
 
 class Pair(NamedTuple):
-    """A site and the connections to its nodes: what a step works on."""
+    """A site and the connections to its nodes. Steps work on a Pair."""
 
     site: Site
     active: SiteNode
@@ -156,20 +158,21 @@ def read(node: SiteNode) -> Site:
 def of_configuration(running: Cib, listed: Contents) -> Site:
     """Return the site in a cluster's configuration, without an active node.
 
-    Raises errors.Failed unless that has two nodes and one mail server with a disk and an address.
+    Raises errors.Failed unless the cluster has two nodes and one mail server with a disk and an
+    address.
     """
     servers, nodes = mail_servers(running), [node.name for node in running.members()]
     if not servers:
-        raise errors.Failed("this cluster runs no mail server", remedy="call 'mailha setup'")
-    server, near = servers[-1], on_same_node(running, servers[-1].identifier)
+        raise errors.Failed("this cluster runs no mail server", remedy="run 'mailha setup'")
+    server, colocated = servers[-1], on_same_node(running, servers[-1].identifier)
     # A database may have a disk and an address of its own on the same node.
-    members = sorted((resource for resource in every(running) if resource.identifier in near),
+    members = sorted((resource for resource in every(running) if resource.identifier in colocated),
                      key=lambda resource: resource.containers != server.containers)
     addresses = sorted((resource for resource in members if resource.agent == ADDRESS),
                        key=lambda resource: ":" in resource.value("ip"))
-    mounts = [resource for resource in filesystems(running) if resource.identifier in near]
+    mounts = [resource for resource in filesystems(running) if resource.identifier in colocated]
     if len(nodes) != 2 or not addresses or not mounts \
-            or not {resource.identifier for resource in servers} <= near:
+            or not {resource.identifier for resource in servers} <= colocated:
         raise errors.Failed("this cluster is not a pair of nodes with one mail server, its disk "
                             "and its address", remedy="change it with crm or pcs")
     product, names = of_resource(server), [resource.identifier for resource in members]
@@ -205,7 +208,7 @@ def watchdog_of(running: Cib) -> tuple[str, str]:
 
 
 def is_mta(resource: Resource) -> bool:
-    """Return whether a resource runs the program that accepts mail."""
+    """Return True if a resource runs the MTA."""
     return POSTFIX.runs(resource) or resource.type == "postfix" \
         or resource.agent == SERVICES_AGENT and resource.value("part") == MTA
 
@@ -218,7 +221,7 @@ def backing_disks(resource_file: str) -> dict[str, list[str]]:
 
 
 def _volumes(mounts: list[Resource], listed: Contents) -> list[Volume]:
-    """Return the disks among some Filesystem resources, each with what is bound from it."""
+    """Return the disks among these Filesystem resources, each with its bind mounts."""
     bound = {mount.value("directory"): mount.value("device") for mount in mounts
              if "bind" in mount.value("options").split(",")}
     return [Volume(mount.value("device"), place,
@@ -250,7 +253,7 @@ def fence_target(resource: Resource) -> str:
 
 
 def _fencing(running: Cib) -> dict[str, list[FencingDevice]]:
-    """Return the devices that switch exactly one node off."""
+    """Return the fencing devices that have exactly one target, by node."""
     devices: dict[str, list[FencingDevice]] = {}
     for resource in every(running):
         parameters = resource.parameters()
@@ -259,6 +262,7 @@ def _fencing(running: Cib) -> dict[str, list[FencingDevice]]:
                 and not re.search(r"[ ,;]", target):
             node, _, plug = target.partition(":")
             devices.setdefault(node, []).append(FencingDevice(resource.type, node, {
-                name: value for name, value in parameters.items() if name not in _OF_THE_FENCER},
+                name: value
+                for name, value in parameters.items() if name not in _FENCER_PARAMETERS},
                 plug))
     return devices

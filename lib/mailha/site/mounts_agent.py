@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The agent ocf:mailha:site-mounts: all directories of the site as one resource.
 
-Whether a directory is mounted is read from the mount table alone, so a monitor never touches a
-disk that may hang.
+The monitor reads only the mount table, so it never touches a disk that may hang.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ KILL_AFTER = 5.0
 """Seconds between SIGTERM and SIGKILL for a process that keeps a directory busy."""
 
 SPOOLS = ("/var/mail", "/var/spool/mail")
-"""Where mbox files are. A lock that a power cut has left there blocks a mailbox for minutes."""
+"""The directories of mbox files. A stale lock after a power cut blocks a mailbox for minutes."""
 
 PAUSE = 0.2
 
@@ -39,9 +38,9 @@ def start(call: Call, machine: Machine) -> None:
     table = mounts.mounts(machine)
     for source in site.mounts.values():
         if not _is_on_separate_disk(table, source):
-            raise errors.Failed(f"{source} is on the disk of this node, not on the mail disk",
+            raise errors.Failed(f"{source} is on the node's local disk, not on the mail disk",
                                 remedy="start the Filesystem resource of the mail disk first")
-    # The record comes first, so that a stop finds all that a failed start has mounted.
+    # The record comes first, so that a stop finds all mounts of a failed start.
     machine.files.make_directory(DIRECTORY)
     machine.files.write_atomic(of_resource(DIRECTORY, call.resource), pack(
         path for pair in {**_recorded(call, machine), **site.mounts}.items() for path in pair))
@@ -51,7 +50,7 @@ def start(call: Call, machine: Machine) -> None:
 
 
 def _mount(call: Call, machine: Machine, directory: str, source: str, kept: Sequence[str]) -> None:
-    """Mount one directory. What belongs to the machine below it stays visible."""
+    """Mount one directory. The machine's paths below it stay visible."""
     def run(*argv: str) -> None:
         machine.children.run(argv, timeout=call.left())
 
@@ -78,18 +77,19 @@ def _mount(call: Call, machine: Machine, directory: str, source: str, kept: Sequ
 
 
 def stop(call: Call, machine: Machine) -> None:
-    """Unmount all directories, and kill what keeps one busy. Raises errors.MailhaError.
+    """Unmount all directories, and kill the processes that keep one busy.
 
-    Never lazily: that would succeed while a process still writes to the disk.
+    A lazy unmount is never used, because it would succeed while a process still writes to the disk.
+    Raises errors.MailhaError.
     """
-    wanted = _known(call, machine)
+    sources = _possible_mounts(call, machine)
     kill_at = machine.clock.monotonic() + min(KILL_AFTER, call.left() / 3)
-    while points := _to_unmount(mounts.mounts(machine), wanted):
+    while points := _to_unmount(mounts.mounts(machine), sources):
         try:
             machine.children.run(["umount", "--no-canonicalize", *points],
                                  timeout=max(1.0, call.left()))
         except ChildFailed as error:
-            busy = _to_unmount(mounts.mounts(machine), wanted)
+            busy = _to_unmount(mounts.mounts(machine), sources)
             if busy and call.left() < 2 * PAUSE:
                 raise errors.Failed(f"cannot unmount {busy[0]}: {error.reason}",
                                     remedy=f"see what uses it: fuser -vm {shlex.quote(busy[0])}"
@@ -105,13 +105,13 @@ def stop(call: Call, machine: Machine) -> None:
 
 
 def monitor(call: Call, machine: Machine) -> None:
-    """Return if all directories that were mounted at the start still are."""
+    """Check that all directories that the start has mounted are still mounted."""
     table = mounts.mounts(machine)
     is_started = machine.files.exists(of_resource(DIRECTORY, call.resource))
-    wanted = _recorded(call, machine) if is_started else _known(call, machine)
-    missing = [directory for directory, source in wanted.items()
+    sources = _recorded(call, machine) if is_started else _possible_mounts(call, machine)
+    missing = [directory for directory, source in sources.items()
                if not _is_mounted(table, directory, source)]
-    if len(missing) == len(wanted) and (wanted or not is_started):
+    if len(missing) == len(sources) and (sources or not is_started):
         raise errors.NotRunning("no directory of the site is mounted")
     if missing:
         raise errors.Failed(f"{errors.listed(missing)} is not mounted from the mail disk",
@@ -119,7 +119,7 @@ def monitor(call: Call, machine: Machine) -> None:
 
 
 def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
-    """Yield what would prevent a start on this node."""
+    """Yield the errors that would prevent a start on this node."""
     try:
         contents.read(machine)
     except errors.MailhaError as error:
@@ -135,7 +135,7 @@ def _recorded(call: Call, machine: Machine) -> dict[str, str]:
     return dict(zip(paths[::2], paths[1::2]))
 
 
-def _known(call: Call, machine: Machine) -> dict[str, str]:
+def _possible_mounts(call: Call, machine: Machine) -> dict[str, str]:
     """Return the source of each directory that may be mounted."""
     try:
         listed = contents.read(machine).mounts
@@ -145,27 +145,27 @@ def _known(call: Call, machine: Machine) -> dict[str, str]:
 
 
 def _is_on_separate_disk(table: Table, source: str) -> bool:
-    """Return whether a source is on another disk than the operating system."""
+    """Return True if a source is on another disk than the operating system."""
     return table.find(source).mount_point not in ("/", "/var", "/var/lib", "/srv")
 
 
 def _is_mounted(table: Table, directory: str, source: str) -> bool:
-    """Return whether the source is mounted at the directory."""
+    """Return True if the source is mounted at the directory."""
     disk = table.find(source)
     root = os.path.normpath(f"{disk.root}/{source[len(disk.mount_point):]}").replace("//", "/")
     return any((mount.device, mount.root) == (disk.device, root) for mount in table.at(directory))
 
 
-def _to_unmount(table: Table, wanted: Mapping[str, str]) -> list[str]:
+def _to_unmount(table: Table, sources: Mapping[str, str]) -> list[str]:
     """Return the mount points of these directories and all below them, the deepest first."""
-    tops = [directory for directory, source in wanted.items()
+    tops = [directory for directory, source in sources.items()
             if _is_mounted(table, directory, source)]
-    below = [mount.mount_point for top in (*tops, *wanted.values()) for mount in table.below(top)]
+    below = [mount.mount_point for top in (*tops, *sources.values()) for mount in table.below(top)]
     return sorted({*tops, *below}, reverse=True)
 
 
 def _signal_users(call: Call, machine: Machine, points: Sequence[str], number: int) -> None:
-    """Signal the processes that have a file, their directory or their program below a mount."""
+    """Signal the processes with an open file, working directory or executable below a mount."""
     for process in machine.processes.all():
         proc = f"{machine.root}/proc/{process.pid}"
         try:
@@ -175,7 +175,7 @@ def _signal_users(call: Call, machine: Machine, points: Sequence[str], number: i
             path = next((path for link in links for path in [os.readlink(link)]
                          if any(is_at_or_below(path, point) for point in points)), "")
         except OSError:
-            continue        # it has ended, or it is a thread of the kernel
+            continue        # the process has ended, or it is a kernel thread
         if path and process.pid not in (1, os.getpid()):
             call.log.warning(f"process {process.pid} ({process.executable}) uses {path} and gets "
                              f"{signal.Signals(number).name}")
@@ -191,8 +191,9 @@ mount. Put it into the group after the Filesystem resource of the disk. 'mailha 
 and writes the list of directories to {contents.FILE} on both nodes. The list is not a
 parameter, so a new directory restarts nothing.
 
-start mounts what is not mounted yet. Network mounts and other paths that belong to the machine stay
-visible below a directory that moves. Stale locks of mbox files in /var/mail are removed.
+start mounts the directories that are not mounted yet. Network mounts and other paths that belong to
+the machine stay visible below a directory that moves. Stale locks of mbox files in /var/mail are
+removed.
 
 monitor reads the mount table, and fails if a directory is no longer mounted.
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Commands on either node of the pair: here directly, on the other one as root by SSH."""
+"""Run commands on either node of the pair: directly on this one, by SSH as root on the other."""
 
 from __future__ import annotations
 
@@ -19,19 +19,19 @@ from mailha.sync.peers import KEY_TYPES
 
 DIRECTORY = "/var/lib/mailha/setup"
 KEY = f"{DIRECTORY}/key"
-"""There from the first call to the last."""
+"""Setup's SSH key. It exists from the first run of setup until setup is complete."""
 MIRRORED = f"{DIRECTORY}/drbd"
-"""A copy of the resource of DRBD, as soon as the disks of the machine have its metadata."""
+"""A copy of the DRBD resource file, written when the machine's disks have their metadata."""
 WATCH_BEFORE = f"{DIRECTORY}/watch.conf"
 """The settings of the timer as they were before this setup wrote them; empty for none."""
 KNOWN_HOSTS = f"{DIRECTORY}/known_hosts"
 AUTHORIZED = "/root/.ssh/authorized_keys"
 
 COMMENT = "mailha-setup"
-"""At the end of the key's line in the other machine's file, by which it is taken out again."""
+"""The comment of setup's key in authorized_keys, by which the key is removed again."""
 
 BEFORE = ".before-mailha"
-"""The ending of what was in the place of something that is new."""
+"""The suffix of a file or directory that setup has replaced."""
 
 TIMEOUT = 60.0
 
@@ -39,7 +39,7 @@ SSH_FAILED = 255
 """The exit code of ssh itself."""
 
 LOG = logging.getLogger("mailha")
-"""Gets every command; --debug shows them."""
+"""Logs every command; --debug shows them."""
 
 T = TypeVar("T")
 Function = TypeVar("Function", bound=Callable[..., Any])
@@ -54,7 +54,7 @@ PACKAGES = {
 
 
 class Unreachable(errors.Failed):
-    """A node did not answer. That says nothing about its state, and is never taken for "no"."""
+    """A node did not respond. Its state is unknown, so this is never treated as "no"."""
 
 
 class CommandFailed(errors.Failed):
@@ -70,18 +70,18 @@ class SiteNode:
         self.address = address
 
     def run(self, script: str, *, stdin: str = "", timeout: float = TIMEOUT) -> str:
-        """Return what a shell script prints; it ends at the first command that fails.
+        """Run a shell script and return its output. The script ends at the first failing command.
 
-        Secrets belong into stdin, which --debug does not show. Raises CommandFailed, and
-        Unreachable if SSH fails or the time runs out.
+        Pass secrets on stdin, which --debug does not show. Raises CommandFailed, or Unreachable if
+        SSH fails or the script times out.
         """
         LOG.debug("%s: %s", self.name, script)
         argv = ["sh", "-euc", script]
         environment = None
         if self.address:
             # The script gets the same environment on both nodes, whatever their profiles set.
-            known = [f"{name}={value}" for name, value in ENVIRONMENT.items()]
-            argv = [*login(self.address), shlex.join(["env", *known, *argv])]
+            variables = [f"{name}={value}" for name, value in ENVIRONMENT.items()]
+            argv = [*login(self.address), shlex.join(["env", *variables, *argv])]
             environment = {**ENVIRONMENT, **{name: os.environ[name] for name in
                                              ("HOME", "SSH_AUTH_SOCK") if name in os.environ}}
         try:
@@ -91,7 +91,7 @@ class SiteNode:
         except ChildFailed as error:
             stderr = error.stderr.decode("utf-8", "replace")
             LOG.debug("%s: exit code %s: %s", self.name, error.exit_code, stderr.strip())
-            # mount's last line only says where there may be more.
+            # mount's last line only refers to dmesg.
             lines = [line.strip() for line in stderr.splitlines()
                      if line.strip() and "dmesg(1)" not in line]
             reason = lines[-1].removeprefix("mailha: ") if lines and error.exit_code is not None \
@@ -102,14 +102,14 @@ class SiteNode:
             raise CommandFailed(f"on {self.name}: {reason}", remedy=error.remedy) from None
 
     def ask(self, script: str, *, timeout: float = TIMEOUT) -> str:
-        """Return what a shell script prints, "" if the script fails. Raises Unreachable."""
+        """Return the output of a shell script, or "" if the script fails. Raises Unreachable."""
         try:
             return self.run(script, timeout=timeout)
         except CommandFailed:
             return ""
 
     def test(self, script: str, *, timeout: float = TIMEOUT) -> bool:
-        """Return whether a shell script succeeds. Raises Unreachable."""
+        """Return True if a shell script succeeds. Raises Unreachable."""
         try:
             self.run(script, timeout=timeout)
         except CommandFailed:
@@ -117,13 +117,13 @@ class SiteNode:
         return True
 
     def exists(self, path: str) -> bool:
-        """Return whether there is a file or directory. Raises Unreachable."""
+        """Return True if a path exists. Raises Unreachable."""
         return self.test(f"[ -e {shlex.quote(path)} ]")
 
     def call(self, function: Callable[..., T], *, timeout: float = TIMEOUT, **arguments: Any) -> T:
         """Return the result of function(machine, **arguments) on this node.
 
-        The function must be marked with @remote. Arguments and result travel as JSON.
+        The function must be marked with @remote. The arguments and the result are sent as JSON.
         """
         name = f"{function.__module__}:{function.__name__}"
         LOG.debug("%s: %s()", self.name, name)
@@ -133,15 +133,15 @@ class SiteNode:
 
     def write(self, path: str, text: str, mode: int = 0o644) -> None:
         """Write a file atomically; its directory is created. Raises errors.Failed."""
-        place, directory = shlex.quote(path), shlex.quote(os.path.dirname(path))
+        quoted, directory = shlex.quote(path), shlex.quote(os.path.dirname(path))
         self.run(f"umask 022; mkdir -p {directory}; umask 077\n"
-                 f"cat >{place}.new; chmod {mode:o} {place}.new; sync {place}.new\n"
-                 f"mv {place}.new {place}; sync {directory}", stdin=text)
+                 f"cat >{quoted}.new; chmod {mode:o} {quoted}.new; sync {quoted}.new\n"
+                 f"mv {quoted}.new {quoted}; sync {directory}", stdin=text)
 
     def keep(self, path: str) -> None:
-        """Keep a file as it was before the first change, for the way back."""
-        place = shlex.quote(path)
-        self.run(f"[ -e {place}{BEFORE} ] || [ ! -e {place} ] || cp -a {place} {place}{BEFORE}")
+        """Back up a file before its first change, for a rollback."""
+        quoted = shlex.quote(path)
+        self.run(f"[ -e {quoted}{BEFORE} ] || [ ! -e {quoted} ] || cp -a {quoted} {quoted}{BEFORE}")
 
 
 _REMOTE: set[Callable[..., Any]] = set()
@@ -164,7 +164,7 @@ def answer(machine: Machine, request: str) -> str:
     except (ValueError, KeyError, TypeError, AttributeError, ImportError):
         function = None
     if function not in _REMOTE or function is None:
-        raise errors.Failed("this is no request of 'mailha setup'",
+        raise errors.Failed("this is not a valid request of 'mailha setup'",
                             remedy="install the same release of mailha on both machines")
     return json.dumps(function(machine, **arguments))
 
@@ -174,29 +174,30 @@ def local(machine: Machine) -> SiteNode:
     return SiteNode(machine, os.uname().nodename.partition(".")[0])
 
 
-def rsync(source: SiteNode, target: SiteNode, options: Sequence[str], path: str, place: str, *,
+def rsync(source: SiteNode, target: SiteNode, options: Sequence[str], path: str, destination: str,
+          *,
           stdin: str = "", timeout: float = TIMEOUT) -> None:
-    """Copy a path from one node to a place on the other one, and sync it there."""
-    here, away = (target, source) if source.address else (source, target)
-    host = f"[{away.address}]:" if ":" in away.address else f"{away.address}:"
-    ends = [host + path, place] if source is away else [path, host + place]
-    shell = shlex.join(login(away.address)[:-2])
+    """Copy a path from one node to the other one, and flush it to the disk there."""
+    local_node, remote_node = (target, source) if source.address else (source, target)
+    host = f"[{remote_node.address}]:" if ":" in remote_node.address else f"{remote_node.address}:"
+    paths = [host + path, destination] if source is remote_node else [path, host + destination]
+    shell = shlex.join(login(remote_node.address)[:-2])
     # 24: files have vanished meanwhile. The first line of rsync's errors has the cause.
-    here.run(f"said=$({shlex.join(['rsync', '-e', shell, *options, '--', *ends])} 2>&1) "
-             '|| [ $? = 24 ] || { echo "$said" | head -n 1 >&2; exit 1; }',
-             stdin=stdin, timeout=timeout)
+    local_node.run(f"said=$({shlex.join(['rsync', '-e', shell, *options, '--', *paths])} 2>&1) "
+                   '|| [ $? = 24 ] || { echo "$said" | head -n 1 >&2; exit 1; }',
+                   stdin=stdin, timeout=timeout)
     target.run("sync", timeout=timeout)
 
 
 def how_to_install(host: SiteNode, *packages: str) -> str:
-    """Return the remedy for missing packages. packages: as Debian calls them."""
-    tool = next((each for each in ("apt", *PACKAGES) if host.ask(f"command -v {each}")), "apt")
-    names = [PACKAGES.get(tool, {}).get(each, each) for each in packages]
+    """Return the remedy for missing packages. packages: their names on Debian."""
+    tool = next((name for name in ("apt", *PACKAGES) if host.ask(f"command -v {name}")), "apt")
+    names = [PACKAGES.get(tool, {}).get(name, name) for name in packages]
     return f"on {host.name}: {tool} install {' '.join(names)}"
 
 
 def in_time(seconds: float, condition: Callable[[], object]) -> bool:
-    """Wait until a condition holds; return whether it does within some seconds."""
+    """Wait until a condition is true. Return False if the time runs out first."""
     deadline = time.monotonic() + seconds
     while not condition():
         if time.monotonic() > deadline:
@@ -211,8 +212,8 @@ def task_key() -> str:
 
 
 def login(address: str) -> list[str]:
-    """Return the command that logs in as root, with our own key or one of the administrator's."""
-    # Where one key is named, ssh does not think of the usual ones any more.
+    """Return the ssh command that logs in as root, with mailha's key or the administrator's."""
+    # If one key is named, ssh no longer tries the default keys.
     usual = [path for name in ("id_ed25519", "id_ecdsa", "id_rsa")
              for path in [os.path.expanduser(f"~/.ssh/{name}")] if os.path.exists(path)]
     keys = [*filter(os.path.exists, [task_key()]), KEY, *usual]
@@ -223,48 +224,48 @@ def login(address: str) -> list[str]:
             # A node that has lost its power does not close the connection.
             "-o", "ServerAliveInterval=5", "-o", "ServerAliveCountMax=6",
             "-o", "ControlMaster=auto", "-o", "ControlPersist=60",
-            # Of each process its own: with this one its connections may end.
+            # Each process has its own socket, because the connections may end with the process.
             "-o", f"ControlPath={DIRECTORY}/%C-{os.getpid()}", "--", address]
 
 
 def make_key(path: str, comment: str) -> str:
-    """Return a script that makes a key of SSH unless it is there, of the first kind allowed."""
+    """Return a script that creates an SSH key of the first allowed type, unless it exists."""
     return " || ".join([f"[ -e {path} ]", *(
         f"ssh-keygen -q -t {' '.join(kind)} -N '' -C {comment} -f {path}" for kind in KEY_TYPES)])
 
 
 def _key_of(host: SiteNode) -> str:
-    """Return the public key with which a machine logs in at the other one; made when missing."""
+    """Return the public key of setup on a machine. The key is created if it is missing."""
     return host.run(f"umask 077; mkdir -p {DIRECTORY}\n{make_key(KEY, COMMENT)}\ncat {KEY}.pub")
 
 
 def public_key(machine: Machine) -> str:
-    """Return that key of this machine. Raises errors.Failed."""
+    """Return the public key of setup on this machine. Raises errors.Failed."""
     return _key_of(SiteNode(machine, "this machine"))
 
 
 def fingerprint(machine: Machine, address: str) -> str:
-    """Return the fingerprint of the host key that a machine has shown, "" if none was seen."""
-    said = SiteNode(machine, "this machine").ask(
+    """Return the fingerprint of the recorded host key of an address, or "" if there is none."""
+    output = SiteNode(machine, "this machine").ask(
         f"ssh-keygen -l -F {shlex.quote(address.lower())} -f {KNOWN_HOSTS}")
-    found = re.search(r"SHA256:\S+", said)
-    return found[0] if found else ""
+    match = re.search(r"SHA256:\S+", output)
+    return match[0] if match else ""
 
 
 def admit(machine: Machine, key: str) -> str:
-    """Let the holder of a key log in here as root; return the fingerprints of our host keys.
+    """Authorize a key for root on this machine, and return the fingerprints of the host keys.
 
-    Raises errors.Failed for what is no key of another machine's setup.
+    Raises errors.Failed unless the key comes from 'mailha setup' on another machine.
     """
     # A terminal may have broken the line.
-    found = re.fullmatch(rf"(ssh-ed25519|ecdsa-sha2-nistp256)([A-Za-z0-9+/=]+){COMMENT}",
+    match = re.fullmatch(rf"(ssh-ed25519|ecdsa-sha2-nistp256)([A-Za-z0-9+/=]+){COMMENT}",
                          "".join(key.split()))
-    if found is None:
-        raise errors.Failed("this is not the key of a setup",
+    if match is None:
+        raise errors.Failed("this is not a key from 'mailha setup'",
                             remedy="copy the whole line that 'mailha setup' shows, with its quotes")
-    key = f"{found[1]} {found[2]} {COMMENT}"
-    here = SiteNode(machine, "this machine")
-    here.run(f"umask 077; mkdir -p /root/.ssh; touch {AUTHORIZED}\n"
+    key = f"{match[1]} {match[2]} {COMMENT}"
+    node = SiteNode(machine, "this machine")
+    node.run(f"umask 077; mkdir -p /root/.ssh; touch {AUTHORIZED}\n"
              f"grep -qxF {shlex.quote(key)} {AUTHORIZED} || printf '%s\\n' {shlex.quote(key)} "
              f">>{AUTHORIZED}")
     return host_fingerprints(machine)
@@ -277,15 +278,15 @@ def host_fingerprints(machine: Machine) -> str:
 
 
 def introduce(guest: SiteNode, host: SiteNode) -> None:
-    """Let a machine log in at the other one by a key of its own. Raises errors.Failed.
+    """Authorize setup's key of one machine on the other one. Raises errors.Failed.
 
-    The administrator's keys may be in an agent, which a service does not reach.
+    The administrator's keys may be in an SSH agent, which a service cannot reach.
     """
     host.run(f"mailha setup --join {shlex.quote(_key_of(guest))}")
 
 
 def leave(hosts: Sequence[SiteNode]) -> None:
-    """Forget the keys on both machines, this one first: from now on nobody needs to log in."""
+    """Remove setup's keys from both machines, in reverse order. No login is needed any more."""
     for host in hosts[::-1]:
         host.run(f"[ ! -e {AUTHORIZED} ] || sed -i '/ {COMMENT}$/d' {AUTHORIZED}\n"
                  f"rm -f {KEY} {KEY}.pub {MIRRORED} {WATCH_BEFORE}\n"

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a running site shows from outside: listeners, banners and certificates.
+"""Probe a running site from outside: its listeners, banners and certificates.
 
-Only the standard ports of mail and the web are spoken to. Any other port is read from the socket
-table: an unknown program may store whatever it is sent.
+Only the standard mail and web ports are probed. Any other port is only read from the socket table,
+because an unknown program may store whatever it receives.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _CHANGING = re.compile(r"<[^<>]*>|\w{3}, +\d+ \w{3} \d{4} [\d:]+( [-+]\d+)?")
 """The challenge of APOP, and the date."""
 
 CONNECT, ANSWER = 3.0, 30.0
-"""Seconds. postscreen sends its banner after six."""
+"""Timeouts in seconds. postscreen sends its banner after 6 s."""
 
 
 @remote
@@ -59,15 +59,15 @@ def reachable(machine: Machine, address: str, ports: Sequence[int]) -> list[int]
 @remote
 def banners(machine: Machine, address: str, ports: Sequence[int], nodes: Sequence[str]
             ) -> dict[str, str]:
-    """Return the banner and the certificate of each port, by what they are. nodes: both names."""
-    spoken = [port for port in ports if port in PROTOCOLS]
+    """Return the banner and the certificate of each port, by description. nodes: both names."""
+    probed = [port for port in ports if port in PROTOCOLS]
     with ThreadPoolExecutor(len(PROTOCOLS)) as pool:
-        answers = list(pool.map(lambda port: _talk(address, port, nodes), spoken))
-    return {f"the {what} on port {port}": text for port, answer in zip(spoken, answers)
-            for what, text in zip(("banner", "certificate"), answer)}
+        answers = list(pool.map(lambda port: _probe(address, port, nodes), probed))
+    return {f"the {item} on port {port}": text for port, answer in zip(probed, answers)
+            for item, text in zip(("banner", "certificate"), answer)}
 
 
-def _talk(address: str, port: int, nodes: Sequence[str]) -> tuple[str, str]:
+def _probe(address: str, port: int, nodes: Sequence[str]) -> tuple[str, str]:
     """Return the banner and the fingerprint of the certificate; "none" for what is missing."""
     protocol, banner, certificate = PROTOCOLS[port], "none", "none"
     # The certificate is compared, not trusted.
@@ -82,15 +82,15 @@ def _talk(address: str, port: int, nodes: Sequence[str]) -> tuple[str, str]:
                         plain.sendall(f"{command}\r\n".encode())
                         reply = _reply(stream, protocol)
                 if not re.match(r"220|a OK|\+OK|OK", reply):
-                    return _plain(banner, protocol, nodes), certificate
+                    return _normalize(banner, protocol, nodes), certificate
             with context.wrap_socket(plain) as secure:
                 certificate = hashlib.sha256(secure.getpeercert(True) or b"").hexdigest()[:16]
                 if protocol and port in TLS_FIRST:
                     with secure.makefile("rb") as stream:
                         banner = _reply(stream, protocol)
     except OSError:
-        pass        # what was seen up to here is the answer
-    return _plain(banner, protocol, nodes), certificate
+        pass        # return the results so far
+    return _normalize(banner, protocol, nodes), certificate
 
 
 def _reply(stream: BufferedIOBase, protocol: str) -> str:
@@ -101,13 +101,13 @@ def _reply(stream: BufferedIOBase, protocol: str) -> str:
     raise ConnectionResetError
 
 
-def _plain(banner: str, protocol: str, nodes: Sequence[str]) -> str:
-    """Return a banner without what may differ. An MTA's name may not: it decides what is local."""
+def _normalize(banner: str, protocol: str, nodes: Sequence[str]) -> str:
+    """Return a banner without its variable parts. An MTA's host name stays: it must be equal."""
     if protocol != SMTP:
         # A server may keep the name of the original node on both.
         names = "|".join(re.escape(node.partition(".")[0]) for node in nodes)
         banner = re.sub(rf"\b({names})\b[\w.-]*", "NODE", banner)
     # SASL lists its mechanisms in the order in which a directory has their plugins.
-    banner = re.sub(r"(?<=\[CAPABILITY )[^]]*", lambda found: " ".join(sorted(found[0].split())),
+    banner = re.sub(r"(?<=\[CAPABILITY )[^]]*", lambda match: " ".join(sorted(match[0].split())),
                     banner)
     return " ".join(_CHANGING.sub("", banner).split())

@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The installed packages: which are the operating system, and which files they own.
+"""The installed packages: which belong to the operating system, and which files they own.
 
-Priority and section do not tell a mail site from its machine: slapd, sshd and chrony all have
-"net/optional". So the operating system is two lists, and every other package is the site's.
+Priority and section do not distinguish a mail site from its machine: slapd, sshd and chrony all
+have "net/optional". So two lists define the operating system, and every other package belongs to
+the site.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from mailha.node.machine import Machine
 
 MACHINE, BASE, SITE = "machine", "base", "site"
 """The kinds of packages. MACHINE: its units, data and configuration stay on each node. BASE: its
-units and data stay, and its configuration is copied. SITE: everything of it moves."""
+units and data stay, and its configuration is copied. SITE: all of it moves."""
 
 _MACHINE = """
     linux linux-* kernel* grub* shim* efibootmgr mokutil os-prober initramfs-tools* dracut* kmod
@@ -46,8 +47,8 @@ _MACHINE = """
     corosync* pacemaker* heartbeat pcs pcsd crmsh sbd booth* dlm* drbd* csync2 resource-agents*
     fence-agents* cluster-glue* openipmi ipmitool freeipmi* openhpi* srvadmin* hp-health mailha*
 """.split()
-"""Patterns for the name of a package or of its source. An agent of a monitoring system is here,
-because the standby needs it, too. A backup agent is not: it must follow the data."""
+"""Patterns for the name of a package or of its source. Monitoring agents are listed, because the
+standby needs them, too. Backup agents are not listed, because they must follow the data."""
 
 _BASE = """
     systemd* dbus* init-system-helpers sysvinit* insserv glibc util-linux* shadow* pam e2fsprogs
@@ -71,7 +72,7 @@ _RPM_FORMAT = ("%{NAME}\\t%{SOURCERPM}\\t%{EPOCHNUM}:%{VERSION}-%{RELEASE}\\t%{I
 
 
 def matcher(patterns: Iterable[str]) -> Callable[[str], object]:
-    """Return a function that says whether a text fits one of these patterns of fnmatch(3)."""
+    """Return a function that tests whether a text matches one of these fnmatch(3) patterns."""
     return re.compile("|".join(map(fnmatch.translate, patterns)) or "(?!)").match
 
 
@@ -89,7 +90,7 @@ class Package(NamedTuple):
 
 
 def kind_of(name: str, source: str, *, essential: bool = False) -> str:
-    """Return whether a package is of the MACHINE, the BASE system or the SITE."""
+    """Return the kind of a package: MACHINE, BASE or SITE."""
     plain = name.partition(":")[0].lower()
     if _is_machine(plain) or _is_machine(source.lower()):
         return MACHINE
@@ -97,7 +98,7 @@ def kind_of(name: str, source: str, *, essential: bool = False) -> str:
 
 
 class PackageDatabase:
-    """What dpkg or rpm knows. Raises errors.Failed on a machine with neither.
+    """The database of dpkg or rpm. Raises errors.Failed on a machine with neither.
 
     packages: by name. owners: for each path, the names of the packages that own it.
     """
@@ -140,7 +141,7 @@ class PackageDatabase:
                 in self._text(f"{DPKG}/info/{name}.postinst")]
 
     def is_modified(self, path: str, status: os.stat_result) -> bool:
-        """Return whether a program or library differs from what its package installed.
+        """Return True if a program or library differs from what its package installed.
 
         Only a file that changed after the installation is read.
         """
@@ -172,12 +173,12 @@ class PackageDatabase:
             self._add(Package(name, source, version, kind_of(name, source, essential=essential),
                               os.stat(self._machine.root + listing).st_ctime),
                       self._text(listing).splitlines())
-        # Three lines for each diversion: the path, where the packaged file is now, and who did it.
+        # Each diversion has three lines: the path, the new path, and the diverting package.
         lines = self._text(f"{DPKG}/diversions").splitlines()
         for path, diverted in zip(map(self.canonical, lines[::3]), lines[1::3]):
             if path in self.owners:
                 self.owners[self.canonical(diverted)] = self.owners[path]
-                # Two owners: is_modified() cannot tell whose file it is.
+                # With two owners, is_modified() does not compare the file.
                 self.owners[path] = self.owners[path] * 2
 
     def _read_rpm(self) -> None:
@@ -196,11 +197,11 @@ class PackageDatabase:
 
     def _records(self, *argv: str) -> list[str]:
         try:
-            said = self._machine.children.run(argv, timeout=TIMEOUT).stdout
+            output = self._machine.children.run(argv, timeout=TIMEOUT).stdout
         except errors.Failed as error:
             raise errors.Failed(f"cannot list the installed packages: {error.reason}",
                                 remedy="mailha setup needs dpkg or rpm") from None
-        return [record for record in os.fsdecode(said).split("\f") if record.strip()]
+        return [record for record in os.fsdecode(output).split("\f") if record.strip()]
 
     def _text(self, path: str) -> str:
         try:

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The directories and files of the site.
 
-The place decides, not the content: a directory in /, /var, /var/lib, /var/spool, /opt or /mnt that
-no package of the operating system owns moves as a whole, and is not entered. So the time that the
-search takes does not depend on the amount of mail.
+The location decides, not the content. A directory in /, /var, /var/lib, /var/spool, /opt or /mnt
+moves as a whole unless a package of the operating system owns it. The search does not enter it, so
+its duration does not depend on the amount of mail.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ PARENTS = frozenset("/ /var /var/lib /var/lib/private /var/spool /opt /mnt /medi
 """Each directory in one of these either moves or belongs to the machine."""
 
 WHOLE = frozenset("/home /srv /var/www /var/mail /var/spool/mail /var/local /var/opt".split())
-"""These move even if they are empty, so that what is created in them later follows."""
+"""These directories move even if they are empty, so that later files in them move, too."""
 
 _IGNORED = matcher("""
     /proc /sys /dev /run /tmp /boot /efi /etc /root /snap /cdrom /media/cdrom* /media/floppy*
@@ -37,24 +37,24 @@ _IGNORED = matcher("""
     /usr/share/keyrings /usr/share/glib-2.0 /usr/sbin/policy-rc.d /usr/sbin/mailha*
     /usr/sbin/fence_* /usr/lib/systemd/system/mailha-* /usr/share/cockpit
 """.split())
-"""Places of the machine, caches that packages generate, and mailha after `make install`."""
+"""The machine's paths, caches that packages generate, and mailha after `make install`."""
 
 _PROGRAMS = frozenset("bin etc games include lib lib64 libexec man sbin share src".split())
 """The standard directories in /usr/local."""
 
 MAILBOXES = ("Maildir", ".maildir", "mail", "Mail", "mbox", "mdbox", "sdbox")
-"""What a mailbox in a home directory is called."""
+"""The usual names of a mailbox in a home directory."""
 
 
 class Places:
     """The result of one search. Raises OSError.
 
-    taken: directories that the cluster mounts already. kept: paths that belong to the machine.
-    programs: paths that the machine's own services execute; the stop of a moving directory would
-    kill them.
+    taken: directories that the cluster already mounts. kept: paths that belong to the machine.
+    programs: paths that the machine's services execute; unmounting a moving directory would kill
+    these services.
 
-    directories: what moves to the mail disk. files: what config-sync copies besides /etc and
-    /usr/local; a directory ends with "/".
+    directories: the directories that move to the mail disk. files: the paths that config-sync
+    copies in addition to /etc and /usr/local; a directory ends with "/".
     """
 
     def __init__(self, machine: Machine, database: PackageDatabase, *, taken: Collection[str],
@@ -66,17 +66,18 @@ class Places:
         self._programs = programs
         self._foreign = {mount.mount_point for mount in mounts.mounts(machine)
                          if not is_volume(mount)}
-        self._of_site = _ancestors(path for path in database.owners
-                                   if path.startswith("/usr/") and SITE in database.kinds(path))
+        self._site_directories = _ancestors(path for path in database.owners
+                                            if path.startswith("/usr/")
+                                            and SITE in database.kinds(path))
         self.directories: list[str] = []
         self.files: list[str] = []
         self._search("/")
 
     def _entries(self, directory: str) -> Iterable[tuple[str, os.stat_result]]:
-        """Yield path and status of what is in a directory and may be the site's."""
+        """Yield the path and status of each entry of a directory that may belong to the site."""
         for name in sorted(os.listdir(self._root + directory)):
             path = os.path.join(directory, name)
-            # A network mount is not even looked at: its server may be down.
+            # A network mount is never accessed, because its server may be down.
             if _IGNORED(path) or path in self._taken or path in self._kept or path in self._foreign:
                 continue
             try:
@@ -85,7 +86,7 @@ class Places:
                 continue
 
     def _search(self, directory: str) -> None:
-        """Decide about each entry of a directory that does not move as a whole."""
+        """Classify each entry of a directory that does not move as a whole."""
         for path, status in self._entries(directory):
             if not stat.S_ISDIR(status.st_mode):
                 if directory != "/" or stat.S_ISLNK(status.st_mode):
@@ -93,11 +94,12 @@ class Places:
             elif path == "/usr":
                 self._search_software(path)
             elif path == "/var/cache":
-                self.directories += [below for below, owned in self._entries(path)
-                                     if self._is_service_directory(below, owned)]
+                self.directories += [below for below, below_status in self._entries(path)
+                                     if self._is_service_directory(below, below_status)]
             elif path in PARENTS or _contains(path, self._taken):
                 self._search(path)
-            elif path in WHOLE or self._is_the_sites(path) and not _contains(path, self._programs):
+            elif path in WHOLE or self._belongs_to_site(path) and not _contains(path,
+                                                                                self._programs):
                 self.directories.append(path)
 
     def _search_software(self, directory: str) -> None:
@@ -107,10 +109,10 @@ class Places:
                 self._add_file(path, status)
             elif path == "/usr/local":
                 self.directories += [
-                    below for below, owned in self._entries(path)
+                    below for below, below_status in self._entries(path)
                     if below == "/usr/local/var" or os.path.basename(below) not in _PROGRAMS
-                    and self._is_service_directory(below, owned)]
-            elif path in self._of_site or self._database.kinds(path) == {SITE}:
+                    and self._is_service_directory(below, below_status)]
+            elif path in self._site_directories or self._database.kinds(path) == {SITE}:
                 self._search_software(path)
             elif self._is_service_directory(path, status):
                 self.directories.append(path)
@@ -118,7 +120,7 @@ class Places:
                 self.files.append(f"{path}/")
 
     def _add_file(self, path: str, status: os.stat_result) -> None:
-        """Add a file or link that no package has, or that differs from that of its package."""
+        """Add a file or link that no package owns, or that differs from the packaged one."""
         if stat.S_ISLNK(status.st_mode):
             if path not in self._database.owners and path != "/var/spool/mail" \
                     and not os.readlink(self._root + path).startswith("/etc/alternatives/"):
@@ -126,11 +128,11 @@ class Places:
         elif stat.S_ISREG(status.st_mode):
             kinds = self._database.kinds(path)
             if kinds == {SITE} and self._database.is_modified(path, status) or not kinds \
-                    and self._is_the_sites(path):
+                    and self._belongs_to_site(path):
                 self.files.append(path)
 
-    def _is_the_sites(self, path: str) -> bool:
-        """Return whether no package of the operating system owns a path, or has its name."""
+    def _belongs_to_site(self, path: str) -> bool:
+        """Return True unless a package of the operating system owns a path, or has its name."""
         kinds = self._database.kinds(path)
         if kinds or not path.startswith("/var/"):
             return kinds <= {SITE}
@@ -139,39 +141,39 @@ class Places:
         return (package.kind if package else kind_of(name, name)) == SITE
 
     def _is_service_directory(self, path: str, status: os.stat_result) -> bool:
-        """Return whether the administrator has given a directory to the user of a service."""
+        """Return True if the administrator has given a directory to the user of a service."""
         return stat.S_ISDIR(status.st_mode) and status.st_uid != 0 \
-            and path not in self._database.owners and self._is_the_sites(path) \
+            and path not in self._database.owners and self._belongs_to_site(path) \
             and not _contains(path, self._programs)
 
 
 def may_move(directory: str) -> bool:
-    """Return whether the administrator may add a directory to those that move."""
+    """Return True if the administrator may add a directory to those that move."""
     return directory.startswith("/") and os.path.normpath(directory) == directory \
         and directory not in (*PARENTS, "/usr") and not _IGNORED(directory)
 
 
 def is_volume(mount: Mount) -> bool:
-    """Return whether a mount is a local disk, whose files are copied like any directory."""
+    """Return True if a mount is a local disk, whose files are copied like any directory."""
     return mounts.kind_of(mount.fstype) in (mounts.DISK, mounts.POOL)
 
 
 def has_users(machine: Machine, administrators: Collection[str]) -> bool:
-    """Return whether /home holds mail, or anything besides the homes of the administrators."""
+    """Return True if /home holds mail, or anything besides the homes of the administrators."""
     return any(name not in administrators
                or any(machine.files.exists(f"/home/{name}/{box}") for box in MAILBOXES)
                for name in machine.files.names("/home") if not _IGNORED(f"/home/{name}"))
 
 
 def topmost(paths: Iterable[str]) -> list[str]:
-    """Return directories without those that are in another one."""
+    """Return the paths that are not below another one of them."""
     unique = list(dict.fromkeys(paths))
     return [path for path in unique
             if not any(path != other and is_at_or_below(path, other) for other in unique)]
 
 
 def is_within(path: str, directories: Iterable[str]) -> bool:
-    """Return whether a path is at or below one of some directories."""
+    """Return True if a path is at or below one of the directories."""
     return any(is_at_or_below(path, directory.rstrip("/")) for directory in directories)
 
 
@@ -180,8 +182,8 @@ def _contains(directory: str, paths: Iterable[str]) -> bool:
 
 
 def _ancestors(paths: Iterable[str]) -> set[str]:
-    found: set[str] = set()
+    ancestors: set[str] = set()
     for path in paths:
-        while (path := path.rpartition("/")[0]) and path not in found:
-            found.add(path)
-    return found
+        while (path := path.rpartition("/")[0]) and path not in ancestors:
+            ancestors.add(path)
+    return ancestors

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The cluster's configuration for a site, as XML.
 
-It says what the configurations in examples/ say, and the reason for each value stands there. The
-result is always a patch: `cibadmin --modify` merges it, and leaves all else in the CIB alone.
+It matches the configurations in examples/, which give the reason for each value. The result is
+always a patch: `cibadmin --modify` merges it, and leaves the rest of the CIB unchanged.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from mailha.site.model import ADDRESS, ALERT, ALERT_PROGRAM, DISK, PING, SBD, SY
 
 try:
     from lxml import etree
-except ImportError:     # only setup needs it, and says so in Patch()
+except ImportError:     # only setup needs lxml, and Patch() reports that it is missing
     etree = None
 
 SCHEMAS = "/usr/share/pacemaker"
@@ -33,8 +33,8 @@ GUARD = "ocf:mailha:fencing-guard"
 
 PROPERTIES = {"stonith-enabled": "true", "stonith-timeout": "120s"}
 PACEMAKER_WAITS = {"priority-fencing-delay": "8s"}
-"""Who wins where both nodes live and have lost each other. The fence agents of mailha have
-race_delay for that, and do not wait for a node without power."""
+"""Decides which node wins if both run but have lost contact. The fence agents of mailha use
+race_delay instead, and do not wait for a node without power."""
 DEFAULTS = {"resource-stickiness": "200", "migration-threshold": "3", "failure-timeout": "10min",
             "multiple-active": "stop_unexpected"}
 CLONE = {"promotable": "true", "promoted-max": "1", "promoted-node-max": "1", "clone-max": "2",
@@ -45,17 +45,17 @@ LAST_RESORT = "9"
 """The level of the watchdog in the fencing topology."""
 
 FIRST_LEVEL = "before_watchdog_"
-"""Begins the id of a level that a device needs only because of the watchdog."""
+"""The id prefix of a fencing level that a device needs only because of the watchdog."""
 
 RETRIES = "pcmk_reboot_retries"
 
-_OF_OPERATION = ("interval", "timeout", "role", "on-fail")
+_OPERATION_ATTRIBUTES = ("interval", "timeout", "role", "on-fail")
 
 
 class Patch:
     """Resources, constraints and options to be added to a CIB. Raises errors.Failed without lxml.
 
-    old: whether it is for Pacemaker 2.0, which has other names for roles and no "critical".
+    old: True for Pacemaker 2.0, which has other names for roles and no "critical".
     """
 
     def __init__(self, *, old: bool) -> None:
@@ -112,37 +112,37 @@ class Patch:
             if self.old and "role" in values:
                 values["role"] = "Master" if values["role"] == "Promoted" else "Slave"
             operation = self.add(listing, "op", f"{resource.name}-{name}-{values['interval']}",
-                                 name=name, **{key: values.pop(key) for key in _OF_OPERATION
+                                 name=name, **{key: values.pop(key) for key in _OPERATION_ATTRIBUTES
                                                if key in values})
             self.pairs(operation, "instance_attributes", values)
 
     def companion(self, resource: Primitive) -> None:
-        """Add a resource whose failures never move the mail."""
+        """Add a resource whose failures never cause a failover."""
         meta = {**({} if self.old else {"critical": "false"}), "migration-threshold": "INFINITY",
                 "failure-timeout": "2min"}
         self.primitive(Primitive(resource.name, resource.agent, resource.operations,
                                  resource.parameters, meta))
 
-    def colocate(self, resource: str, other: str, score: str = "INFINITY", **roles: str) -> None:
-        """Let a resource run only where another one does."""
-        self.add("constraints", "rsc_colocation", f"{resource}_with_{other}", score=score,
-                 rsc=resource, with_rsc=other, **roles)
+    def colocate(self, resource: str, target: str, score: str = "INFINITY", **roles: str) -> None:
+        """Run a resource only on the node of the target."""
+        self.add("constraints", "rsc_colocation", f"{resource}_with_{target}", score=score,
+                 rsc=resource, with_rsc=target, **roles)
 
     def order(self, first: str, then: str, kind: str = "Mandatory", **actions: str) -> None:
-        """Let a resource start after another one. With "Optional" it is not restarted with it."""
+        """Start a resource after another one. With "Optional" they are restarted independently."""
         self.add("constraints", "rsc_order", f"{then}_after_{first}", kind=kind, first=first,
                  then=then, **actions)
 
-    def follow(self, resource: str, other: str) -> None:
-        """Let a resource run where another one does, and only while that one runs."""
-        self.colocate(resource, other)
-        self.order(other, resource)
+    def follow(self, resource: str, target: str) -> None:
+        """Run a resource on the node of the target, and only while the target runs."""
+        self.colocate(resource, target)
+        self.order(target, resource)
 
 
 # The resources that every site has
 
 def address(group: str, ip: str, prefix: int, card: str) -> Primitive:
-    """Return the floating address. card: "" where the nodes have different names for theirs."""
+    """Return the floating address. card: the interface, "" if its name differs between nodes."""
     return Primitive(f"{group}_ip", ADDRESS,
                      ["start timeout=20s", "stop timeout=20s", "monitor interval=10s timeout=20s"],
                      {"cidr_netmask": str(prefix), "ip": ip, **({"nic": card} if card else {})})
@@ -151,8 +151,8 @@ def address(group: str, ip: str, prefix: int, card: str) -> Primitive:
 def address6(name: str, ip: str, prefix: int, card: str) -> Primitive:
     """Return the floating IPv6 address.
 
-    It is "deprecated", or the kernel would choose it for all connections of the node, and a
-    switchover would cut them.
+    It is marked as deprecated. Otherwise the kernel would use it as the source of all connections
+    of the node, and a switchover would cut them.
     """
     plain = address("", ip, prefix, card)
     return Primitive(name, ADDRESS, plain.operations, {**plain.parameters, "preferred_lft": "0"})
@@ -174,14 +174,14 @@ def mounts(listed: Contents) -> Primitive:
 def part(listed: Contents, name: str) -> Primitive:
     """Return the resource that runs one part of the site."""
     # The mail server follows the services in the group, and would be restarted with them. Their
-    # monitor repairs by itself, so not even its timeout is a reason for that.
+    # monitor restarts a dead service itself, so even a timeout of the monitor is ignored.
     return Primitive(listed.resource(name), SERVICES_AGENT, [
         f"{words} on-fail=ignore" if name == SERVICES and words.startswith("monitor") else words
         for words in operations(services_agent.AGENT)], {"part": name})
 
 
 def start_order(site: Site) -> list[Primitive]:
-    """Return the resources that make the site serve, in their order."""
+    """Return the resources that the site needs to serve clients, in start order."""
     return [*map(disk, site.volumes), mounts(site.contents), site.address,
             *filter(None, [site.database]), part(site.contents, SERVICES), *site.server,
             *filter(None, [site.mta])]
@@ -192,19 +192,20 @@ def start_order(site: Site) -> list[Primitive]:
 def new_pair(site: Site, *, old: bool) -> Patch:
     """Return the configuration of a cluster that has no resources yet."""
     patch, group = Patch(old=old), site.contents.group
-    has_race_delay = all(device.agent in FENCE_AGENTS for several in site.fencing.values()
-                         for device in several)
+    has_race_delay = all(device.agent in FENCE_AGENTS for node_devices in site.fencing.values()
+                         for device in node_devices)
     patch.pairs("crm_config", "cluster_property_set",
                 {**PROPERTIES, **({} if has_race_delay else PACEMAKER_WAITS),
                  **_watchdog_properties(site, is_alone=not site.fencing)}, "cib-bootstrap-options")
     for node in (site.active, site.standby):
         delay = {"race_delay": "8s"} if has_race_delay else \
             {} if node == site.active else {"pcmk_delay_base": "3s"}
-        several = site.fencing.get(node, [])
-        is_first_level = bool(site.watchdog) and len(several) == 1
-        _fencing(patch, node, several, {**delay, **({RETRIES: "1"} if is_first_level else {})})
+        node_devices = site.fencing.get(node, [])
+        is_first_level = bool(site.watchdog) and len(node_devices) == 1
+        _fencing(patch, node, node_devices, {**delay, **({RETRIES: "1"} if is_first_level else {})})
         if site.watchdog:
-            _watchdog(patch, site, node, [f"fence_{node}"] * is_first_level, is_alone=not several)
+            _watchdog(patch, site, node, [f"fence_{node}"] * is_first_level,
+                      is_alone=not node_devices)
     members = patch.add("resources", "group", group)
     patch.primitive(_guard(group), members)
     outside = [site.mta, None if site.needs_database else site.database]
@@ -230,9 +231,10 @@ def new_pair(site: Site, *, old: bool) -> Patch:
 
 
 def conversion(site: Site, *, old: bool) -> Patch:
-    """Return what a running pair needs so that the whole site moves.
+    """Return the patch that makes the whole site move in a running pair.
 
-    All of it is outside the group: a new member would restart the members after it.
+    All new resources are outside the group, because a new member would restart the members after
+    it.
     """
     patch = Patch(old=old)
     directories, services = mounts(site.contents), part(site.contents, SERVICES)
@@ -252,9 +254,10 @@ def conversion(site: Site, *, old: bool) -> Patch:
 
 
 def dependence(site: Site, *, old: bool) -> Patch:
-    """Return the constraints that keep the mail of a converted pair off without its directories.
+    """Return the constraints that start the mail services of a converted pair after the mounts.
 
-    They come after conversion(): while the mounts have yet to start, they would restart the mail.
+    They are applied after conversion(). Before the mounts have started, they would restart the mail
+    services.
     """
     patch = Patch(old=old)
     for resource in filter(None, [site.database, site.server[-1], site.mta]):
@@ -263,7 +266,7 @@ def dependence(site: Site, *, old: bool) -> Patch:
 
 
 def with_watchdog(site: Site, running: Cib, *, old: bool) -> Patch:
-    """Return what a running pair needs to rely on its watchdogs. site: as it is to be."""
+    """Return the patch that enables watchdog fencing in a running pair. site: the new state."""
     patch = Patch(old=old)
     patch.pairs("crm_config", "cluster_property_set", _watchdog_properties(site, is_alone=not any(
         power_devices(running, node) for node in running.members())), "cib-bootstrap-options")
@@ -281,8 +284,8 @@ def with_watchdog(site: Site, running: Cib, *, old: bool) -> Patch:
 
 def power_devices(running: Cib, node: Node) -> list[str]:
     """Return the fencing devices of a node that need no watchdog."""
-    known = devices(running)
-    return sorted(name for name in configured_devices(running, node) if known[name].agent != SBD)
+    by_name = devices(running)
+    return sorted(name for name in configured_devices(running, node) if by_name[name].agent != SBD)
 
 
 def _watchdog_properties(site: Site, *, is_alone: bool) -> dict[str, str]:
@@ -297,7 +300,7 @@ def _watchdog(patch: Patch, site: Site, node: str, first: Sequence[str], *, is_a
     last = watchdog.LEVEL
     if site.watchdog == DISK:
         last = f"sbd_{node}"
-        # Without a delay, both halves of a split would reset each other.
+        # Without a delay, both sides of a network split would reset each other.
         delay = {"pcmk_delay_base": "3s"} if node == max(site.nodes) else {}
         _device(patch, last, SBD, {"devices": site.sbd_disk, "pcmk_host_list": node, **delay})
     for index, name in enumerate(first, 1):
@@ -309,7 +312,7 @@ def _watchdog(patch: Patch, site: Site, node: str, first: Sequence[str], *, is_a
 
 
 def _lengthen_start(patch: Patch, running: Cib, guard: Resource) -> None:
-    """Give a guard the time to wait for a node that has rejoined. That restarts nothing."""
+    """Raise a guard's start timeout, so it can wait for a rejoining node. Nothing restarts."""
     start: Mapping[str, str] = next((operation.attrib for operation in guard.operations()
                                      if operation.get("name") == "start"), {})
     patch.add(etree.SubElement(_enclosed(patch, running, guard), "operations"), "op",
@@ -318,7 +321,7 @@ def _lengthen_start(patch: Patch, running: Cib, guard: Resource) -> None:
 
 
 def _enclosed(patch: Patch, running: Cib, resource: Resource) -> Any:
-    """Add the empty element of a resource that the cluster has, inside its group or clone."""
+    """Add an empty element for an existing resource, inside its group or clone."""
     parent: Any = "resources"
     for identifier in (*resource.containers, resource.identifier):
         element = running.by_id(identifier)
@@ -343,14 +346,14 @@ def add_mta(patch: Patch, site: Site) -> None:
 
 
 def tie_address6(patch: Patch, site: Site, name: str) -> None:
-    """Let the IPv6 address follow the other one. In the group it would restart the mail."""
+    """Tie the IPv6 address to the floating address. In the group it would cause a restart."""
     patch.follow(name, site.address.name)
     if site.mta:
         patch.order(name, site.mta.name, "Optional")
 
 
 def set_parameters(patch: Patch, running: Cib, name: str, values: Mapping[str, str]) -> None:
-    """Change parameters of a resource. Raises errors.Failed unless it has one plain set of them."""
+    """Change parameters of a resource. Raises errors.Failed if they use rules or references."""
     resource = next(resource for resource in every(running) if resource.identifier == name)
     parent, element = _enclosed(patch, running, resource), running.by_id(name)
     sets = element.findall("instance_attributes") if element is not None else []
@@ -358,15 +361,15 @@ def set_parameters(patch: Patch, running: Cib, name: str, values: Mapping[str, s
             or sets[0].get("id-ref"):
         raise errors.Failed(f"the parameters of '{name}' have rules or references",
                             remedy="change them with crm or pcs")
-    known = {pair.get("name"): pair.get("id", "") for pair in sets[0]}
+    ids = {pair.get("name"): pair.get("id", "") for pair in sets[0]}
     parent = patch.add(parent, "instance_attributes", sets[0].get("id", ""))
     for key, value in values.items():
-        patch.add(parent, "nvpair", known.get(key, f"{sets[0].get('id')}-{key}"), name=key,
+        patch.add(parent, "nvpair", ids.get(key, f"{sets[0].get('id')}-{key}"), name=key,
                   value=value)
 
 
 def add_database(patch: Patch, site: Site) -> None:
-    """Add a MariaDB that the mail does not need, such as that of a webmail."""
+    """Add a MariaDB that the mail server does not need, such as the database of a webmail."""
     assert site.database is not None
     patch.companion(site.database)
     patch.follow(site.database.name, site.contents.resource("mounts"))
@@ -374,9 +377,9 @@ def add_database(patch: Patch, site: Site) -> None:
 
 
 def first_start(patch: Patch, site: Site, until: str) -> None:
-    """Keep the mail on the original node until a time in ISO 8601.
+    """Keep the site on the original node until a time in ISO 8601.
 
-    DNS still names that node, and the other one may show its DRBD disk first.
+    DNS still points to that node, and the other node may report its DRBD disk first.
     """
     name = first_start_name(site)
     location = patch.add("constraints", "rsc_location", name,
@@ -403,11 +406,11 @@ def validate(document: str) -> None:
         schema = etree.RelaxNG(file=f"{SCHEMAS}/{name}.rng")
     except etree.LxmlError as error:
         raise errors.Failed(f"cannot read Pacemaker's schema {name}: {error}",
-                            remedy="install Pacemaker again") from None
+                            remedy="reinstall Pacemaker") from None
     if not schema.validate(root):
         raise errors.Failed(f"the configuration is not valid for {name}: "
                             f"{schema.error_log.last_error.message}",
-                            remedy="'cibadmin --upgrade' may help; else report it as a defect")
+                            remedy="'cibadmin --upgrade' may help; otherwise report a bug")
 
 
 def _guard(name: str) -> Primitive:
@@ -428,11 +431,13 @@ def _device(patch: Patch, name: str, agent: str, parameters: dict[str, str]) -> 
         parameters, {"migration-threshold": "INFINITY", "failure-timeout": "2min"}))
 
 
-def _fencing(patch: Patch, node: str, several: Sequence[FencingDevice], delay: Mapping[str, str]
+def _fencing(patch: Patch, node: str, node_devices: Sequence[FencingDevice],
+             delay: Mapping[str, str]
              ) -> None:
     """Add the devices of one node. delay: the parameters for the first of them, if any."""
-    names = [f"fence_{node}{f'_{number + 1}' if number else ''}" for number in range(len(several))]
-    for name, device in zip(names, several):
+    names = [f"fence_{node}{f'_{number + 1}' if number else ''}"
+             for number in range(len(node_devices))]
+    for name, device in zip(names, node_devices):
         target = {"pcmk_host_map": f"{node}:{device.plug}"} if device.plug else \
             {"pcmk_host_list": node}
         _device(patch, name, device.agent,
@@ -472,12 +477,12 @@ def _sync(patch: Patch, site: Site) -> None:
     patch.colocate(site.sync, group, "100" if patch.old else "INFINITY")
     patch.order(group, site.sync)
     if site.mta:
-        # Else its start and stop take their time while no mail is accepted.
+        # Otherwise its start and stop would prolong the time in which no mail is accepted.
         patch.order(site.mta.name, site.sync, "Optional")
 
 
 def _ping(patch: Patch, group: str, gateway: str) -> None:
-    """Move the mail away from a node that does not reach the gateway."""
+    """Add the rule that moves the site away from a node that cannot reach the gateway."""
     clone = patch.add("resources", "clone", "network_clone")
     patch.pairs(clone, "meta_attributes", {"interleave": "true"})
     patch.primitive(Primitive(

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The mail service of any cluster, also of one that was made by hand."""
+"""The mail service of any cluster, including one that was configured by hand."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from mailha.site.model import ADDRESS, is_mta
 
 
 class MailService(NamedTuple):
-    """A mail server and what moves with it.
+    """A mail server and the resources that move with it.
 
     server: its resource. title: its name. members: the resources on the same node. address: the
-    floating address, "" if it has none. directories: where its disks are mounted. has_mta: whether
-    the cluster runs a program that accepts mail.
+    floating address, or "". directories: the mount points of its disks. has_mta: True if the
+    cluster runs an MTA.
     """
 
     server: str
@@ -34,7 +34,7 @@ class MailService(NamedTuple):
         return min(status.places.get(self.server, set()).intersection(status.online), default=None)
 
     def is_changing(self, status: Status) -> bool:
-        """Return whether one of its resources is starting or stopping."""
+        """Return True if one of its resources is starting or stopping."""
         return any(member.identifier in status.changing for member in self.members)
 
     def failures(self, status: Status) -> list[Failure]:
@@ -44,25 +44,25 @@ class MailService(NamedTuple):
                 if failure.resource in names and failure.code not in DEGRADED]
 
     def since(self, status: Status) -> float | None:
-        """Return when the mail came to the active node. A cleanup makes Pacemaker forget that."""
+        """Return when the service started on the active node. A cleanup erases that time."""
         node = self.node(status) or ""
         return min((status.started[member.identifier, node] for member in self.members
                     if (member.identifier, node) in status.started), default=None)
 
 
 def find(cib: Cib) -> MailService | None:
-    """Return the mail service, None without one. Of several mail servers it is the last one."""
+    """Return the mail service, or None. If there are several mail servers, use the last one."""
     servers = mail_servers(cib)
     if not servers:
         return None
-    server, near = servers[-1], on_same_node(cib, servers[-1].identifier)
+    server, colocated = servers[-1], on_same_node(cib, servers[-1].identifier)
     product = of_resource(server)
     # A database may have an address of its own on the same node.
     members = sorted((resource for resource in every(cib)
-                      if resource.identifier in near and not resource.is_cloned),
+                      if resource.identifier in colocated and not resource.is_cloned),
                      key=lambda resource: resource.containers != server.containers)
     return MailService(
         server.identifier, product.name if product else "the mail server", members,
         next((member.value("ip") for member in members if member.agent == ADDRESS), ""),
-        [disk.value("directory") for disk in filesystems(cib) if disk.identifier in near],
+        [disk.value("directory") for disk in filesystems(cib) if disk.identifier in colocated],
         any(map(is_mta, members)) or product is not None and POSTFIX.name in product.contains)

@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The agent ocf:mailha:site-services: any number of systemd units as one resource.
 
-It knows nothing about the programs. A unit is started when it listens again on a socket that it had
-on the single server, and is dead when it has no process.
+The agent knows nothing about the programs. A unit counts as started when it listens on a socket
+that it had on the single server, and as dead when it has no process.
 
-A systemd target would not do: its start succeeds although a member has failed, and its stop returns
-while a member still has files open on the mail disk.
+A systemd target is not enough: its start succeeds although a member has failed, and its stop
+returns while a member still has files open on the mail disk.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from mailha.site import mounts_agent, unit_guards
 from mailha.sync import accounts
 
 READY = 60.0
-"""Promise: a service that is slow or dead delays the start of the mail by these seconds at most."""
+"""Promise: a slow or dead service delays the start of the mail server by these seconds at most."""
 
 RESTART = 15.0
 """Seconds that the monitor waits for a service that it has started again."""
@@ -38,20 +38,20 @@ STOPPED = 60.0
 certbot stop a service for a moment."""
 
 RECOVER = 120.0
-"""Seconds for which a mail server or MTA may be down before Pacemaker has to recover it."""
+"""Seconds for which a mail server or MTA may be down before Pacemaker must recover it."""
 
 KILL_AFTER = 90.0
 """Seconds that the units have to stop, as in systemd."""
 
 DOWN_DIRECTORY = "/run/mailha/site-down"
-"""One file for each unit that is down: since when."""
+"""One file for each unit that is down, with the time since when."""
 
 
 def start(call: Call, machine: Machine) -> None:
     """Start the units of one part, and wait until they listen.
 
-    Only a mail server or MTA that does not come up fails the start: a typo in the configuration of
-    a web server must not stop the mail on both nodes.
+    The start fails only if a mail server or MTA does not come up. A typo in the configuration of a
+    web server must not stop the mail server on both nodes.
     """
     site, part = contents.read(machine), call.parameters["part"]
     if part == SERVICES:
@@ -60,14 +60,14 @@ def start(call: Call, machine: Machine) -> None:
                 call.log.warning(warning)
         except errors.MailhaError as error:
             call.log.warning(f"the accounts may be out of date: {error}")
-    units = _wanted(machine, site, part)
+    units = _units_to_run(machine, site, part)
     # Generators, such as that of PostgreSQL, read files that config-sync may have changed.
     if unit_guards.install(machine, site) or part == SERVICES and units:
         machine.systemd.reload(timeout=call.left() / 4)
     records.write(machine, Group(call.resource, SYSTEMD, [
         Service(name, name) for name in [unit.name for unit in units] or [f"{part}.none"]]))
-    _order(call, machine, "reset-failed", [unit.name for unit in units])
-    _order(call, machine, "start", [unit.name for unit in units])
+    _systemctl(call, machine, "reset-failed", [unit.name for unit in units])
+    _systemctl(call, machine, "start", [unit.name for unit in units])
     is_essential = part in (MAILSERVER, MTA)
     late = _wait(call, machine, units, call.left() - 2 if is_essential
                  else min(READY, call.left() - 2))
@@ -79,7 +79,7 @@ def start(call: Call, machine: Machine) -> None:
 
 def _wait(call: Call, machine: Machine, units: Sequence[SiteUnit], seconds: float
           ) -> dict[str, str]:
-    """Wait until each unit is up or has given up; return why not, by unit."""
+    """Wait until each unit is up or has failed. Return the problem of each unit that is not up."""
     begin = machine.clock.monotonic()
     given_up: dict[str, str] = {}
     waiting = list(units)
@@ -106,34 +106,34 @@ def _wait(call: Call, machine: Machine, units: Sequence[SiteUnit], seconds: floa
 
 
 def stop(call: Call, machine: Machine) -> None:
-    """Stop the units of one part and all other units of their packages; kill what is left."""
+    """Stop the units of one part and all other units of their packages. Kill the remainder."""
     patterns = _to_stop(call, machine)
     records.remove_or_warn(call, machine)
     begin = machine.clock.monotonic()
     kill_at = begin + min(KILL_AFTER, call.left() * 0.75)
-    is_ordered = False
+    is_requested = False
     while running := _running(call, machine, patterns):
         if call.left() < 1:
             raise errors.Failed(f"{errors.listed(running)} does not stop, even after SIGKILL",
                                 remedy=f"see 'systemctl status {shlex.quote(running[0])}'")
         if machine.clock.monotonic() >= kill_at:
             call.log.warning(f"{errors.listed(running)} does not stop, and is killed")
-            _order(call, machine, "kill", running, "--signal=SIGKILL")
-            _order(call, machine, "stop", running, "--job-mode=ignore-dependencies")
+            _systemctl(call, machine, "kill", running, "--signal=SIGKILL")
+            _systemctl(call, machine, "stop", running, "--job-mode=ignore-dependencies")
             machine.clock.sleep(1)
-        elif not is_ordered:
-            # Each stop job waits for a stop job of Pacemaker, which waits for this agent.
+        elif not is_requested:
+            # During a shutdown, each stop job would wait for Pacemaker, which waits for this agent.
             is_blocked = _is_cluster_stopping(call, machine)
-            _order(call, machine, "stop", running,
-                   *(["--job-mode=ignore-dependencies"] if is_blocked else []))
-            is_ordered = True
+            _systemctl(call, machine, "stop", running,
+                       *(["--job-mode=ignore-dependencies"] if is_blocked else []))
+            is_requested = True
         machine.clock.sleep(evidence.pause(machine.clock.monotonic() - begin))
     for name in patterns:
         _down(call, machine, name).end()
 
 
 def _is_cluster_stopping(call: Call, machine: Machine) -> bool:
-    """Return whether systemd stops the machine, or Pacemaker alone."""
+    """Return True if systemd is stopping the machine or Pacemaker."""
     unit = "pacemaker.service"
     return machine.systemd.state(timeout=call.left() / 4) == "stopping" \
         or machine.systemd.units([unit], timeout=call.left() / 4)[unit].active == "deactivating"
@@ -159,17 +159,17 @@ def _running(call: Call, machine: Machine, patterns: Sequence[str]) -> list[str]
     """Return the units that are not inactive, or that have left a process behind."""
     if not patterns:
         return []
-    said = machine.children.run(
+    output = machine.children.run(
         ["systemctl", "list-units", "--all", "--plain", "--no-legend", "--full", "--", *patterns],
         timeout=max(1.0, call.left())).stdout.decode("utf-8", "replace")
-    states = {row[0]: row[2] for row in map(str.split, said.splitlines()) if len(row) > 2}
+    states = {row[0]: row[2] for row in map(str.split, output.splitlines()) if len(row) > 2}
     return [name for name in dict.fromkeys([*states, *patterns])
             if states.get(name, "inactive") not in ("inactive", "failed")
             or machine.cgroups.populated(usual(name))]
 
 
 def monitor(call: Call, machine: Machine) -> None:
-    """Start a dead service again, alone. Raises errors.Degraded while one stays down."""
+    """Restart only the dead services. Raises errors.Degraded while one stays down."""
     updating.unless_announced(call, machine, lambda: _monitor(call, machine))
 
 
@@ -185,7 +185,7 @@ def _monitor(call: Call, machine: Machine) -> None:
     if call.is_probe:
         return
     try:
-        units = _wanted(machine, contents.read(machine), call.parameters["part"])
+        units = _units_to_run(machine, contents.read(machine), call.parameters["part"])
         down = _restart(call, machine, [unit for unit in units if unit.daemon or unit.listens
                                         or not unit.name.endswith(".service")])
     except errors.MailhaError as error:
@@ -200,7 +200,7 @@ def _monitor(call: Call, machine: Machine) -> None:
 
 
 def _restart(call: Call, machine: Machine, units: Sequence[SiteUnit]) -> dict[str, str]:
-    """Start the units again that are down; return the state of those that stay down."""
+    """Restart the units that are down, and return the state of those that stay down."""
     suspects = [unit for unit in units if not machine.cgroups.populated(usual(unit.name))]
     active = machine.systemd.active([unit.name for unit in suspects], timeout=call.left() / 4) \
         if suspects else {}
@@ -213,39 +213,40 @@ def _restart(call: Call, machine: Machine, units: Sequence[SiteUnit]) -> dict[st
             _down(call, machine, unit.name).end()
     down = {unit.name: _state(states[unit.name]) for unit in dead}
     if not dead or _is_updating(machine):
-        return {name: f"{state} while packages are installed" for name, state in down.items()}
-    again = []
+        return {name: f"{state} during a package installation" for name, state in down.items()}
+    to_restart = []
     for unit in dead:
         state, lasted = states[unit.name], _down(call, machine, unit.name).seconds()
         if state.load == "loaded" and state.active == "inactive" and lasted < STOPPED:
             del down[unit.name]
         elif state.load == "loaded":
-            again.append(unit)
-    names = [unit.name for unit in again]
+            to_restart.append(unit)
+    names = [unit.name for unit in to_restart]
     if names:
-        call.log.warning(f"{_describe({name: down.pop(name) for name in names})}; starting again")
-        _order(call, machine, "reset-failed", names)
-        _order(call, machine, "restart", names)
-        down.update(_wait(call, machine, again, min(RESTART, call.left() / 2)))
+        call.log.warning(f"{_describe({name: down.pop(name) for name in names})}; restarting")
+        _systemctl(call, machine, "reset-failed", names)
+        _systemctl(call, machine, "restart", names)
+        down.update(_wait(call, machine, to_restart, min(RESTART, call.left() / 2)))
     return down
 
 
 def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
-    """Yield what would prevent a start on this node."""
+    """Yield the errors that would prevent a start on this node."""
     try:
         contents.read(machine)
     except errors.MailhaError as error:
         yield error
 
 
-def _wanted(machine: Machine, site: Contents, part: str) -> list[SiteUnit]:
-    """Return the units to run. A rehearsal leaves out what fetches or deletes mail by itself."""
+def _units_to_run(machine: Machine, site: Contents, part: str) -> list[SiteUnit]:
+    """Return the units to run. A rehearsal omits jobs, which may fetch or delete mail."""
     is_rehearsal = machine.files.exists(contents.REHEARSAL)
     return [unit for unit in site.of_part(part) if unit.listens or not is_rehearsal]
 
 
-def _order(call: Call, machine: Machine, verb: str, names: Sequence[str], *options: str) -> None:
-    """Give systemd an order for some units without waiting. One that it refuses stops no other."""
+def _systemctl(call: Call, machine: Machine, verb: str, names: Sequence[str],
+               *options: str) -> None:
+    """Run a systemctl command for the units without waiting. Errors are only logged."""
     if names:
         try:
             machine.children.run(["systemctl", verb, "--no-block", *options, "--", *names],
@@ -289,38 +290,38 @@ def _describe(down: Mapping[str, str]) -> str:
 
 def _journal(down: Mapping[str, str]) -> str:
     unit = shlex.quote(next(iter(down)))
-    return f"see 'journalctl -u {unit}'; if it was removed, call 'mailha setup'"
+    return f"see 'journalctl -u {unit}'; if it was removed, run 'mailha setup'"
 
 
 AGENT = Agent(
     "site-services",
     short="Runs the services or the jobs of a mail site",
     long=f"""\
-Runs systemd units that move with the mail and have no agent of their own: databases, directories,
-filters, webmail, cron and timers. 'mailha setup' finds them, and writes the list to
+Runs systemd units that move with the mail and have no dedicated agent: databases, directory
+servers, filters, webmail, cron and timers. 'mailha setup' finds them, and writes the list to
 {contents.FILE} on both nodes. The list is not a parameter, so a new service restarts
 nothing. A guard keeps each unit from starting on the standby.
 
 start starts all units of its part together, and waits until each listens on a socket that it had on
-the single server, for one minute at most. A service that does not come up is a warning.
+the single server, for one minute at most. A service that does not come up causes only a warning.
 
-monitor starts a dead service again, alone, and reports "degraded" (190) if it stays down. A service
-that the administrator has stopped is started again after a minute. While dpkg or rpm works, nothing
-is started. A dead service never restarts or moves the mail.
+monitor restarts only a dead service, and reports "degraded" (190) if it stays down. A service that
+the administrator has stopped is started again after a minute. While dpkg or rpm runs, nothing is
+started. A dead service never causes a restart of the mail server or a failover.
 
 The parts mailserver and mta are the exception: they fail if a listening unit does not start, or is
-down for two minutes. Pacemaker then restarts or moves the mail.
+down for two minutes. Pacemaker then restarts the resource or fails over.
 
-stop stops the units, and all other units of their packages. What still runs after 90 seconds is
-killed.
+stop stops the units, and all other units of their packages. Processes that still run after 90
+seconds are killed.
 
-The agent does not talk to a service, so it does not notice one that hangs.""",
+The agent does not connect to a service, so it does not notice one that hangs.""",
     parameters=(
         Parameter("part", Choice(*PARTS), default=SERVICES, unique_group="part",
                   short="which units of the site it runs",
                   long="""\
-services: all that starts before the mail server. mailserver, mta: the units of an IMAP server or an
-MTA for which mailha has no agent. jobs: cron, timers and path units, which start last."""),
+services: all units that start before the mail server. mailserver, mta: the units of an IMAP server
+or an MTA for which mailha has no agent. jobs: cron, timers and path units, which start last."""),
     ),
     actions=(Action("start", start, timeout=180), Action("stop", stop, timeout=180),
              Action("monitor", monitor, timeout=60, interval=10)),

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""From the inventory of a machine to the contents of its site: which resource runs which unit."""
+"""Decide which resource runs which unit, from the inventory of a machine."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ MAILBOX_PORTS = {110, 143, 993, 995}
 SMTP = 25
 
 OF_POSTFIX = (USUAL_QUEUE, "/var/lib/postfix")
-"""These stay with Postfix's agent, because the standby's own Postfix uses both."""
+"""Postfix's agent handles these directories, because the standby's local Postfix also uses them."""
 
 _SCHEDULERS = re.compile(r"(crond?|cronie|anacron|atd|incron|fcron)\.service")
 
@@ -43,14 +43,14 @@ COUNT_FOR = 10.0
 
 @dataclass
 class Survey:
-    """A machine with a mail server.
+    """The survey of a machine with a mail server.
 
-    products: the names of the agents of mailha that run a part of the site; the mail server's is
-    first, and "" if there is none for it. title: the name of the mail server, "" if the machine
-    runs none. claimed: for each unit that one of these agents runs, its resource.
+    products: the names of the mailha agents that run a part of the site. The first is the mail
+    server's agent, or "" if it has none. title: the name of the mail server, or "" if the machine
+    runs none. claimed: the resource of each unit that one of these agents runs.
 
-    needs_database: whether the mail depends on MariaDB. address: see Product.address. databases:
-    see Product.databases.
+    needs_database: True if the mail server depends on MariaDB. address: see Product.address.
+    databases: see Product.databases.
     """
 
     inventory: Inventory
@@ -64,11 +64,11 @@ class Survey:
 
 def product(agent: str) -> Product | None:
     """Return the product whose agent has this name."""
-    return next((known for known in PRODUCTS if known.agent.name == agent), None)
+    return next((candidate for candidate in PRODUCTS if candidate.agent.name == agent), None)
 
 
 def rule(listed: Contents, running: Cib, node: str) -> dict[str, Any]:
-    """Return the arguments of take() that leave out what a running pair has decided already."""
+    """Return the arguments of take() that exclude the decisions already made in a running pair."""
     disks = [mount.value("directory").rstrip("/") for mount in filesystems(running)]
     return {"taken": [*listed.mounts, *disks], "both": listed.both,
             "stays": [*listed.machine, *listed.local.get(node, ())]}
@@ -82,7 +82,7 @@ def only_there(site: Inventory, standby: Inventory) -> list[FoundUnit]:
 
 
 def conflicts(site: Inventory, standby: Inventory) -> list[str]:
-    """Return those of them that listen on a port of the site."""
+    """Return the standby's extra units that listen on a port of the site."""
     ports = {port for unit in site.units for port in unit.ports}
     return [unit.name for unit in only_there(site, standby) if unit.ports & ports]
 
@@ -106,79 +106,82 @@ def take(machine: Machine, *, moves: Sequence[str] = (), taken: Sequence[str] = 
     strict: refuse settings with which a failover would lose mail. For the rest see inventory.take.
     """
     database = PackageDatabase(machine)
-    found = units.find(machine, database)
-    server, title = _mail_server(machine, [unit for unit in found if not unit.of_system])
+    all_units = units.find(machine, database)
+    server, title = _mail_server(machine, [unit for unit in all_units if not unit.of_system])
     chosen = [server] if server else []
     chosen += [helper for helper in (MARIADB, POSTFIX)
-               if not (server and helper.name in server.contains) and _runs(helper, found, stays)
+               if not (server and helper.name in server.contains)
+               and _runs(helper, all_units, stays)
                or server and helper in server.needs]
-    databases = [path for known in chosen for path in known.databases(machine)] if strict else []
+    databases = [path for used in chosen for path in used.databases(machine)] if strict else []
     site = inventory.take(
-        machine, database, found, stays=stays, both=both, moves=[*moves, *databases],
+        machine, database, all_units, stays=stays, both=both, moves=[*moves, *databases],
         taken=[*taken, *(OF_POSTFIX if POSTFIX in chosen else ())],
         system_users=bool(server and server.accounts(machine, TIMEOUT).system)
         or bool(title) and not server)
     names = {*site.related, *_unit_files(machine, chosen)}
     return Survey(
         site, [server.agent.name if server else "",
-               *(known.agent.name for known in chosen if known is not server)], title,
-        {name: known.resource for name in sorted(names) for known in chosen
-         if known.runs_unit(name) and name.endswith((".service", ".socket"))},
+               *(used.agent.name for used in chosen if used is not server)], title,
+        {name: used.resource for name in sorted(names) for used in chosen
+         if used.runs_unit(name) and name.endswith((".service", ".socket"))},
         needs_database=MARIADB in chosen and _needs_database(machine, server, strict),
         address=server.address(machine) if server else "", databases=databases)
 
 
-def _mail_server(machine: Machine, found: Sequence[FoundUnit]) -> tuple[Product | None, str]:
-    """Return the mail server if mailha has an agent for it, and its name; "" if there is none."""
-    holders = [unit for unit in found if unit.ports & MAILBOX_PORTS]
+def _mail_server(machine: Machine, units_of_site: Sequence[FoundUnit]) -> tuple[Product | None,
+                                                                                str]:
+    """Return the product of the mail server and its name. Without an agent the product is None."""
+    holders = [unit for unit in units_of_site if unit.ports & MAILBOX_PORTS]
     servers = independent([server for server in MAIL_SERVERS if _is_installed(machine, server)
-                           and any(server.runs_unit(unit.name) for unit in found)])
+                           and any(server.runs_unit(unit.name) for unit in units_of_site)])
     # Dovecot may be there only to check passwords for Postfix.
     serving = [server for server in servers
-               if any(unit.ports for unit in found if server.runs_unit(unit.name))]
+               if any(unit.ports for unit in units_of_site if server.runs_unit(unit.name))]
     if serving or servers and not holders:
-        server = max(serving or servers, key=lambda known: any(
-            known.runs_unit(unit.name) for unit in holders))
+        server = max(serving or servers, key=lambda candidate: any(
+            candidate.runs_unit(unit.name) for unit in holders))
         return server, server.name
     return None, holders[0].family.capitalize() if holders else ""
 
 
-def _is_installed(machine: Machine, known: Product) -> bool:
+def _is_installed(machine: Machine, server: Product) -> bool:
     try:
-        known.installed_version(machine, TIMEOUT)
+        server.installed_version(machine, TIMEOUT)
     except errors.NotInstalled:
         return False
     return True
 
 
-def _runs(helper: Product, found: Sequence[FoundUnit], stays: Sequence[str]) -> bool:
-    """Return whether the agent for MariaDB or Postfix can run what the machine has of it."""
-    own = [unit for unit in found if helper.runs_unit(unit.name)]
-    if not own or any(inventory.is_named(unit, stays) for unit in own):
+def _runs(helper: Product, all_units: Sequence[FoundUnit], stays: Sequence[str]) -> bool:
+    """Return True if the agent for MariaDB or Postfix can run the machine's units of it."""
+    helper_units = [unit for unit in all_units if helper.runs_unit(unit.name)]
+    if not helper_units or any(inventory.is_named(unit, stays) for unit in helper_units):
         return False
     if helper is POSTFIX:
-        return not any(unit.daemon for unit in own) or any(SMTP in unit.ports for unit in own)
+        return not any(unit.daemon for unit in helper_units) or any(SMTP in unit.ports
+                                                                    for unit in helper_units)
     return True
 
 
 def _needs_database(machine: Machine, server: Product | None, strict: bool) -> bool:
-    """Return whether the mail server has its users or its mail in the local MariaDB."""
+    """Return True if the mail server has its users or its mail in the local MariaDB."""
     return strict and server is not None and MARIADB in (*server.needs, *server.needed(machine))
 
 
 def _unit_files(machine: Machine, products: Sequence[Product]) -> list[str]:
-    """Return the units of these products, also those that only a target starts."""
-    patterns = [pattern for known in products for pattern in (*known.units, *known.other_units)]
-    said = machine.children.run(["systemctl", "list-unit-files", "--plain", "--no-legend", "--",
-                                 *patterns], timeout=TIMEOUT, accept=(0, 1)).stdout \
+    """Return the units of these products, including those that only a target starts."""
+    patterns = [pattern for used in products for pattern in (*used.units, *used.other_units)]
+    output = machine.children.run(["systemctl", "list-unit-files", "--plain", "--no-legend", "--",
+                                   *patterns], timeout=TIMEOUT, accept=(0, 1)).stdout \
         if patterns else b""
-    return [row[0] for row in map(str.split, os.fsdecode(said).splitlines())
+    return [row[0] for row in map(str.split, os.fsdecode(output).splitlines())
             if row[1:] and row[1] not in ("alias", "masked")]
 
 
 @remote
 def amount(machine: Machine, directories: Sequence[str]) -> list[int]:
-    """Return how many messages and how many files are in some directories, within a few seconds."""
+    """Count the messages and the files in the directories, for a few seconds at most."""
     deadline, counts = time.monotonic() + COUNT_FOR, [0, 0]
     for directory, names in messages.walk(machine, directories):
         counts[0] += len(messages.among(directory, names))
@@ -191,12 +194,12 @@ def amount(machine: Machine, directories: Sequence[str]) -> list[int]:
 @remote
 def primitives(machine: Machine, agent: str, volumes: Sequence[dict[str, Any]],
                names: Sequence[str]) -> list[dict[str, Any]]:
-    """Return the resources of a product. names: of the units of the site."""
-    known = product(agent)
-    assert known is not None
-    resources = known.resources(machine, [Volume(**volume) for volume in volumes], names)
-    if known is MARIADB and "mariadb.service" not in names:
-        resources[0].parameters = {"unit": next(filter(known.runs_unit, names), "mariadb")}
+    """Return the resources of a product. names: the units of the site."""
+    selected = product(agent)
+    assert selected is not None
+    resources = selected.resources(machine, [Volume(**volume) for volume in volumes], names)
+    if selected is MARIADB and "mariadb.service" not in names:
+        resources[0].parameters = {"unit": next(filter(selected.runs_unit, names), "mariadb")}
     return [asdict(resource) for resource in resources]
 
 
@@ -210,10 +213,10 @@ def resources(node: SiteNode, agent: str, volumes: Sequence[Volume], survey: Sur
 
 def contents(survey: Survey, before: Contents, mounts: Mapping[str, str],
              parts: Collection[str] = (MAILSERVER, MTA)) -> Contents:
-    """Return what moves.
+    """Return the site list of what moves with the mail.
 
-    before: has the names, the address and the administrator's answers. mounts: the source of each
-    new directory. parts: those that have a resource besides services and jobs.
+    before: provides the names, the address and the administrator's answers. mounts: the source of
+    each new directory. parts: the parts that have a resource, in addition to services and jobs.
     """
     site = survey.inventory
     listed = list(_units(survey, parts))
@@ -231,12 +234,12 @@ def contents(survey: Survey, before: Contents, mounts: Mapping[str, str],
 
 def _units(survey: Survey, parts: Collection[str]) -> Iterator[SiteUnit]:
     """Yield the units that the site starts, each with its part."""
-    found = [unit for unit in survey.inventory.units if unit.name not in survey.claimed]
+    unclaimed = [unit for unit in survey.inventory.units if unit.name not in survey.claimed]
     taken = {port for unit in survey.inventory.units if unit.name in survey.claimed
              for port in unit.ports}
-    mailboxes = {unit.family for unit in found if unit.ports & MAILBOX_PORTS
+    mailboxes = {unit.family for unit in unclaimed if unit.ports & MAILBOX_PORTS
                  and not survey.products[0] and MAILSERVER in parts}
-    mtas = {unit.family for unit in found if SMTP in unit.ports - taken and MTA in parts}
+    mtas = {unit.family for unit in unclaimed if SMTP in unit.ports - taken and MTA in parts}
     for unit in survey.inventory.units:
         if unit.name in survey.claimed:
             part = ""

@@ -17,17 +17,17 @@ RestartSec=1
 
 
 def missing(machine: Machine, site: Contents) -> dict[str, str]:
-    """Return the text of each guard that has to be written, by unit. Raises errors.Failed.
+    """Return the text of each guard that must be written, by unit. Raises errors.Failed.
 
-    The agents of the mail server, Postfix and MariaDB write their own guards at their first start.
-    Their units get one from here only until then.
+    The agents of the mail server, the MTA and MariaDB write their guards at their first start.
+    Until then their units get a guard from here.
     """
-    own = {site.resource(part) for part in PARTS}
+    site_resources = {site.resource(part) for part in PARTS}
     daemons = {unit.name for unit in site.units if unit.daemon and unit.part and not unit.oneshot}
-    wanted = {unit: guards.condition(resource) + (_RESTART if unit in daemons else "")
-              for unit, resource in site.guarded.items()}
-    return {unit: text for unit, text in wanted.items()
-            if (guards.content(machine, unit) != text if site.guarded[unit] in own
+    texts = {unit: guards.condition(resource) + (_RESTART if unit in daemons else "")
+             for unit, resource in site.guarded.items()}
+    return {unit: text for unit, text in texts.items()
+            if (guards.content(machine, unit) != text if site.guarded[unit] in site_resources
                 else guards.owner(machine, unit) != site.guarded[unit])}
 
 
@@ -40,5 +40,5 @@ def install(machine: Machine, site: Contents) -> bool:
 
 
 def pattern(unit: str) -> str:
-    """Return what systemctl needs to find a unit; for a template, all its instances."""
+    """Return the systemctl pattern for a unit. For a template it matches all instances."""
     return unit.replace("@.", "@*.")

@@ -17,10 +17,10 @@ TIMEOUT = 30.0
 TYPES = (".service", ".socket", ".timer", ".path")
 
 ENABLED = ("/etc/systemd/system", "/run/systemd/generator.late")
-"""Where the links to units are that start at boot. The second directory has the init scripts."""
+"""The directories with the links to units that start at boot. The second has the init scripts."""
 
 EPHEMERAL = 32768
-"""From here on the kernel chooses ports, so they differ after each start."""
+"""The kernel chooses the ports from this number upwards, so they differ after each start."""
 
 _PROPERTIES = ("Id,LoadState,ActiveState,SubState,FragmentPath,SourcePath,Transient,Before,"
                "DefaultDependencies,Triggers,TriggeredBy,ControlGroup,ExecStart,Listen,Type")
@@ -33,10 +33,10 @@ class FoundUnit:
     """A unit that is active or starts at boot.
 
     file: its unit file or init script. package, source: "" for a unit that the administrator wrote.
-    of_system: whether it belongs to the operating system. enabled: at boot. active: now. daemon:
-    whether it has a process now.
-    listens: "ADDRESS:PORT" and paths of unix sockets. triggers: the units that it
-    starts. triggered: whether a socket, timer or path starts it. programs: what it executes.
+    of_system: True if it belongs to the operating system. enabled: it starts at boot. active: it is
+    active now. daemon: it has a process now. listens: "ADDRESS:PORT" and paths of unix sockets.
+    triggers: the units that it starts. triggered: True if a socket, timer or path starts it.
+    programs: the files that it executes.
     """
 
     name: str
@@ -65,42 +65,46 @@ class FoundUnit:
 
 
 def ports_of(listens: Iterable[str]) -> set[int]:
-    """Return the TCP ports among some sockets."""
+    """Return the TCP ports of these sockets."""
     return {int(socket.rpartition(":")[2]) for socket in listens if socket[0] not in "/@"}
 
 
 def find(machine: Machine, database: PackageDatabase) -> list[FoundUnit]:
     """Return the units that are active or start at boot. Raises errors.Failed."""
-    listed = _systemctl(machine, "list-units", "--plain", "--no-legend", "--full",
+    output = _systemctl(machine, "list-units", "--plain", "--no-legend", "--full",
                         "--type=service,socket,timer,path", "--state=active,activating,reloading")
-    names = {line.split()[0] for line in listed.splitlines() if line.strip()}
-    # To list the unit files, systemd reads each of them, which takes seconds on a busy node.
+    names = {line.split()[0] for line in output.splitlines() if line.strip()}
+    # list-unit-files is not used: systemd reads each file, which takes seconds on a busy node.
     enabled = {name for directory in ENABLED for wants in machine.files.names(directory)
                if wants.endswith((".target.wants", ".target.requires"))
                for name in machine.files.names(f"{directory}/{wants}")
                if name.endswith(TYPES) and "@." not in name}
-    held = listeners(machine)
+    listening = listeners(machine)
     units = {}
-    for shown in _show(machine, sorted(names | enabled)):
-        name = shown["Id"]
+    for properties in _show(machine, sorted(names | enabled)):
+        name = properties["Id"]
         # A transient unit does not come back after a boot either.
-        if shown["LoadState"] != "loaded" or shown["Transient"] == "yes":
+        if properties["LoadState"] != "loaded" or properties["Transient"] == "yes":
             continue
-        file = shown["SourcePath"] or shown["FragmentPath"]
+        file = properties["SourcePath"] or properties["FragmentPath"]
         package = database.owner(file) or database.owner(os.path.realpath(file))
         stem = re.split(r"[@.]", name)[0]
-        is_early = shown["DefaultDependencies"] == "no" or bool(_EARLY.search(shown["Before"]))
+        is_early = properties["DefaultDependencies"] == "no" \
+            or bool(_EARLY.search(properties["Before"]))
         units[name] = FoundUnit(
             name, file, package.name if package else "", package.source if package else "",
             of_system=is_early or (package.kind if package else kind_of(stem, stem)) != SITE,
             enabled=name in enabled,
-            active=shown["ActiveState"] in ("active", "reloading"),
-            daemon=shown["ActiveState"] in ("active", "reloading") and name.endswith(".service")
-            and machine.cgroups.populated(shown.get("ControlGroup", "")),
-            listens=held.get(name, []) if name.endswith(".service") else _of_socket(shown),
-            triggers=shown.get("Triggers", "").split(), triggered=bool(shown.get("TriggeredBy")),
-            oneshot=shown.get("Type") == "oneshot",
-            programs=_programs(machine, shown.get("ExecStart", "")))
+            active=properties["ActiveState"] in ("active", "reloading"),
+            daemon=properties["ActiveState"] in ("active", "reloading")
+            and name.endswith(".service")
+            and machine.cgroups.populated(properties.get("ControlGroup", "")),
+            listens=listening.get(name, []) if name.endswith(".service")
+            else _socket_listeners(properties),
+            triggers=properties.get("Triggers", "").split(),
+            triggered=bool(properties.get("TriggeredBy")),
+            oneshot=properties.get("Type") == "oneshot",
+            programs=_programs(machine, properties.get("ExecStart", "")))
     return list(units.values())
 
 
@@ -112,20 +116,21 @@ def _programs(machine: Machine, commands: str) -> list[str]:
 
 
 def listeners(machine: Machine) -> dict[str, list[str]]:
-    """Return the listening sockets of each unit or session; under "" those of systemd itself."""
+    """Return the listening sockets of each unit or session. The key "" is systemd itself."""
     sockets = {listener.inode: f"[{listener.address}]:{listener.port}" if ":" in listener.address
                else f"{listener.address}:{listener.port}"
                for listener in machine.sockets.listeners() if listener.port < EPHEMERAL}
     sockets.update((inode, path) for path, inodes in machine.sockets.unix_listeners().items()
                    for inode in inodes if path.startswith("/"))
-    held: dict[str, set[str]] = {}
+    listening: dict[str, set[str]] = {}
     for pid, unit in processes(machine):
         try:
             inodes = machine.sockets.owned_inodes(pid)
         except errors.Failed:
-            continue        # it has just executed a program that we may not look into
-        held.setdefault(unit, set()).update(sockets[inode] for inode in inodes if inode in sockets)
-    return {unit: sorted(names) for unit, names in held.items() if names}
+            continue        # the process has just executed a program that hides its descriptors
+        listening.setdefault(unit, set()).update(sockets[inode]
+                                                 for inode in inodes if inode in sockets)
+    return {unit: sorted(names) for unit, names in listening.items() if names}
 
 
 def processes(machine: Machine) -> Iterator[tuple[int, str]]:
@@ -137,7 +142,7 @@ def processes(machine: Machine) -> Iterator[tuple[int, str]]:
 
 
 def open_files(machine: Machine, pid: int) -> Iterator[tuple[str, bool]]:
-    """Yield the paths that a process has open, each with whether it may write there."""
+    """Yield each path that a process has open, and whether it is open for writing."""
     directory = f"{machine.root}/proc/{pid}/fd"
     try:
         for descriptor in os.listdir(directory):
@@ -150,7 +155,7 @@ def open_files(machine: Machine, pid: int) -> Iterator[tuple[str, bool]]:
 
 
 def related(machine: Machine, database: PackageDatabase, units: Sequence[FoundUnit]) -> set[str]:
-    """Return these units, what they start, and all other units of their packages."""
+    """Return these units, the units that they trigger, and all other units of their packages."""
     sources = {unit.source for unit in units if unit.source}
     packaged = {os.path.basename(path) for path, owners in database.owners.items()
                 if "/systemd/system/" in path and _UNIT_FILE.fullmatch(path)
@@ -159,21 +164,21 @@ def related(machine: Machine, database: PackageDatabase, units: Sequence[FoundUn
     return packaged.union(*({unit.name, *unit.triggers} for unit in units))
 
 
-def _of_socket(shown: Mapping[str, str]) -> list[str]:
-    """Return what a socket unit listens on."""
-    return re.findall(r"(\S+:\d+|/\S+) \(Stream\)", shown.get("Listen", "")) \
-        if shown["ActiveState"] == "active" else []
+def _socket_listeners(properties: Mapping[str, str]) -> list[str]:
+    """Return the addresses and paths on which a socket unit listens."""
+    return re.findall(r"(\S+:\d+|/\S+) \(Stream\)", properties.get("Listen", "")) \
+        if properties["ActiveState"] == "active" else []
 
 
 def _show(machine: Machine, names: Sequence[str]) -> Iterator[dict[str, str]]:
     """Yield the properties of each unit; the values of a repeated property are joined."""
-    said = _systemctl(machine, "show", f"--property={_PROPERTIES}", "--", *names) if names else ""
-    for block in filter(str.strip, said.split("\n\n")):
-        shown: dict[str, str] = {}
+    output = _systemctl(machine, "show", f"--property={_PROPERTIES}", "--", *names) if names else ""
+    for block in filter(str.strip, output.split("\n\n")):
+        properties: dict[str, str] = {}
         for line in block.splitlines():
             name, _, value = line.partition("=")
-            shown[name] = f"{shown[name]} {value}" if name in shown else value
-        yield shown
+            properties[name] = f"{properties[name]} {value}" if name in properties else value
+        yield properties
 
 
 def _systemctl(machine: Machine, *arguments: str) -> str:

@@ -17,10 +17,10 @@ FILE = "/etc/mailha/watch.conf"
 MODE = 0o600
 
 RUN_DIRECTORY = "/run/mailha/watch"
-"""What the timer has found. It is in memory, so a full disk stops no alert."""
+"""The results of the timer. They are in memory, so a full disk does not stop alerts."""
 
 STATE_DIRECTORY = "/var/lib/mailha/watch"
-"""What the timer keeps across a boot."""
+"""The state that the timer keeps across a boot."""
 
 TIMER = "mailha-watch.timer"
 LINK = f"/etc/systemd/system/timers.target.wants/{TIMER}"
@@ -29,14 +29,14 @@ LINK = f"/etc/systemd/system/timers.target.wants/{TIMER}"
 
 @dataclass
 class WatchSettings:
-    """The file. Each member is a line "name: value", with "-" in place of "_"; "" if it is not set.
+    """The settings. Each field is a line "name: value", with "-" for "_". Unset fields are "".
 
     alert_to: email addresses, separated by blanks or commas. alert_from: the sender. alert_relay:
     "HOST" or "HOST:PORT" of a mail server outside the cluster. alert_user, alert_password: the
-    login there. alert_webhook: a URL. ignore: names of findings that are left out.
+    login at the relay. alert_webhook: a URL. ignore: the names of findings to ignore.
 
-    test_mailbox: the address that gets a test message each minute. test_user: its login, if that
-    is not the address. prometheus_file: where the timer writes the metrics.
+    test_mailbox: the address that gets a test message each minute. test_user: its login, if that is
+    not the address. prometheus_file: where the timer writes the metrics.
     """
 
     alert_to: str = ""
@@ -53,7 +53,7 @@ class WatchSettings:
 
     @property
     def has_alerts(self) -> bool:
-        """True if there is a path for alerts."""
+        """True if alerts can be sent by email or by the webhook."""
         return bool(self.alert_to and self.alert_relay or self.alert_webhook)
 
     @property
@@ -72,28 +72,28 @@ NAMES = [name.replace("_", "-") for name in asdict(WatchSettings())]
 
 
 def parse(data: bytes) -> tuple[WatchSettings, list[errors.Failed]]:
-    """Return the settings in the content of the file, and its mistakes.
+    """Return the settings in the content of the file, and the errors.
 
-    A wrong line is left out, so that the others still send the alert about it.
+    An invalid line is skipped, so that the other settings can still send the alert about it.
     """
-    given, mistakes = {}, []
+    values, mistakes = {}, []
     for number, line in enumerate(text_files.normalize(data).split(b"\n"), 1):
         try:
-            given.update({name.lower(): value
-                          for name, value in text_files.settings(line, FILE, FILE).items()})
+            values.update({name.lower(): value
+                           for name, value in text_files.settings(line, FILE, FILE).items()})
         except errors.Failed:
             mistakes.append(errors.Failed(
                 f"line {number} of {FILE} is not 'name: value', and is ignored",
                 remedy="correct it, and save the file as UTF-8"))
     mistakes += [errors.Failed(f"{FILE} has the unknown setting '{name}'", remedy=(
-        f"correct it; '{difflib.get_close_matches(name, NAMES, 1, 0)[0]}' is the nearest"))
-        for name in given if name not in NAMES]
-    return WatchSettings(**{name.replace("-", "_"): value for name, value in given.items()
+        f"correct it; did you mean '{difflib.get_close_matches(name, NAMES, 1, 0)[0]}'?"))
+        for name in values if name not in NAMES]
+    return WatchSettings(**{name.replace("-", "_"): value for name, value in values.items()
                             if name in NAMES}), mistakes
 
 
 def read(machine: Machine) -> tuple[WatchSettings, list[errors.Failed]]:
-    """Return the settings of this node, and what is wrong with the file. It may be missing."""
+    """Return the settings of this node, and the errors in the file. The file may be missing."""
     try:
         return parse(machine.files.read(FILE))
     except FileNotFoundError:
