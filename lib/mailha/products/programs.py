@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What single programs need beyond the rule that everything moves with the mail: one row each.
+"""The settings that individual programs need in a pair, one row for each program.
 
-Most programs need no row: databases, directories, filters and web servers run from the mail disk as
-they are. The scripts are for sh, and may run several times. They get the floating address in
-$address, the fixed addresses of both nodes in $nodes, and for the standby the domain that the
-active node's Postfix appends to "root" in $origin.
+Most programs need no row: databases, directory servers, filters and web servers run unchanged from
+the mail disk. The scripts are for sh, and are safe to run several times. They get the floating
+address in $address and the fixed addresses of both nodes in $nodes. The standby scripts also get
+$origin, the domain that Postfix on the active node appends to "root".
 
-A second table, DUMPS, has the databases whose files cannot be copied while they run.
+A second table, DUMPS, lists the databases whose files cannot be copied while they run.
 """
 
 from __future__ import annotations
@@ -19,15 +19,15 @@ from mailha.services.contents import Contents
 
 
 class Program(NamedTuple):
-    """One row.
+    """The row of one program.
 
-    units: patterns; the row applies if the site has such a unit. agent: or if this resource runs
-    one of the site's units.
+    units: patterns; the row applies if a unit of the site matches. agent: the row also applies if
+    this resource runs a unit of the site.
 
-    configure: a script for the active node, before the site stops for its move. It prints a warning
-    if it has one. files: patterns of what it may change. standby: a script for both nodes, once the
-    cluster runs the site. queues: patterns of the directories in which messages wait. note: what
-    the administrator must know.
+    configure: a script that runs on the active node before setup stops the site. It may print a
+    warning. files: patterns of the files that the script may change. standby: a script that runs on
+    both nodes once the cluster runs the site. queues: patterns of the queue directories. note: a
+    remark for the administrator.
     """
 
     units: Sequence[str] = ()
@@ -69,7 +69,7 @@ own=$(printf 'root@%s=root\\n' $(uname -n) $(uname -n | cut -d . -f 1) $(hostnam
     sort -u | xargs)
 postconf -c {STANDBY_POSTFIX} -e "myorigin = $origin" "recipient_canonical_maps = inline:{{$own}}"
 """
-"""Lets the standby address mail for "root" as the active node does."""
+"""Makes the standby address mail for "root" as the active node does."""
 
 POSTFIX = Program(
     agent="postfix",
@@ -93,7 +93,7 @@ for setting in minimal_backoff_time=30s maximal_backoff_time=300s queue_run_dela
             print $1 "_destination_concurrency_limit=8" }') \\
         $(postconf -h mailbox_transport mailbox_transport_maps | grep -q . &&
             echo local_destination_recipient_limit=2 local_destination_concurrency_limit=8); do
-    # What the administrator has set stays.
+    # Keep the administrator's value.
     [ "$(postconf -n "${setting%%=*}")" ] || postconf -e "$setting"
 done
 # The standby relays the mail of its own programs through the floating address.
@@ -139,10 +139,10 @@ END
 
 
 def _defers(name: str, reply: str) -> str:
-    """Return a script that lets Postfix keep a message whose recipient LMTP does not find."""
+    """Return a script that makes Postfix defer a message if LMTP does not find its recipient."""
     return f"""\
-# While its user database is away, the mail server refuses users who exist, and Postfix would bounce
-# their mail. Where Postfix itself knows the users, such a reply can mean "later".
+# While its user database is down, the mail server rejects existing users, and Postfix would bounce
+# their mail. If Postfix has its own list of users, it can treat that reply as temporary.
 if [ "$(postconf -h virtual_mailbox_maps 2>/dev/null)" ] &&
         [ -z "$(postconf -n lmtp_reply_filter)" ]; then
     printf '%s\\n' '/^{reply} 5\\.1\\.1 (.*)/ 450 4.1.1 $1' >/etc/postfix/{name}-replies
@@ -154,8 +154,8 @@ fi
 DOVECOT = Program(
     agent="dovecot_imapd", files=(*POSTFIX_FILES, "/etc/postfix/dovecot-replies"),
     configure=_defers("dovecot", "550") + """\
-# If Postfix asks Dovecot for logins, its smtpd exits while Dovecot is away. Postfix would then
-# accept no mail for a minute.
+# If Postfix uses Dovecot for SASL, smtpd exits while Dovecot is down. By default Postfix then
+# accepts no mail for a minute.
 if [ "$(postconf -h smtpd_sasl_type 2>/dev/null)" = dovecot ] &&
         [ -z "$(postconf -n service_throttle_time)" ]; then
     postconf -e 'service_throttle_time = 5s'
@@ -197,7 +197,7 @@ add() {
         sed -i "1i $1 = $2" "$config"
     fi
 }
-# Without it, Exim takes its name and its local domains from the node.
+# Without primary_hostname, Exim takes its name and its local domains from the node.
 add primary_hostname "$(value primary_hostname)"
 # This file exists only below the mount point, so the standby queues the mail of its own programs.
 add queue_only_file "$spool/mailha-standby"
@@ -271,18 +271,18 @@ POSTGRESQL = Program(
 FAIL2BAN = Program(
     units=("fail2ban.service",), files=("/etc/logrotate.d/fail2ban",),
     configure="""\
-# Else logrotate fails every night on the standby.
+# Otherwise logrotate fails every night on the standby.
 [ ! -e /etc/logrotate.d/fail2ban ] ||
     sed -i '/fail2ban-client flushlogs/ { /||/! s/$/ || true/ }' /etc/logrotate.d/fail2ban
 """,
-    note="fail2ban runs on the active node only, and does not guard SSH on the standby.")
+    note="fail2ban runs on the active node only, and does not protect SSH on the standby.")
 
 OTHER_MTAS = Program(
     units=("courier-mta.service", "sendmail.service", "opensmtpd.service"),
     queues=("/var/lib/courier/msgs", "/var/lib/courier/msgq", "/var/spool/mqueue*",
             "/var/spool/smtpd/queue"),
-    note="Mail from the standby's own programs, such as smartd, waits there: mailha can relay it "
-         "only with Postfix or Exim.")
+    note="Mail from the standby's local programs, such as smartd, stays in the standby's queue: "
+         "mailha can relay it only with Postfix or Exim.")
 
 TABLE = (POSTFIX_NAME, POSTFIX, DOVECOT, KOPANO, CYRUS, EXIM, REDIS, POSTGRESQL, FAIL2BAN,
          OTHER_MTAS)
@@ -291,9 +291,9 @@ TABLE = (POSTFIX_NAME, POSTFIX, DOVECOT, KOPANO, CYRUS, EXIM, REDIS, POSTGRESQL,
 class Dump(NamedTuple):
     """How `mailha backup` dumps one kind of database.
 
-    name: of the kind. units: patterns of its services; each service gets a dump. agents: the types
-    of resources that run it without a unit. ending: of the dump's file. script: writes the dump to
-    $file. It gets what follows the "@" of the unit in $instance.
+    name: the kind of database. units: patterns of its services; each service gets a dump. agents:
+    the resource types that run it without a unit. ending: the suffix of the dump file. script:
+    writes the dump to $file. $instance is the part of the unit's name after the "@".
     """
 
     name: str

@@ -1,25 +1,28 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What can be done to a node. Each step has done() and apply(); runner shows and applies them.
+"""The changes that can be made to a node. Each step has done() and apply().
 
-step, runner        the interface, and the one loop; interruptions defers Ctrl-C
-state               how far the move of a site is
-users, renumbering  the standby gets the accounts of the site
-packages            and its software: by apt with its repositories, or by rpm
-corosync            the two machines become a cluster
-fencing             each node switches the other one off once; bmc finds out how
-watchdog, witness   a node gets sbd and tests its watchdog; the pair gets a third vote
-volumes             the mail disk gets its mirror and file system, with disk, blocks and drbd
-growing             the mail disk is enlarged while it is mounted
-data                the directories are copied to the mail disk
-configuration       /etc and /usr/local are copied to the standby; settings that the pair needs
-units               guards, and the stop and start of the single server
-rehearsal           the site runs from the copy with clients locked out
-cluster             the cluster's configuration is patched, after a simulation
-roles, takeover     the mail moves; a node leaves the service; a node goes on alone
-upgrades, updating  apt's upgrades on one node; config-sync and the reboots around them
-replacement         a new machine takes the place of a node
-adoption            a running pair takes in services and directories
-postfix             Postfix joins a running cluster
-alerts              the address for alerts, and their test
-watching            the timer that probes the mail, and its settings
+step, runner        the interface, and the loop that runs steps; interruptions defers Ctrl-C
+state               the progress of a site's move into the cluster
+users, renumbering  create the site's accounts on the standby
+packages            install the site's software on the standby, with apt, repositories and rpm
+corosync            join the two machines in a cluster; node_timeout sets the token
+fencing             test the fencing of each node; bmc detects the protocol of a BMC
+fencing_changes     change the address or login of the fencing devices
+watchdog, witness   set up sbd and test the watchdog; add a third vote
+volumes             create the mirror and the file system, with disk, blocks and drbd
+growing             enlarge the mail disk while it is mounted
+data                copy the directories to the mail disk
+configuration       adjust the settings for a pair; copy /etc and /usr/local to the standby
+units               write the guards; stop and start the single server
+rehearsal           run the site from the copy, with clients locked out
+cluster             simulate and apply a patch to the CIB
+addresses           change the floating address, or add an IPv6 address
+roles, takeover     switch over; take a node out of service; let one node continue alone
+upgrades, updating  upgrade the packages of one node; pause config-sync and reboot
+replacement         replace a node with a new machine
+adoption            add services and directories to a running pair
+postfix             add Postfix to a running cluster
+single              turn the pair back into a single server
+alerts              set and test the email address for alerts
+watch_timer         set up the timer that probes the mail
 """

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A running pair gets another floating address, or an IPv6 address in addition."""
+"""Change the floating address of a running pair, or add an IPv6 address."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from mailha.steps import cluster, units
 from mailha.steps.step import Step
 
 CHANGED = f"{DIRECTORY}/addresses-changed"
-"""Files of this node have changed since this one was made, and the MTA has not read them yet."""
+"""Exists from a change of the files on this node until the MTA has reloaded them."""
 
 MAIL_PORTS = (25, 110, 143, 465, 587, 993, 995, 4190)
 
@@ -49,42 +49,43 @@ postqueue -c /etc/mailha/postfix -f || :
 
 
 class Place(NamedTuple):
-    """Where an address belongs. card: "" where the nodes have different names for theirs."""
+    """The network of an address. card: the interface, "" if its name differs between the nodes."""
 
     prefix: int
     card: str
 
 
 def place(nodes: Sequence[SiteNode], text: str) -> Place:
-    """Return the network of both nodes that has an address. Raises errors.Failed without one."""
+    """Return the network of both nodes that contains an address, or raise errors.Failed."""
     address = ipaddress.ip_address(text)
     by_node = [[(card["ifname"], ipaddress.ip_interface(f"{info['local']}/{info['prefixlen']}"))
                 for card in json.loads(node.run(f"ip -json -{address.version} address show "
                                                 "scope global") or "[]")
                 for info in card.get("addr_info", []) if info.get("local")] for node in nodes]
-    fitting = [[(name, own.network) for name, own in cards
-                if address in own.network and own.ip != address] for cards in by_node]
-    for node, cards in zip(nodes, fitting):
+    matching = [[(name, interface.network) for name, interface in cards
+                 if address in interface.network and interface.ip != address] for cards in by_node]
+    for node, cards in zip(nodes, matching):
         if not cards:
-            networks = sorted({str(own.network) for _, own in by_node[nodes.index(node)]})
+            networks = sorted({str(interface.network)
+                               for _, interface in by_node[nodes.index(node)]})
             raise errors.Failed(
-                f"{text} is in no network of {node.name}, which has "
+                f"{text} is not in any network of {node.name}, which has "
                 + (" and ".join(networks) or f"no IPv{address.version} address"),
                 remedy="choose an address in a network in which both nodes have a fixed address")
-    network, names = fitting[0][0][1], {cards[0][0] for cards in fitting}
+    network, names = matching[0][0][1], {cards[0][0] for cards in matching}
     if address == network.network_address or address.version == 4 \
             and address == network.broadcast_address:
-        raise errors.Failed(f"{text} is no address of a machine in {network}",
-                            remedy="choose another one")
+        raise errors.Failed(f"{text} is not a host address in {network}",
+                            remedy="choose another address")
     return Place(network.prefixlen, names.pop() if len(names) == 1 else "")
 
 
 def require_free(nodes: Sequence[SiteNode], address: str) -> None:
-    """Raise errors.Failed if a machine has an address. A firewall may drop pings, but not ARP."""
+    """Raise errors.Failed if an address is in use. A firewall may drop pings, but not ARP."""
     for node in nodes:
         if node.test(f"ping -c 1 -W 1 {address} || ip neighbour show to {address} nud reachable "
                      f"| grep -q . || ip -oneline address show to {address} | grep -q ."):
-            raise errors.Failed(f"a machine answers at {address}", remedy="choose a free address")
+            raise errors.Failed(f"{address} is already in use", remedy="choose a free address")
 
 
 def require_unbound(pair: Pair, old: str) -> None:
@@ -93,12 +94,12 @@ def require_unbound(pair: Pair, old: str) -> None:
     server = next(resource for resource in every(running)
                   if resource.identifier == site.server[-1].name)
     product = of_resource(server)
-    if product and pair.active.call(_demanded, agent=product.agent.name) == old:
-        raise errors.Failed(f"{product.name} is installed for {old}, and keeps that address in its "
-                            "own settings", remedy="setup cannot change them; keep the address")
+    if product and pair.active.call(_required_address, agent=product.agent.name) == old:
+        raise errors.Failed(f"{product.name} was installed for {old}, and has that address in its "
+                            "settings", remedy="setup cannot change them; keep the address")
     for resource in every(running):
         if resource.agent != model.ADDRESS and old in resource.parameters().values():
-            raise errors.Failed(f"the resource '{resource.identifier}' has the parameter {old}",
+            raise errors.Failed(f"the resource '{resource.identifier}' has {old} in a parameter",
                                 remedy="change both resources together, with crm or pcs")
     for row in map(str.split, pair.active.run("ss -Hltnp").splitlines()):
         if canonical(row[3].rpartition(":")[0]) == old:
@@ -107,28 +108,28 @@ def require_unbound(pair: Pair, old: str) -> None:
             raise errors.Failed(
                 f"{program} listens on {row[3]}, and would not start without that address"
                 + (f" (see {errors.listed(files)})" if files else ""),
-                remedy="let it listen on all addresses, and restart it")
+                remedy="configure it to listen on all addresses, and restart it")
 
 
 @remote
-def _demanded(machine: Machine, agent: str) -> str:
+def _required_address(machine: Machine, agent: str) -> str:
     product = survey.product(agent)
     return product.address(machine) if product else ""
 
 
 def other_files(pair: Pair, old: Collection[str]) -> list[str]:
-    """Return the files of either node that have an old address outside of a comment."""
+    """Return the files of either node that contain an old address outside of a comment."""
     if not old:
         return []
     pattern = "^[^#]*(^|[^0-9a-f.#])(" + "|".join(old).replace(".", r"\.") + r")($|[^0-9a-f])"
-    places = shlex.join(["/etc", "/usr/local", *pair.site.contents.files])
+    paths = shlex.join(["/etc", "/usr/local", *pair.site.contents.files])
     return sorted({path for node in pair.nodes for path in node.run(
-        f"grep -rIlsE --exclude='*.before-mailha' {shlex.quote(pattern)} {places} || :",
+        f"grep -rIlsE --exclude='*.before-mailha' {shlex.quote(pattern)} {paths} || :",
         timeout=units.RELOAD).splitlines()})
 
 
 def deaf_ports(node: SiteNode) -> list[int]:
-    """Return the ports of mail on which a node accepts IPv4 from outside, but not IPv6."""
+    """Return the mail ports on which a node accepts remote clients by IPv4, but not by IPv6."""
     sockets = [row.split()[3].rpartition(":") for row in node.run("ss -Hltn").splitlines()]
     by_ipv4 = {int(port) for host, _, port in sockets
                if not host.startswith(("127.", "[")) and int(port) in MAIL_PORTS}
@@ -169,53 +170,54 @@ class WriteAddresses(Step):
         self._arguments = {"ip": ip, "ip6": ip6, "old": list(old)}
 
     def files(self) -> list[str]:
-        """Return the files that have to change."""
+        """Return the files that must change."""
         return self.node.call(to_correct, timeout=units.RELOAD, **self._arguments)
 
     def done(self) -> bool:
-        """Return whether no file has to change."""
+        """Return True if no file must change."""
         return not self.files()
 
     def apply(self) -> str:
-        """Change the files, and note that for ReloadMta."""
+        """Change the files, and leave a marker for ReloadMta."""
         self.node.write(CHANGED, "")
         return " ".join(self.node.call(_correct, timeout=units.RELOAD, **self._arguments))
 
 
 class ReloadMta(Step):
-    """Let the MTA of the active node, or the relay of the standby, read the changed files."""
+    """Reload the MTA of the active node, or restart the relay of the standby."""
 
-    title = "let the MTA read its settings"
+    title = "reload the MTA"
 
-    def __init__(self, writing: WriteAddresses, *, is_active: bool) -> None:
-        super().__init__(writing.node)
-        self._writing = writing
+    def __init__(self, write_step: WriteAddresses, *, is_active: bool) -> None:
+        super().__init__(write_step.node)
+        self._write_step = write_step
         self._is_active = is_active
 
     def done(self) -> bool:
-        """Return whether it has read the files since their last change."""
-        return not self.node.exists(CHANGED) and self._writing.done()
+        """Return True if the MTA has read the files since their last change."""
+        return not self.node.exists(CHANGED) and self._write_step.done()
 
     def apply(self) -> None:
-        """Reload it."""
+        """Reload the MTA, and remove the marker."""
         self.node.run(RELOAD if self._is_active else RESTART_RELAY, timeout=units.RELOAD)
         self.node.run(f"rm -f {CHANGED}")
 
 
 class SetAddress(cluster.ChangeResources):
-    """Change the address of a resource. Pacemaker restarts what starts after it."""
+    """Change the address of a resource. Pacemaker restarts the resources that depend on it."""
 
     def __init__(self, pair: Pair, resource: Primitive, ip: str) -> None:
-        where = place(pair.nodes, ip)
-        values = {"ip": ip, "cidr_netmask": str(where.prefix)}
-        if where.card or "nic" in resource.parameters:
-            values["nic"] = where.card
+        network = place(pair.nodes, ip)
+        values = {"ip": ip, "cidr_netmask": str(network.prefix)}
+        if network.card or "nic" in resource.parameters:
+            values["nic"] = network.card
         super().__init__(pair.active, f"change the floating address to {ip}"
-                         + ("" if ":" in ip else "; the mail restarts"), {resource.name: values})
+                         + ("" if ":" in ip else "; the mail services restart"),
+                         {resource.name: values})
         self._name, self._ip = resource.name, ip
 
     def apply(self) -> None:
-        """Change it, and wait. Raises errors.Failed if the address does not start."""
+        """Change the address, and wait. Raises errors.Failed if it does not start."""
         super().apply()
         _require_started(self.node, self._name, self._ip)
 
@@ -223,17 +225,17 @@ class SetAddress(cluster.ChangeResources):
 class AddAddress6(Step):
     """Add an IPv6 address that follows the floating address, and restart nothing.
 
-    A resource that the administrator has made for this address gets only the constraints.
+    If the administrator has already created a resource for it, only the constraints are added.
     """
 
     def __init__(self, pair: Pair, ip: str) -> None:
         super().__init__(pair.active)
-        self.title = f"let {ip} move with the mail"
+        self.title = f"add {ip} as a floating address"
         self._pair, self._ip = pair, ip
         self._name = resource_with(self.node, ip) or f"{pair.site.address.name}6"
 
     def done(self) -> bool:
-        """Return whether the cluster keeps the address on the node with the mail."""
+        """Return True if the cluster keeps the address on the active node."""
         return self._name in on_same_node(model.configuration(self.node),
                                           self._pair.site.address.name)
 
@@ -258,5 +260,5 @@ def resource_with(node: SiteNode, ip: str) -> str:
 
 def _require_started(node: SiteNode, resource: str, ip: str) -> None:
     if not model.locate(node, resource):
-        raise errors.Failed(f"the address {ip} does not start", remedy="'mailha status' says why; "
+        raise errors.Failed(f"the address {ip} does not start", remedy="'mailha status' shows why; "
                             "'mailha setup --change' sets another address")

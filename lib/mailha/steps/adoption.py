@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A running pair takes in services and directories, one service at a time, on the active node."""
+"""Add services and directories to a running pair, one service at a time, on the active node."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ MAIL = ""
 @remote
 def users_of(machine: Machine, directories: Sequence[str], names: Sequence[str]
              ) -> dict[str, list[str]]:
-    """Return for each directory those of some units that use it, and MAIL if it holds messages."""
+    """Return the named units that use each directory, plus MAIL if it holds messages."""
     users: dict[str, set[str]] = {directory: set() for directory in directories}
     owners = {directory: os.stat(directory).st_uid for directory in directories}
     for pid, unit in found_units.processes(machine):
@@ -51,15 +51,15 @@ def users_of(machine: Machine, directories: Sequence[str], names: Sequence[str]
 
 
 def current(node: SiteNode) -> Contents:
-    """Return the list of what moves as a node has it; an empty one if it has none."""
+    """Return the site list of a node, or an empty list if the node has none."""
     return contents.parse(node.run(f"cat {contents.FILE}")) if node.exists(contents.FILE) \
         else Contents()
 
 
 def publish(pair: Pair, listed: Contents) -> None:
-    """Give both nodes a list, and the active one its guards.
+    """Write a site list to both nodes, and its guards to the active node.
 
-    The standby is first. With the older list it would run a new service on its own empty data.
+    The standby comes first. With the older list it would run a new service on empty local data.
     """
     for node in (pair.standby, pair.active):
         node.write(contents.FILE, listed.to_json())
@@ -67,16 +67,16 @@ def publish(pair: Pair, listed: Contents) -> None:
 
 
 class BeginList(Step):
-    """Give a pair that converts an empty list, so that the new resources start and do nothing."""
+    """Write an empty site list, so that the new resources of a converted pair start idle."""
 
-    title = "begin the list of what moves with the mail"
+    title = "create the list of what moves with the mail"
 
     def __init__(self, pair: Pair) -> None:
         super().__init__(pair.active)
         self._pair = pair
 
     def done(self) -> bool:
-        """Return whether both nodes have a list."""
+        """Return True if both nodes have a list."""
         return all(node.exists(contents.FILE) for node in self._pair.nodes)
 
     def apply(self) -> None:
@@ -95,11 +95,11 @@ class ConfigurePrograms(Step):
         self._rows = rows
 
     def done(self) -> bool:
-        """Return False: the scripts see for themselves what is left to do."""
+        """Return False: the scripts skip the changes that are already made."""
         return False
 
     def apply(self) -> str:
-        """Keep the files, change them, and copy."""
+        """Back up the files, change them, and copy them to the standby."""
         configuration.keep(self.node, self._rows)
         return "\n".join(filter(None, [configuration.configure(self._pair, self._rows),
                                        configuration.copy(self._pair, self._pair.site.contents)]))
@@ -108,7 +108,7 @@ class ConfigurePrograms(Step):
 class Adoption:
     """Directories that move together, because the same units use them.
 
-    begun: when their first copy began.
+    begun: the start time of their first copy.
     """
 
     def __init__(self, pair: Pair, directories: Sequence[str], users: Collection[str]) -> None:
@@ -118,7 +118,7 @@ class Adoption:
         self.begun = 0
 
     def is_listed(self) -> bool:
-        """Return whether the directories are in the active node's list."""
+        """Return True if the directories are in the active node's list."""
         return current(self.pair.active).mounts.keys() >= self.sources.keys()
 
 
@@ -131,25 +131,25 @@ class CopyDirectories(Step):
         self.title = f"copy {errors.listed(list(adoption.sources))} to the mail disk"
 
     def done(self) -> bool:
-        """Return whether the directories have moved."""
+        """Return True if the directories have moved."""
         return self._adoption.is_listed()
 
     def apply(self) -> None:
-        """Copy them. Raises errors.Failed if that would leave the mail too little room."""
+        """Copy the directories. Raises errors.Failed if too little space would be left."""
         adoption, site = self._adoption, self._adoption.pair.site
         place = _require_disk(adoption.pair)
         free = int(self.node.run(f"df --output=avail --block-size=1M {place} | tail -n 1"))
         needed = data.size(self.node, list(adoption.sources), site.contents.machine)
         if free * 0.9 < needed < data.UNKNOWN:
             raise errors.Failed(f"{errors.listed(list(adoption.sources))} needs {needed} MiB, and "
-                                f"{place} has {free} MiB free", remedy="make room on the mail "
-                                "disk, or say that the directory belongs to the machine")
+                                f"{place} has {free} MiB free", remedy="free space on the mail "
+                                "disk, or answer that the directory belongs to the machine")
         adoption.begun = data.clock(self.node)
         data.copy(self.node, adoption.sources, site.contents.machine)
 
 
 class MountDirectories(Step):
-    """Stop the users of some directories, mount the copies in their place, and start them again."""
+    """Stop the units that use the directories, mount the copies, and restart the units."""
 
     interruptible = False
 
@@ -158,7 +158,7 @@ class MountDirectories(Step):
         self._adoption = adoption
         self._site = site = adoption.pair.site
         self._may_start = True
-        # Only Pacemaker stops a unit that has a resource of its own, unless it is just taken in.
+        # A unit with a resource of its own is stopped through Pacemaker, unless it is being added.
         new = site.contents.guarded.keys() - current(self.node).guarded.keys()
         managed = {MAIL, *(unit.name for unit in site.contents.units if not unit.part)} - new
         self._stops_mail = not managed.isdisjoint(adoption.users)
@@ -168,11 +168,11 @@ class MountDirectories(Step):
             f"; {errors.listed(stopped)} stops for a moment" if stopped else "")
 
     def done(self) -> bool:
-        """Return whether the directories have moved."""
+        """Return True if the directories have moved."""
         return self._adoption.is_listed()
 
     def apply(self) -> None:
-        """Move the directories. Until they are in the list, the originals count."""
+        """Move the directories. The originals are valid until the site list has the copies."""
         adoption, site, node = self._adoption, self._site, self.node
         with self._mail_stopped() as require_stopped, self._units_stopped():
             _require_disk(adoption.pair)
@@ -181,7 +181,7 @@ class MountDirectories(Step):
             require_stopped()
             renamed = self._switch()
             for directory in renamed:
-                # A program that has no file open there may have written one in between.
+                # A program without an open file there may have written one since the last copy.
                 old = shlex.quote(directory + BEFORE)
                 node.run(f"find {old} -mindepth 1 -type f -newerct @{last - 1} -printf '%P\\0' | "
                          f"rsync -aAX --numeric-ids --update --from0 --files-from=- {old}/ "
@@ -191,10 +191,10 @@ class MountDirectories(Step):
             directories=[directory for directory in adoption.sources if directory != "/home"])
 
     def _switch(self) -> list[str]:
-        """Let the copies count, and mount them; return the originals that were renamed."""
+        """Add the copies to the site list and mount them. Return the renamed originals."""
         adoption, listed = self._adoption, self._site.contents
         try:
-            publish(adoption.pair, self._with_these(current(self.node)))
+            publish(adoption.pair, self._extended(current(self.node)))
         except errors.Failed:
             if adoption.is_listed():
                 self._mount()
@@ -206,7 +206,7 @@ class MountDirectories(Step):
             self._mount()
 
     def _mount(self) -> None:
-        """Mount the copies. After a failure nothing may start on what is below them."""
+        """Mount the copies. After a failure no unit may start on the empty mount points."""
         mounts = render.mounts(self._site.contents)
         self._may_start = False
         try:
@@ -215,11 +215,11 @@ class MountDirectories(Step):
             # Pacemaker finds the resource failed, and recovers it before it starts the mail.
             self.node.ask(f"crm_resource --refresh --resource {mounts.name}")
             raise errors.Failed(error.reason, remedy="the services that use the directory stay "
-                                "stopped; remove the cause, and call 'mailha setup'") from None
+                                "stopped; fix the cause, and run 'mailha setup'") from None
         self._may_start = True
 
-    def _with_these(self, listed: Contents) -> Contents:
-        """Return a list with these directories and their units in it."""
+    def _extended(self, listed: Contents) -> Contents:
+        """Return the site list with these directories and their units added."""
         final = self._site.contents
         added = [unit for unit in final.units if unit.name in self._units and unit.part]
         names = {unit.name for unit in added}
@@ -230,7 +230,7 @@ class MountDirectories(Step):
 
     @contextlib.contextmanager
     def _units_stopped(self) -> Iterator[None]:
-        """Keep the units stopped, against their sockets, their timers and the monitor."""
+        """Keep the units stopped, so that no socket, timer or monitor starts them."""
         active = units.running(self.node, self._units)
         try:
             self.node.run(f"""for unit in {shlex.join(self._units)}; do
@@ -246,9 +246,9 @@ done; systemctl daemon-reload""", timeout=units.RELOAD)
 
     @contextlib.contextmanager
     def _mail_stopped(self) -> Iterator[Callable[[], None]]:
-        """Let Pacemaker stop the mail. The order expires, in case this node dies meanwhile.
+        """Stop the mail services through Pacemaker. The rule expires in case this node dies.
 
-        Yields a function that raises errors.Failed if the mail runs nevertheless.
+        Yields a function that raises errors.Failed if they are still running.
         """
         site = self._site
         names = [resource.name for resource in filter(None, [
@@ -259,7 +259,7 @@ done; systemctl daemon-reload""", timeout=units.RELOAD)
             for name in names:
                 if model.locate(self.node, name):
                     raise errors.Failed(f"Pacemaker does not keep {name} stopped",
-                                        remedy="end the maintenance mode, and call 'mailha setup'")
+                                        remedy="end the maintenance mode, and run 'mailha setup'")
 
         try:
             until = self.node.run("date -u -d '30 minutes' +%FT%TZ")
@@ -281,7 +281,7 @@ done; systemctl daemon-reload""", timeout=units.RELOAD)
 
 
 def release(node: SiteNode) -> None:
-    """Let the units start again that were kept stopped."""
+    """Allow the units that were kept stopped to start again."""
     node.run(f"rm -f /run/systemd/system/*.d/{HOLD}; systemctl daemon-reload", timeout=units.RELOAD)
 
 
@@ -290,12 +290,12 @@ def _require_disk(pair: Pair) -> str:
     place = pair.site.volumes[-1].place
     if not pair.active.test(f"mountpoint -q {place}"):
         raise errors.Failed(f"the mail disk is no longer mounted on {pair.active.name}",
-                            remedy="call 'mailha setup' again")
+                            remedy="run 'mailha setup' again")
     return place
 
 
 class FinishList(Step):
-    """Give both nodes the whole list: also the units without data, the jobs and the files."""
+    """Give both nodes the complete list, including units without data, jobs and files."""
 
     title = "give both nodes the list of what moves with the mail"
 
@@ -304,11 +304,11 @@ class FinishList(Step):
         self._pair = pair
 
     def done(self) -> bool:
-        """Return False: a call that was killed may have left a directory unmounted."""
+        """Return False: a run that was killed may have left a directory unmounted."""
         return False
 
     def apply(self) -> None:
-        """Write the list, and free the units that have left it."""
+        """Write the list, and remove the guards of the units that are no longer in it."""
         listed = self._pair.site.contents
         dropped = current(self.node).guarded.keys() - listed.guarded.keys()
         publish(self._pair, listed)
@@ -319,26 +319,26 @@ class FinishList(Step):
 
 
 class SyncWholeSite(Step):
-    """Let config-sync copy /etc and /usr/local as a whole."""
+    """Configure config-sync to copy all of /etc and /usr/local."""
 
-    title = "let config-sync copy all of /etc and /usr/local"
+    title = "configure config-sync to copy all of /etc and /usr/local"
 
     def __init__(self, pair: Pair) -> None:
         super().__init__(pair.active)
         self._command = f"crm_resource --resource {pair.site.sync}"
 
     def done(self) -> bool:
-        """Return whether the resource has the profile of the site."""
+        """Return True if the resource has the profile of the site."""
         return self.node.run(f"{self._command} --get-parameter profile") == "site"
 
     def apply(self) -> None:
-        """Change the parameter. config-sync takes it over without a restart of the mail."""
+        """Change the parameter. config-sync applies it without a restart of the mail services."""
         self.node.run(f"{self._command} --set-parameter profile --parameter-value site")
         cluster.settle(self.node)
 
 
 class SwitchoverTest(cluster.Switchover):
-    """Prove that the whole site runs on the standby. If it does not, the mail goes back."""
+    """Verify that the whole site runs on the standby, and switch back if it does not."""
 
     def __init__(self, pair: Pair) -> None:
         super().__init__(pair.standby, pair.site)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Where alerts go: checks of the address and the relay, test alerts, and Pacemaker's own alert."""
+"""Validate the address and relay for alerts, send test alerts, and manage Pacemaker's alert."""
 
 from __future__ import annotations
 
@@ -42,13 +42,13 @@ exim=$(command -v exim4 || command -v exim)
 
 
 def trouble_with_address(answer: str) -> str:
-    """Return why an answer is neither an email address nor NOBODY, "" if it is one."""
+    """Return why an answer is neither an email address nor NO_RECIPIENT, or "" if it is valid."""
     return "" if answer == NOBODY or re.fullmatch(
-        r"[\w.+%][\w.+%-]*@[\w-]+(\.[\w-]+)+", answer, re.ASCII) else "that is no email address"
+        r"[\w.+%][\w.+%-]*@[\w-]+(\.[\w-]+)+", answer, re.ASCII) else "that is not an email address"
 
 
 def trouble(source: SiteNode, answer: str) -> str:
-    """Return why Pacemaker cannot send alerts there, "" if it can. source: the active node."""
+    """Return why Pacemaker cannot send alerts to an address, or "". source: the active node."""
     if answer == NOBODY or trouble_with_address(answer):
         return trouble_with_address(answer)
     return "" if source.test(f"[ -x {alert.SENDMAIL} ]") else \
@@ -56,34 +56,34 @@ def trouble(source: SiteNode, answer: str) -> str:
 
 
 def relayhost(node: SiteNode) -> str:
-    """Return the server to which the Postfix of a node sends all mail, as HOST:PORT; or ""."""
+    """Return the relayhost of a node's Postfix as HOST:PORT, or "" if it has none."""
     match = re.match(r"(\[[^]]+\]|[^:,\s]+)(?::(\w+))?", node.ask("postconf -xh relayhost"))
     if match is None:
         return ""
     port = match[2] or "smtp"
-    numbers = {"smtp": "25", "submission": "587", "smtps": "465", "submissions": "465"}
-    return f"{match[1] if ':' in match[1] else match[1].strip('[]')}:{numbers.get(port, port)}"
+    ports = {"smtp": "25", "submission": "587", "smtps": "465", "submissions": "465"}
+    return f"{match[1] if ':' in match[1] else match[1].strip('[]')}:{ports.get(port, port)}"
 
 
 def is_own_host(pair: Pair, host: str) -> bool:
-    """Return whether a name or address is that of a node, or the floating address."""
+    """Return True if a host name or address refers to a node or to the floating address."""
     names = {host.lower(), *(line.split()[0] for line in pair.active.ask(
         f"timeout 20 getent ahosts -- {shlex.quote(host)}").splitlines())}
-    own = {pair.site.ip, pair.site.ip6, "localhost", "::1", "::", "0.0.0.0",
-           *(node.name.lower() for node in pair.nodes),
-           *(address for node in pair.nodes for address in re.findall(
-               r"\binet6? ([^/\s]+)", node.ask("ip -oneline address show")))}
-    return any(name in own or re.fullmatch(r"127(\.\d+){3}", name) for name in names)
+    local_names = {pair.site.ip, pair.site.ip6, "localhost", "::1", "::", "0.0.0.0",
+                   *(node.name.lower() for node in pair.nodes),
+                   *(address for node in pair.nodes for address in re.findall(
+                       r"\binet6? ([^/\s]+)", node.ask("ip -oneline address show")))}
+    return any(name in local_names or re.fullmatch(r"127(\.\d+){3}", name) for name in names)
 
 
 def is_local_domain(node: SiteNode, domain: str) -> bool:
-    """Return whether Postfix or Exim on a node delivers the mail of a domain itself."""
+    """Return True if Postfix or Exim on a node delivers the mail of a domain locally."""
     return bool(re.fullmatch(r"[\w.-]+", domain)) \
         and node.test(f"domain={domain.lower()}\n{_IS_LOCAL}")
 
 
 def test_path(node: SiteNode) -> str:
-    """Send a test alert by the relay and the webhook; return why that failed, "" if it did not."""
+    """Send a test alert by the relay and the webhook. Return the error, or "" on success."""
     try:
         output = node.run('output=$(mailha alert test --here 2>&1) || echo "${output:-no reason}"',
                           timeout=TEST)
@@ -93,38 +93,38 @@ def test_path(node: SiteNode) -> str:
 
 
 def test(host: SiteNode, recipient: str) -> str:
-    """Send an alert from a node, as Pacemaker would; return what there is to say about it.
+    """Send a test alert from a node as Pacemaker would, and return the result as a sentence.
 
-    recipient: the answer to the question.
+    recipient: the administrator's answer.
     """
     if recipient in ("", NOBODY):
-        return "No alerts are sent. Call 'mailha setup' again to name a relay or a webhook."
+        return "No alerts are sent. Run 'mailha setup' again to name a relay or a webhook."
     kind, to = (f"{alert.VARIABLE}{name}" for name in ("kind", "recipient"))
     try:
         host.run(f"{kind}={alert.TEST} {to}={shlex.quote(recipient)} {ALERT_PROGRAM}")
     except errors.Failed as error:
-        return f"No test alert could be sent to {recipient}: {error}"
+        return f"Cannot send a test alert to {recipient}: {error}"
     return f"A test alert is on its way to {recipient}. If it does not arrive, 'mailq' on " \
-        f"{host.name} says why."
+        f"{host.name} shows why."
 
 
 class RemoveEventAlert(Step):
-    """Delete the alert that setup has given to Pacemaker. Other alerts stay."""
+    """Delete the Pacemaker alert that setup has added. Other alerts stay."""
 
     title = "remove Pacemaker's alert, which the timer's alerts replace"
 
     def done(self) -> bool:
-        """Return whether the alert is gone."""
+        """Return True if the alert is gone."""
         return not cluster.has(self.node, model.ALERT)
 
     def apply(self) -> None:
-        """Delete this one element."""
+        """Delete the alert's element."""
         self.node.run("cibadmin --delete --scope alerts "
                       f"--xml-text '<alert id=\"{model.ALERT}\"/>'")
 
 
 class SetRecipient(Step):
-    """Let a running pair send its alerts to an address, in place of the first one that it has."""
+    """Replace the first alert recipient of a running pair."""
 
     def __init__(self, node: SiteNode, site: Site, recipient: str) -> None:
         super().__init__(node)
@@ -133,7 +133,7 @@ class SetRecipient(Step):
         self._recipient = recipient
 
     def done(self) -> bool:
-        """Return whether an alert has this recipient."""
+        """Return True if an alert has this recipient."""
         return any(recipient.get("value") == self._recipient for element in self._alerts()
                    for recipient in element.iter("recipient"))
 

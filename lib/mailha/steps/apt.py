@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""apt, dpkg and debconf for steps/packages.py. Each function runs on the node that it concerns."""
+"""apt, dpkg and debconf for steps/packages.py. Each function acts on the local node."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from mailha.steps import repositories as repository_files
 SCRATCH = f"{DIRECTORY}/apt"
 LOG = f"{DIRECTORY}/packages.log"
 UNFINISHED = f"{DIRECTORY}/packages"
-"""Exists from the first change until finish(), and says what finish() must do."""
+"""Exists from the first change until finish(), and lists the tasks for finish()."""
 POLICY = "/usr/sbin/policy-rc.d"
 INSTALLING = "/run/mailha-installing"
 """Our policy has an effect only while this file exists, so not after a power cut."""
@@ -87,7 +87,7 @@ def cause(output: str) -> str:
     lines = [line.strip() for line in output.splitlines() if line.strip()]
     for index, line in enumerate(lines):
         if line.startswith("dpkg: error processing"):
-            # The package's script has printed its complaint just before.
+            # The package's script has printed its error just before this line.
             return errors.plain(" ".join(lines[max(index - 2, 0):index + 2]))
     reasons = [line for line in lines if re.search(r"(Depends|Conflicts|Breaks): ", line)] or \
         [line for line in lines if line.startswith(("E: ", "W: Failed", "dpkg: error"))]
@@ -161,7 +161,7 @@ def debconf_selections(machine: Machine, new: list[str], changed: list[str]) -> 
     """Return the input of debconf-set-selections for the other node.
 
     new: packages that get this machine's answers, without passwords. changed: packages whose
-    scripts must not touch a database, which may be the live one on another host.
+    scripts must not touch a database, because it may be the live one on another host.
     """
     templates = _debconf(machine, "templates")
     lines = []
@@ -247,7 +247,7 @@ def _require(machine: Machine, action: str, *argv: str, stdin: str = "") -> None
 
 @remote
 def repair(machine: Machine) -> None:
-    """Continue an interrupted dpkg. What dpkg cannot configure yet is left to install()."""
+    """Resume an interrupted dpkg. install() handles the packages that dpkg cannot configure."""
     with no_service_starts(machine):
         _logged(machine, "dpkg", "--force-confold", "--configure", "--pending")
 

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What is on a disk that has no known signature: encrypted data and lost partitions have none.
+"""Check whether a disk without a known signature contains data.
 
-Only a disk that has been read as a whole is called empty.
+Encrypted data and lost partitions have no signature. So a disk counts as empty only after all of it
+has been read.
 """
 
 from __future__ import annotations
@@ -14,17 +15,17 @@ from mailha.node.machine import Machine
 from mailha.site.node import remote
 
 CHUNK = 4 << 20
-"""Bytes of one reading."""
+"""The size of one read, in bytes."""
 
 PLACES = 256
-"""Places all over the disk that are looked at first: most of what is there shows in a second."""
+"""The number of samples that are read first, across the disk. They find most data in a second."""
 
 PIECE = 64 << 10
-"""Bytes that are read at each."""
+"""The size of one sample, in bytes."""
 
 
 class Blocks(NamedTuple):
-    """What a look at a disk has shown. size, read: bytes. found: whether any of them is not 0."""
+    """The result of a scan. size, read: in bytes. found: True if a byte is not 0."""
 
     size: int
     read: int
@@ -33,26 +34,26 @@ class Blocks(NamedTuple):
 
 @remote
 def read(machine: Machine, path: str, seconds: float) -> Blocks:
-    """Return look() on this node."""
+    """Return scan() on this node."""
     return look(path, seconds)
 
 
 def look(path: str, seconds: float) -> Blocks:
-    """Read some places all over a disk, and then from its beginning for so long at most."""
+    """Read samples across a disk, then read from its start until the time is up."""
     file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         size = os.lseek(file, 0, os.SEEK_END)
         zeros = bytes(CHUNK)
 
         def is_empty(offset: int, length: int) -> bool:
-            # Another machine may have written since the kernel has last read it.
+            # Bypass the cache, because another machine may have written to the disk.
             os.posix_fadvise(file, offset, length, os.POSIX_FADV_DONTNEED)
             data = os.pread(file, length, offset)
             os.posix_fadvise(file, offset, length, os.POSIX_FADV_DONTNEED)
             return data == zeros[:len(data)]
 
-        for place in {0, max(0, size - PIECE), *range(0, size, max(PIECE, size // PLACES))}:
-            if not is_empty(place, PIECE):
+        for position in {0, max(0, size - PIECE), *range(0, size, max(PIECE, size // PLACES))}:
+            if not is_empty(position, PIECE):
                 return Blocks(size, 0, True)
         deadline = time.monotonic() + seconds
         offset = 0

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The management controller of a machine: whether it speaks IPMI or Redfish, and whose it is."""
+"""Detect whether a BMC speaks IPMI or Redfish, and which machine it belongs to."""
 
 from __future__ import annotations
 
@@ -20,44 +20,44 @@ GET_SYSTEM_GUID = 0x37
 """IPMI 2.0, 22.14."""
 
 WRONG_PASSWORD = "has another password for"
-"""What fence_ipmi says then."""
+"""Part of fence_ipmi's error for a wrong password."""
 
 SEVERAL = "has several systems"
-"""What fence_bmc_redfish says of the controller of a whole chassis."""
+"""Part of fence_bmc_redfish's error for the BMC of a whole chassis."""
 
 _SYSTEM = re.compile(r"/redfish/[^\s,;]+[^\s,;.]")
 _FINGERPRINT = re.compile(r"\b[0-9A-F]{2}(?::[0-9A-F]{2}){31}\b")
 
 
 class SeveralSystems(errors.Failed):
-    """One controller has several machines. systems: what it calls them."""
+    """One BMC manages several machines. systems: their Redfish URIs."""
 
     def __init__(self, reason: str) -> None:
-        super().__init__(reason, remedy="name the one that is the node")
+        super().__init__(reason, remedy="name the system that is the node")
         self.systems = _SYSTEM.findall(reason)
 
 
-def reach(by: SiteNode, node: str, address: str, user: str, system: str = "") -> FencingDevice:
-    """Return the device for a node's controller, as another machine reaches it.
+def reach(peer: SiteNode, node: str, address: str, user: str, system: str = "") -> FencingDevice:
+    """Return the fencing device for a node's BMC, tested from the peer.
 
-    Only this address is asked: by IPMI, then by Redfish, and by IPMI as an administrator, which
-    some controllers want. system: which machine of several it is, for Redfish alone.
-    Raises SeveralSystems if that has to be said, else errors.Failed.
+    Only this address is tried: by IPMI, then by Redfish, then by IPMI with the privilege
+    "administrator", which some BMCs require. system: the Redfish URI of the machine, if the BMC has
+    several. Raises SeveralSystems if that URI is needed, and errors.Failed for other errors.
     """
     login = {"ip": address, "username": user}
-    known = {"password_script": BMC_PASSWORD, "node": node}
+    common = {"password_script": BMC_PASSWORD, "node": node}
     if system:
-        return with_certificate(by, FencingDevice(
-            REDFISH, node, {**login, "systems_uri": system, **known}))
+        return with_certificate(peer, FencingDevice(
+            REDFISH, node, {**login, "systems_uri": system, **common}))
     failures: dict[str, str] = {}
     for name, device in (
-            ("IPMI", FencingDevice(IPMI, node, {**login, "privlvl": "operator", **known})),
-            ("Redfish", FencingDevice(REDFISH, node, {**login, **known})),
-            ("IPMI", FencingDevice(IPMI, node, {**login, "privlvl": "administrator", **known}))):
+            ("IPMI", FencingDevice(IPMI, node, {**login, "privlvl": "operator", **common})),
+            ("Redfish", FencingDevice(REDFISH, node, {**login, **common})),
+            ("IPMI", FencingDevice(IPMI, node, {**login, "privlvl": "administrator", **common}))):
         try:
             if name == "Redfish":
-                return with_certificate(by, device)
-            devices.require_on(by, device)
+                return with_certificate(peer, device)
+            devices.require_on(peer, device)
             return device
         except (SaysOff, Unreachable):
             raise
@@ -67,7 +67,7 @@ def reach(by: SiteNode, node: str, address: str, user: str, system: str = "") ->
                 raise errors.Failed(reason, remedy=remedy) from None
             if SEVERAL in reason:
                 raise SeveralSystems(reason) from None
-            # What else the agents advise is about their own options.
+            # The agents' other remedies are about their options, which do not apply here.
             failures.setdefault(name, reason)
             if WRONG_PASSWORD in reason:
                 break           # a few more tries would lock the user out
@@ -76,32 +76,32 @@ def reach(by: SiteNode, node: str, address: str, user: str, system: str = "") ->
                                "Redfish in the BMC")
 
 
-def with_certificate(by: SiteNode, device: FencingDevice) -> FencingDevice:
-    """Return a device that knows the certificate of its controller, and says "on".
+def with_certificate(peer: SiteNode, device: FencingDevice) -> FencingDevice:
+    """Return the device with the certificate of its BMC pinned, and verify that it reports "on".
 
-    Most controllers have made theirs themselves, so the first one that is seen is taken. That it
-    is the right one is shown when it restarts its machine.
+    Most BMCs have a self-signed certificate, so the first certificate seen is trusted. The fencing
+    test later proves that it belongs to the right machine.
     """
     try:
-        devices.require_on(by, device)
+        devices.require_on(peer, device)
     except errors.Failed as error:
-        found = _FINGERPRINT.search(error.reason)
-        if not found:
+        match = _FINGERPRINT.search(error.reason)
+        if not match:
             raise
-        seen = {"certificate_sha256": found[0].replace(":", "").lower()}
-        device = FencingDevice(device.agent, device.node, {**device.parameters, **seen})
-        devices.require_on(by, device)
+        certificate = {"certificate_sha256": match[0].replace(":", "").lower()}
+        device = FencingDevice(device.agent, device.node, {**device.parameters, **certificate})
+        devices.require_on(peer, device)
     return device
 
 
 def login(address: str, user: str, password: str, privilege: str) -> Login:
-    """Return who asks which controller."""
+    """Return the IPMI login for a BMC."""
     return Login(address, PORT, user.encode(), password.encode(), level=LEVELS[privilege])
 
 
-def identity(who: Login) -> str:
-    """Return the number that a controller gives its machine, "" if it has none."""
-    session = Session(who, Deadline(WHOLE))
+def identity(credentials: Login) -> str:
+    """Return the system GUID that a BMC reports, or "" if it has none."""
+    session = Session(credentials, Deadline(WHOLE))
     try:
         code, data = session.ask(APPLICATION, GET_SYSTEM_GUID)
     finally:
@@ -112,25 +112,24 @@ def identity(who: Login) -> str:
 @remote
 def ask_identity(machine: Machine, address: str, user: str, privilege: str,
                  program: str = BMC_PASSWORD) -> str:
-    """Return identity() of a BMC, with the password that a program of this node prints."""
+    """Return the system GUID of a BMC. program: prints the password on this node."""
     password = machine.children.run([program], timeout=TIMEOUT).stdout.decode().rstrip("\n")
     return identity(login(address, user, password, privilege))
 
 
 def own_address(node: SiteNode) -> str:
-    """Return the address of a machine's BMC as the machine itself reads it, "" if it cannot."""
+    """Return the address of a node's BMC as read on that node, or "" if it cannot be read."""
     return node.ask("ipmitool lan print 2>/dev/null | sed -n 's/^IP Address  *: //p'")
 
 
 def is_of(identity: str, machine: str) -> bool:
-    """Tell whether a controller's number is the UUID that a machine's firmware reports.
+    """Return True if the GUID from a BMC equals the UUID that a machine's firmware reports.
 
-    Some controllers send it in the order of IPMI, last byte first, some in that of SMBIOS, and some
-    as it is written.
+    BMCs differ in the byte order: that of IPMI (last byte first), that of SMBIOS, or as written.
     """
     try:
-        known = UUID(machine)
+        uuid = UUID(machine)
     except ValueError:
         return False
-    return bytes.fromhex(identity) in {order for each in (known.bytes, known.bytes_le)
-                                       for order in (each, each[::-1])}
+    return bytes.fromhex(identity) in {variant for raw in (uuid.bytes, uuid.bytes_le)
+                                       for variant in (raw, raw[::-1])}

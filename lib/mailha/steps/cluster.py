@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The cluster's configuration. It is only ever patched, and only after a simulation.
+"""Change the cluster's configuration, always by a patch that is simulated first.
 
-A whole CIB is never loaded: that would delete the constraints of DRBD's handler and all that the
-administrator has added.
+A whole CIB is never loaded, because that would delete the constraints of DRBD's handler and the
+administrator's additions.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ DRAFT = f"{DIRECTORY}/new.xml"
 MODIFY = "cibadmin --modify --allow-create --scope configuration --xml-pipe"
 
 SERVING = 900.0
-"""Seconds until the site runs in the cluster: databases may have to recover first."""
+"""Seconds to wait until the site runs in the cluster. Databases may need to recover first."""
 
 SIMULATION = 120.0
 
 
 def is_old(node: SiteNode) -> bool:
-    """Return whether Pacemaker is older than 2.1."""
+    """Return True if Pacemaker is older than 2.1."""
     version = re.search(r"(\d+)\.(\d+)", node.run("crm_mon --version || :"))
     return version is not None and (int(version[1]), int(version[2])) < (2, 1)
 
@@ -52,14 +52,15 @@ def require_agents(nodes: Sequence[SiteNode], agents: Collection[str]) -> None:
                     else "pacemaker" if "/pacemaker/" in path \
                     else "fence-agents" if "/sbin/" in path else "resource-agents"
                 raise errors.Failed(
-                    f"{node.name} has no {path}", remedy=f"{how_to_install(node, package)} (Ubuntu "
-                    "has resource-agents-extra, and LINBIT drbd-pacemaker)")
+                    f"{path} does not exist on {node.name}",
+                    remedy=f"{how_to_install(node, package)} (Ubuntu has resource-agents-extra, "
+                           "and LINBIT has drbd-pacemaker)")
 
 
 def draft(node: SiteNode, patch: Patch) -> str:
-    """Return the CIB of a node's cluster with a patch in it, and leave that in DRAFT.
+    """Return the CIB with a patch applied, and save it as DRAFT on the node.
 
-    Raises errors.Failed if it is not valid.
+    Raises errors.Failed if the result is not valid.
     """
     document = node.run(f"umask 077; mkdir -p {DIRECTORY}; cibadmin --query >{DRAFT}\n"
                         f"CIB_file={DRAFT} {MODIFY}; cat {DRAFT}", stdin=str(patch),
@@ -69,28 +70,30 @@ def draft(node: SiteNode, patch: Patch) -> str:
 
 
 def require_harmless(node: SiteNode, patch: Patch, expected: Collection[str] = ()) -> None:
-    """Raise errors.Failed if, with a patch, Pacemaker would touch anything that it has already,
-    or could not move the mail away from this node. expected: the resources that it may touch."""
+    """Raise errors.Failed if a patch would disturb existing resources, or prevent a failover.
+
+    expected: the resources that Pacemaker may start, stop or move.
+    """
     draft(node, patch)
     if "invalid transition" in node.ask(f"crm_simulate --quiet --simulate --xml-file {DRAFT} "
                                         '--node-fail "$(crm_node --name)" 2>&1 || :',
                                         timeout=SIMULATION).lower():
-        raise errors.Failed("with the new constraints the order of the resources would be a "
-                            "circle, and no failover possible", remedy="let the disks start "
-                            f"before all else; {DRAFT} has the configuration that was simulated")
+        raise errors.Failed("the new constraints would create an ordering loop, so no failover "
+                            "would be possible", remedy="order the disks before all other "
+                            f"resources; {DRAFT} contains the simulated configuration")
     graph = f"{DIRECTORY}/graph"
-    said = node.run(f"umask 077; crm_simulate --quiet --run --xml-file {DRAFT} --save-graph {graph}"
-                    f" >/dev/null 2>&1 || :\ncat {graph}; rm -f {graph} {DRAFT}",
-                    timeout=SIMULATION)
-    others = {action.resource or f"{action.operation} {action.node}"
-              for action in scheduler.parse(said.encode()).actions
-              if not action.pseudo and action.operation not in ("monitor", "notify", "cancel")
-              } - {*patch.resources(), *expected}
-    if others:
+    transition = node.run(
+        f"umask 077; crm_simulate --quiet --run --xml-file {DRAFT} --save-graph {graph}"
+        f" >/dev/null 2>&1 || :\ncat {graph}; rm -f {graph} {DRAFT}", timeout=SIMULATION)
+    affected = {action.resource or f"{action.operation} {action.node}"
+                for action in scheduler.parse(transition.encode()).actions
+                if not action.pseudo and action.operation not in ("monitor", "notify", "cancel")
+                } - {*patch.resources(), *expected}
+    if affected:
         raise errors.Failed(
-            f"Pacemaker would also start, stop or move {errors.listed(sorted(others))}",
-            remedy="see 'crm_mon -1rf' and 'mailha check', and call 'mailha setup' again when the "
-                   "cluster is at rest")
+            f"Pacemaker would also start, stop or move {errors.listed(sorted(affected))}",
+            remedy="see 'crm_mon -1rf' and 'mailha check', and run 'mailha setup' again when the "
+                   "cluster is idle")
 
 
 def settle(node: SiteNode) -> None:
@@ -99,12 +102,12 @@ def settle(node: SiteNode) -> None:
 
 
 def has(node: SiteNode, identifier: str) -> bool:
-    """Return whether the configuration has an element. Raises errors.Failed without a cluster."""
+    """Return True if the configuration has an element. Raises errors.Failed without a cluster."""
     return model.configuration(node).by_id(identifier) is not None
 
 
 class ApplyPatch(Step):
-    """Add resources or constraints to the cluster. patch: makes the patch when it is needed."""
+    """Add resources or constraints to the cluster. patch: builds the patch when it is needed."""
 
     def __init__(self, node: SiteNode, title: str, patch: Callable[[], Patch]) -> None:
         super().__init__(node)
@@ -112,7 +115,7 @@ class ApplyPatch(Step):
         self._patch = patch
 
     def done(self) -> bool:
-        """Return whether the cluster has all parts of the patch."""
+        """Return True if the cluster has all parts of the patch."""
         running = model.configuration(self.node)
         return all(running.by_id(name) is not None for name in self._patch().parts())
 
@@ -125,7 +128,7 @@ class ApplyPatch(Step):
 
 
 class ChangeResources(Step):
-    """Change parameters in one transaction. values: by resource, the new ones."""
+    """Change parameters in one transaction. values: the new parameters of each resource."""
 
     def __init__(self, node: SiteNode, title: str, values: Mapping[str, Mapping[str, str]]) -> None:
         super().__init__(node)
@@ -133,18 +136,17 @@ class ChangeResources(Step):
         self._values = values
 
     def done(self) -> bool:
-        """Return whether the resources have the values."""
+        """Return True if the resources have the values."""
         return all(resource.value(name) == value
                    for resource in every(model.configuration(self.node))
                    for name, value in self._values.get(resource.identifier, {}).items())
 
     def simulate(self) -> Patch:
-        """Return the patch. Raises errors.Failed if it restarts more than what starts after them.
-        """
+        """Return the patch. Raises errors.Failed if it would restart unrelated resources."""
         running, patch = model.configuration(self.node), Patch(old=is_old(self.node))
         for name, values in self._values.items():
             render.set_parameters(patch, running, name, values)
-        # A fencing device that fails is restarted at any time.
+        # Pacemaker may restart a failing fencing device at any time.
         require_harmless(self.node, patch, [
             *(later for name in self._values for later in started_after(running, name)),
             *(resource.identifier for resource in every(running)
@@ -167,7 +169,7 @@ class LoadSite(Step):
         self._site = pair.site
 
     def done(self) -> bool:
-        """Return whether the cluster has the group. After a boot it is waited for."""
+        """Return True if the cluster has the group. After a boot, wait for the cluster first."""
         if not self.node.exists(COMMITTED):
             return False
         in_time(SIMULATION, lambda: self.node.test("cibadmin --query --scope nodes | grep uname"))
@@ -181,20 +183,20 @@ class LoadSite(Step):
 
 
 def serves(node: SiteNode, site: Site) -> str:
-    """Return the node on which all resources of a site run, "" while they do not."""
-    wanted = {resource.name for resource in render.start_order(site)
-              if site.needs_database or resource is not site.database} | {site.sync}
+    """Return the node that runs all resources of a site, or "" if no node does."""
+    required = {resource.name for resource in render.start_order(site)
+                if site.needs_database or resource is not site.database} | {site.sync}
     status = ElementTree.fromstring(node.ask("crm_mon -1r --output-as=xml") or "<none/>")
     started = {element.get("id"): place.get("name", "") for element in status.iter("resource")
-               for place in element.findall("node") if element.get("id") in wanted
+               for place in element.findall("node") if element.get("id") in required
                and element.get("role") == "Started" and element.get("failed") != "true"
                and element.get("pending") in (None, "Monitoring")}
     places = set(started.values())
-    return places.pop() if len(started) == len(wanted) and len(places) == 1 else ""
+    return places.pop() if len(started) == len(required) and len(places) == 1 else ""
 
 
 class WaitForSite(Step):
-    """Wait until the cluster runs the site, and let it run on either node from then on."""
+    """Wait until the cluster runs the site, then allow it to run on either node."""
 
     title = "wait until the cluster runs the site"
 
@@ -203,7 +205,7 @@ class WaitForSite(Step):
         self._site = pair.site
 
     def done(self) -> bool:
-        """Return whether the constraint of the first start is gone."""
+        """Return True if the constraint of the first start is gone."""
         return not has(self.node, render.first_start_name(self._site))
 
     def apply(self) -> str:
@@ -211,14 +213,14 @@ class WaitForSite(Step):
         if not in_time(SERVING, lambda: serves(self.node, self._site)):
             raise errors.Failed(f"{self._site.title} does not run in the cluster after "
                                 f"{SERVING:.0f} s",
-                                remedy="'mailha check' and 'crm_mon -1rf' say why")
+                                remedy="'mailha check' and 'crm_mon -1rf' show why")
         self.node.run(f"rm -f {STOPPED}; cibadmin --delete --xml-text "
                       f"'<rsc_location id=\"{render.first_start_name(self._site)}\"/>'")
         return f"Clients are served again, at {self._site.ip}."
 
 
 class GuardProducts(Step):
-    """Let the agents of the mail server, Postfix and MariaDB write their guards on a node."""
+    """Write the guards of the mail server, the database and the MTA on a node."""
 
     title = "check the guards of the mail server, the database and the MTA"
 
@@ -227,11 +229,11 @@ class GuardProducts(Step):
         self._resources = resources
 
     def done(self) -> bool:
-        """Return whether there is no such resource: writing a guard again changes nothing."""
+        """Return True only without resources. Writing a guard again is harmless."""
         return not self._resources
 
     def apply(self) -> None:
-        """Write the guards, and see that systemd obeys them."""
+        """Write the guards, and verify that systemd applies them."""
         for resource in self._resources:
             self.node.run(f"mailha guards on {resource}")
 
@@ -239,7 +241,8 @@ class GuardProducts(Step):
 def move(node: SiteNode, resource: str, target: str) -> None:
     """Move a resource, wait for Pacemaker, and leave no constraint behind. Raises errors.Failed.
 
-    It is a preference with a lifetime and no ban, so the mail comes back if it cannot start there.
+    The constraint is a preference with a lifetime, not a ban. So the resource returns if it cannot
+    start on the target.
     """
     command = f"crm_resource --quiet --resource {resource}"
     try:
@@ -251,9 +254,9 @@ def move(node: SiteNode, resource: str, target: str) -> None:
 
 
 class Switchover(Step):
-    """Move the whole site to a node, for setup."""
+    """Switch the whole site over to a node, as a test during setup."""
 
-    title = "take over the mail, as a test; clients are disconnected for a moment"
+    title = "test a switchover to this node; clients are disconnected for a moment"
     interruptible = False
 
     def __init__(self, node: SiteNode, site: Site) -> None:
@@ -261,15 +264,16 @@ class Switchover(Step):
         self._site = site
 
     def done(self) -> bool:
-        """Return whether the site runs on this node."""
+        """Return True if the site runs on this node."""
         return serves(self.node, self._site) == self.node.name
 
     def apply(self) -> None:
-        """Move the mail, and wait. Raises errors.Failed if it does not run here then."""
+        """Switch over, and wait. Raises errors.Failed if the site does not start here."""
         if behind := self._site.mirror and drbd.behind(self.node):
             raise errors.Failed(f"the mirrored disk is not up to date ({behind})",
-                                remedy="call 'mailha setup' again when it is")
+                                remedy="run 'mailha setup' again when it is synchronised")
         move(self.node, self._site.server[-1].name, self.node.name)
         if not self.done():
             raise errors.Failed(f"the site does not start on {self.node.name}",
-                                remedy="'mailha check' says where it runs, and 'mailha why' why")
+                                remedy="'mailha check' shows where it runs, and 'mailha why' "
+                                       "shows the cause")

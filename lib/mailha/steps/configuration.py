@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The configuration of the site: the settings that a pair needs, and its first copy to the standby.
+"""Adjust the site's configuration for a pair, and make its first copy to the standby.
 
-After the first copy config-sync keeps the nodes equal. It must not run before the commit, because
-it could overwrite the original.
+After the first copy, config-sync keeps the nodes equal. config-sync must not run before the commit,
+because it could overwrite the original.
 """
 
 from __future__ import annotations
@@ -35,13 +35,13 @@ OVERWRITTEN = "/var/lib/mailha/before-setup"
 """Where the standby keeps its files that the first copy has replaced or removed."""
 
 SENDER = 20.0
-"""Seconds for the sender of config-sync to start, also again after a change of its profile."""
+"""Seconds for the sender of config-sync to start, or to restart after a change of its profile."""
 
 SCAN = 600.0
 LARGEST = 1 << 20
 
 _SKELETONS = ("/var/log", "/var/cache", "/var/spool/postfix")
-"""These do not move, but a service may need a directory in them that was made by hand."""
+"""These directories do not move, but a service may need a subdirectory that was created by hand."""
 
 _COMMENT = re.compile(rb"(^|\s)#.*$|^\s*(;|//).*$", re.MULTILINE)
 _is_unused = matcher(("*.bak", "*.orig", "*.old", "*.save", "*.dist", "*.sample", "*.example",
@@ -51,8 +51,8 @@ _SERVER = re.compile(rb"(?:\bldaps?://|(?:\b|_)hosts?\s*=\s*[\"']?(?:inet:)?)([\
 
 def _texts(machine: Machine, listed: str) -> Iterator[tuple[str, bytes]]:
     """Yield each text file that is copied to the standby, without its comments."""
-    chosen = selection.of_site(machine, contents.parse(listed))
-    for path, entry in Scanner(machine, chosen).scan().entries.items():
+    selected = selection.of_site(machine, contents.parse(listed))
+    for path, entry in Scanner(machine, selected).scan().entries.items():
         if entry.kind == FILE and entry.size <= LARGEST and not _is_unused(path):
             text = machine.files.read(path, LARGEST)
             if b"\0" not in text:
@@ -62,10 +62,11 @@ def _texts(machine: Machine, listed: str) -> Iterator[tuple[str, bytes]]:
 @remote
 def bound_files(machine: Machine, listed: str, others: Sequence[str], running: Sequence[str]
                 ) -> dict[str, str]:
-    """Return the files that have an address of this node and none of the other one, each with it.
+    """Return the files that contain an address of this node but not of the peer, with the address.
 
-    running: the source packages with a unit of the site. What the installation of any other package
-    has written does not count: the administrator has not set it, and no service reads it.
+    running: the source packages with a unit of the site. Files that the installation of any other
+    package has generated are ignored: the administrator did not write them, and no service reads
+    them.
     """
     database = PackageDatabase(machine)
 
@@ -73,29 +74,29 @@ def bound_files(machine: Machine, listed: str, others: Sequence[str], running: S
         sources = {package.source for package in database.generators(path)}
         return bool(sources) and sources.isdisjoint(running)
 
-    own = node_identity.Identity(
+    local = node_identity.Identity(
         "", node_identity.gather(machine, contents.parse(listed).floating).addresses)
-    other = node_identity.Identity("", others)
-    # With a prefix length other than /32 it means a whole network.
+    peer = node_identity.Identity("", others)
+    # An address with a prefix length other than /32 means a whole network.
     return {path: address for path, text in _texts(machine, listed)
-            for address in [own.found_in(re.sub(rb"[\d.]+/(?!32)\d\d?\b", b"", text))]
-            if address and not other.found_in(text) and not is_leftover(path)}
+            for address in [local.found_in(re.sub(rb"[\d.]+/(?!32)\d\d?\b", b"", text))]
+            if address and not peer.found_in(text) and not is_leftover(path)}
 
 
 @remote
 def own_files(machine: Machine, listed: str) -> list[str]:
     """Return the files outside of the site's packages that have an address of this node."""
     site = contents.parse(listed)
-    own = node_identity.Identity("", node_identity.gather(machine, site.floating).addresses)
+    local = node_identity.Identity("", node_identity.gather(machine, site.floating).addresses)
     return [path for path, text in _texts(machine, listed)
-            if not is_within(path, site.owned) and own.found_in(text)]
+            if not is_within(path, site.owned) and local.found_in(text)]
 
 
 def keep_own_files(pair: Pair) -> list[str]:
-    """Give the machines the files in which each has its own address; return these files.
+    """Exclude the files in which each node has its own address from the copy, and return them.
 
-    A script of the administrator may set up the network. With the copy from the other node, both
-    would have the same address after the next boot.
+    A script of the administrator may set up the network. If it were copied, both nodes would have
+    the same address after the next boot.
     """
     listed = pair.site.contents
     first, second = (node.call(own_files, listed=listed.to_json(), timeout=SCAN)
@@ -110,9 +111,9 @@ def keep_own_files(pair: Pair) -> list[str]:
 
 @remote
 def remote_servers(machine: Machine, listed: str) -> list[str]:
-    """Return the addresses of the LDAP and SQL servers elsewhere that the site asks.
+    """Return the addresses of the remote LDAP and SQL servers that the site uses.
 
-    Connections come and go, so the settings of the mail programs are searched as well.
+    Connections may be short-lived, so the settings of the mail programs are searched as well.
     """
     names = {os.fsdecode(name) for path, text in _texts(machine, listed)
              if re.match(r"/etc/(dovecot|postfix|exim|kopano|courier|saslauthd|sssd|nslcd)", path)
@@ -122,9 +123,9 @@ def remote_servers(machine: Machine, listed: str) -> list[str]:
     table = machine.children.run(["ss", "-Htna", f"( {ports} )"], timeout=30).stdout
     names |= {row.split()[-1].rpartition(":")[0].strip("[]").removeprefix("::ffff:")
               for row in os.fsdecode(table).splitlines()}
-    found = {row.split()[0] for name in names for row in os.fsdecode(machine.children.run(
+    addresses = {row.split()[0] for name in names for row in os.fsdecode(machine.children.run(
         ["getent", "ahosts", "--", name], timeout=60, accept=(0, 2)).stdout).splitlines()}
-    return sorted(address for address in found - machine.sockets.local_addresses()
+    return sorted(address for address in addresses - machine.sockets.local_addresses()
                   if not address.startswith(("127.", "0.")))
 
 
@@ -143,12 +144,12 @@ def configure(pair: Pair, rows: Sequence[Program]) -> str:
 
 
 def files_of(rows: Sequence[Program]) -> str:
-    """Return the patterns of the files that some rows change, for a shell."""
+    """Return the patterns of the files that these rows change, as shell words."""
     return " ".join(dict.fromkeys(pattern for row in rows for pattern in row.files))
 
 
 def keep(node: SiteNode, rows: Sequence[Program]) -> None:
-    """Keep the files that some rows change, unless an earlier setup has."""
+    """Back up the files that these rows change, unless an earlier setup has done so."""
     node.run(f"""for file in {files_of(rows)}; do
     case $file in */*.d/*) continue ;; esac
     [ ! -e "$file" ] || [ -e "$file{BEFORE}" ] || cp -a "$file" "$file{BEFORE}"
@@ -161,10 +162,10 @@ class Configure(Uncommitted):
     title = "adjust the settings that a pair needs"
 
     def apply(self) -> str:
-        """Keep the files for the way back, and change them."""
+        """Back up the files for a rollback, and change them."""
         rows = programs.of_site(self.site.contents)
         units.note_running(self.node, self.site.contents)
-        # The list is written last: the way back restores nothing without it.
+        # The list is written last, because a rollback restores nothing without it.
         self.node.run(f"""rm -rf {REPLACED}; mkdir -p {REPLACED}
 for file in {files_of(rows)}; do
     [ ! -e "$file" ] || cp -a --parents "$file" {REPLACED}
@@ -174,7 +175,7 @@ done >{REPLACED}/new; sync -f {REPLACED}; mv {REPLACED}/new {REPLACED}/list; syn
 
 
 def restore(node: SiteNode) -> None:
-    """Take back what Configure has changed. Raises errors.Failed."""
+    """Undo the changes of Configure. Raises errors.Failed."""
     node.run(f"""[ -e {REPLACED}/list ] || exit 0
 while read -r file; do
     if [ -e "{REPLACED}$file" ]; then cp -a "{REPLACED}$file" "$file"; else rm -f "$file"; fi
@@ -182,16 +183,16 @@ done <{REPLACED}/list; sync; rm -r {REPLACED}""")
 
 
 class KeepReplaced(Step):
-    """Leave each file that Configure has changed next to the new one."""
+    """Keep the original of each file that Configure has changed, next to the new file."""
 
     title = f"keep the changed configuration files as *{BEFORE}"
 
     def done(self) -> bool:
-        """Return whether the files have left the directory of setup."""
+        """Return True if the files have left the directory of setup."""
         return not self.node.exists(f"{REPLACED}/list")
 
     def apply(self) -> None:
-        """Copy the files. One in a directory that its program reads as a whole is left out."""
+        """Copy the files, except into *.d directories, where a program would read the copy."""
         self.node.run(f"""while read -r file; do
     case $file in */*.d/*) continue ;; esac
     [ ! -e "{REPLACED}$file" ] || cmp -s "{REPLACED}$file" "$file" ||
@@ -207,7 +208,7 @@ def _selected(machine: Machine, listed: str) -> dict[str, list[str]]:
     skeleton, logs = [], []
     for top in _SKELETONS:
         for directory, below, names in os.walk(top):
-            # Deeper ones are made by the services: hashed queues, caches, the journal.
+            # The services create the deeper directories: hashed queues, caches, the journal.
             if directory.count("/") > top.count("/") + 2 or directory == "/var/log/journal":
                 below.clear()
             skeleton.append(directory)
@@ -219,11 +220,11 @@ def _selected(machine: Machine, listed: str) -> dict[str, list[str]]:
 
 @remote
 def _remove_others(machine: Machine, listed: str, paths: Sequence[str]) -> None:
-    """Set aside what only this node has in the directories of the site's packages."""
-    site, wanted = contents.parse(listed), set(paths)
-    own = Scanner(machine, selection.of_site(machine, site)).scan().entries
-    for path in sorted(own):
-        if path not in wanted and is_within(path, site.owned) and os.path.lexists(path):
+    """Move away the files that only this node has in the directories of the site's packages."""
+    site, selected = contents.parse(listed), set(paths)
+    present = Scanner(machine, selection.of_site(machine, site)).scan().entries
+    for path in sorted(present):
+        if path not in selected and is_within(path, site.owned) and os.path.lexists(path):
             os.makedirs(os.path.dirname(OVERWRITTEN + path), exist_ok=True)
             machine.children.run(["mv", "-T", "--backup=numbered", path, OVERWRITTEN + path],
                                  timeout=SCAN)
@@ -231,7 +232,7 @@ def _remove_others(machine: Machine, listed: str, paths: Sequence[str]) -> None:
 
 @remote
 def _make_way_for_links(machine: Machine, links: Sequence[str]) -> None:
-    """Remove the directory that a package has made where the other node has a symbolic link."""
+    """Move away each local directory whose path is a symbolic link on the other node."""
     for path in links:
         if os.path.isdir(path) and not os.path.islink(path):
             os.makedirs(os.path.dirname(OVERWRITTEN + path), exist_ok=True)
@@ -257,7 +258,7 @@ def copy(pair: Pair, site: Contents) -> str:
     standby.call(_remove_others, listed=listed, paths=selected["paths"], timeout=SCAN)
     standby.call(_make_way_for_links, timeout=SCAN,
                  links=[path for path in site.files if not path.endswith("/")])
-    # Owners travel by name, because accounts of the operating system keep their own ids.
+    # Owners are copied by name, because the accounts of the operating system keep their ids.
     for paths, options in ((selected["paths"], ["--checksum", "--force", "--backup",
                                                 f"--backup-dir={OVERWRITTEN}"]),
                            (selected["skeleton"], ["--ignore-existing", "--keep-dirlinks"])):
@@ -281,7 +282,7 @@ class CopyConfiguration(Uncommitted):
     title = "copy /etc, /usr/local and the accounts from the other node"
 
     def apply(self) -> str:
-        """Copy them."""
+        """Copy the files and accounts, and return warnings."""
         return copy(self.pair, self.site.contents)
 
 
@@ -290,29 +291,29 @@ class PairNodes(Step):
 
     title = "exchange the keys of config-sync with the other node"
 
-    def __init__(self, node: SiteNode, other: SiteNode) -> None:
+    def __init__(self, node: SiteNode, peer: SiteNode) -> None:
         super().__init__(node)
-        self._other = other
+        self._peer = peer
 
     def done(self) -> bool:
-        """Return whether each node reaches the other one with its key."""
-        return all(one.exists(f"{peers.PEERS}/{other.name}")
-                   and one.test(f"mailha sync pair {other.name} --list")
-                   for one, other in ((self.node, self._other), (self._other, self.node)))
+        """Return True if each node reaches the other one with its key."""
+        return all(node.exists(f"{peers.PEERS}/{peer.name}")
+                   and node.test(f"mailha sync pair {peer.name} --list")
+                   for node, peer in ((self.node, self._peer), (self._peer, self.node)))
 
     def apply(self) -> None:
-        """Pair the nodes over the login of setup."""
+        """Pair the nodes, using setup's SSH login."""
         options = ("BatchMode=yes", f"IdentityFile={KEY}", "StrictHostKeyChecking=accept-new",
                    f"UserKnownHostsFile={KNOWN_HOSTS} /root/.ssh/known_hosts")
-        self.node.run(shlex.join(["mailha", "sync", "pair", self._other.name, "--address",
-                                  self._other.address,
+        self.node.run(shlex.join(["mailha", "sync", "pair", self._peer.name, "--address",
+                                  self._peer.address,
                                   *(f"--ssh-option={option}" for option in options)]))
 
 
 class RelayOwnMail(Step):
-    """Let a node relay the mail of its own programs while it is the standby."""
+    """Relay the mail of a node's local programs while it is the standby."""
 
-    title = "relay the mail of the node's own programs through the floating address"
+    title = "relay the mail of the node's local programs through the floating address"
 
     def __init__(self, node: SiteNode, pair: Pair, rows: Sequence[Program]) -> None:
         super().__init__(node)
@@ -320,7 +321,7 @@ class RelayOwnMail(Step):
         self._rows = [row for row in rows if row.standby]
 
     def done(self) -> bool:
-        """Return whether there is nothing to relay with, or its unit is enabled."""
+        """Return True if the site has no MTA that can relay, or the relay's unit is enabled."""
         return not self._rows or self.node.test("systemctl is-enabled --quiet mailha-postfix || "
                                                 "systemctl is-enabled --quiet mailha-exim")
 
@@ -332,7 +333,7 @@ class RelayOwnMail(Step):
 
 
 class AddressOwnMail(Step):
-    """Give the standby's Postfix the myorigin of the active node, in a pair that runs.
+    """Give the standby's Postfix the myorigin of the active node, in a running pair.
 
     Earlier releases did not set it, and the administrator may have changed it since.
     """
@@ -344,7 +345,7 @@ class AddressOwnMail(Step):
         self._active = active
 
     def done(self) -> bool:
-        """Return True if the node has no Postfix for its own mail, or that has this myorigin."""
+        """Return True if the node has no relay for local mail, or the relay has this myorigin."""
         return not self.node.exists(f"{programs.STANDBY_POSTFIX}/main.cf") or self.node.ask(
             f"postconf -c {programs.STANDBY_POSTFIX} -nh myorigin") == _origin(self._active)
 
@@ -362,18 +363,18 @@ def _origin(active: SiteNode) -> str:
 class PushConfiguration(Step):
     """Wait until config-sync has found the nodes equal."""
 
-    title = "let config-sync compare the nodes"
+    title = "compare the nodes with config-sync"
 
     def __init__(self, pair: Pair) -> None:
         super().__init__(pair.active)
         self._resource = pair.site.sync
 
     def done(self) -> bool:
-        """Return False: only a comparison shows it."""
+        """Return False: the comparison always runs."""
         return False
 
     def apply(self) -> str | None:
-        """Compare, and send what differs. The mail runs, so a failure is only a warning."""
+        """Send the differences. The mail services run, so a failure is only a warning."""
         failures: list[errors.Failed] = []
 
         def is_pushed() -> bool:
@@ -386,4 +387,4 @@ class PushConfiguration(Step):
             return True
 
         return None if in_time(SENDER, is_pushed) else "warning: the standby lacks a part of the " \
-            f"configuration: {failures[-1]}; 'mailha sync status' says more"
+            f"configuration: {failures[-1]}; 'mailha sync status' shows more"

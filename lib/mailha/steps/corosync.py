@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Two machines become a cluster: one corosync.conf, one key, and a link in each common network."""
+"""Join two machines in a cluster: one corosync.conf, one key, and a link per common network."""
 
 from __future__ import annotations
 
@@ -22,10 +22,10 @@ CIB = "/var/lib/pacemaker/cib"
 """Where each node keeps the configuration of the cluster."""
 
 MOST_LINKS = 2
-"""Networks over which Corosync talks, at most."""
+"""The maximum number of networks that Corosync uses."""
 
 INSIDE = ("veth", "tun", "dummy")
-"""Kinds of cards that lead to a container or a virtual machine, or nowhere."""
+"""The interface types that lead to a container, to a virtual machine, or nowhere."""
 
 TWO_NODES = """\
 quorum {
@@ -41,51 +41,55 @@ START = 120.0
 
 
 class Card(NamedTuple):
-    """A network card and its address, as in "192.0.2.11/24"."""
+    """A network interface and its address, such as "192.0.2.11/24"."""
 
     name: str
     interface: ipaddress.IPv4Interface
 
 
 class CommonNetwork(NamedTuple):
-    """A network that both machines are in. cards: of each machine, in the order of the hosts."""
+    """A network of both machines. cards: the interface of each, in the order of the hosts."""
 
     network: ipaddress.IPv4Network
     cards: tuple[Card, ...]
 
 
 def cards(host: SiteNode) -> list[Card]:
-    """Return the addresses of a machine, that of the default route's card first."""
-    found = [Card(each["ifname"], ipaddress.IPv4Interface(f"{info['local']}/{info['prefixlen']}"))
-             for each in json.loads(host.run("ip -json -4 address show scope global"))
-             for info in each.get("addr_info", []) if info.get("local")
-             and not info.get("secondary")]
+    """Return the addresses of a machine. The interface of the default route comes first."""
+    addresses = [Card(link["ifname"],
+                      ipaddress.IPv4Interface(f"{info['local']}/{info['prefixlen']}"))
+                 for link in json.loads(host.run("ip -json -4 address show scope global"))
+                 for info in link.get("addr_info", []) if info.get("local")
+                 and not info.get("secondary")]
     first = _default_route(host).get("dev", "")
-    return sorted(found, key=lambda card: card.name != first)
+    return sorted(addresses, key=lambda card: card.name != first)
 
 
 def common(hosts: Sequence[SiteNode]) -> list[CommonNetwork]:
-    """Return the networks in which all machines have an address, that of the users first.
+    """Return the networks in which all machines have an address. The clients' network is first.
 
-    The bridges of Docker and libvirt connect none. Mostly they have the same address everywhere.
+    The bridges of Docker and libvirt are left out, because they do not connect the machines. They
+    usually have the same address on every machine.
     """
     by_host = [{card.interface.network: card for card in reversed(_connected(host))}
                for host in hosts]
-    found = [CommonNetwork(card.interface.network,
-                           tuple(each[card.interface.network] for each in by_host))
-             for card in cards(hosts[0]) if all(card.interface.network in each for each in by_host)]
-    return [each for each in found if len({card.interface for card in each.cards}) == len(hosts)]
+    networks = [CommonNetwork(card.interface.network,
+                              tuple(host_cards[card.interface.network] for host_cards in by_host))
+                for card in cards(hosts[0])
+                if all(card.interface.network in host_cards for host_cards in by_host)]
+    return [network for network in networks
+            if len({card.interface for card in network.cards}) == len(hosts)]
 
 
 def _connected(host: SiteNode) -> list[Card]:
-    """Return the addresses of a machine, but for those of bridges without a real card."""
+    """Return the addresses of a machine, except on bridges without a physical interface."""
     links = json.loads(host.run("ip -json -details link show"))
-    kinds = {each["ifname"]: each.get("linkinfo", {}).get("info_kind") for each in links}
-    # In a container the real card is a veth, too.
-    outwards = {_default_route(host).get("dev"),
-                *(each.get("master") for each in links if kinds[each["ifname"]] not in INSIDE)}
+    kinds = {link["ifname"]: link.get("linkinfo", {}).get("info_kind") for link in links}
+    # In a container the external interface is a veth, too.
+    external = {_default_route(host).get("dev"),
+                *(link.get("master") for link in links if kinds[link["ifname"]] not in INSIDE)}
     return [card for card in cards(host)
-            if kinds.get(card.name) != "bridge" or card.name in outwards]
+            if kinds.get(card.name) != "bridge" or card.name in external]
 
 
 def gateway(host: SiteNode) -> str:
@@ -94,18 +98,18 @@ def gateway(host: SiteNode) -> str:
 
 
 def _default_route(host: SiteNode) -> dict[str, str]:
-    """Return what `ip` says of a machine's default route, nothing if it has none."""
+    """Return a machine's default route as `ip` reports it, or {} if there is none."""
     routes: list[dict[str, str]] = json.loads(host.run("ip -json -4 route show default") or "[]")
     return routes[0] if routes else {}
 
 
 def is_virtual(node: SiteNode) -> bool:
-    """Return whether a node is a virtual machine."""
+    """Return True if a node is a virtual machine."""
     return node.ask("systemd-detect-virt --vm") not in ("", "none")
 
 
 def text(hosts: Sequence[SiteNode], links: Sequence[CommonNetwork]) -> str:
-    """Return corosync.conf. What it does not say is as Corosync has it."""
+    """Return the text of corosync.conf. All other settings keep Corosync's defaults."""
     nodes = ""
     for number, host in enumerate(hosts):
         addresses = "".join(f"        ring{ring}_addr: {link.cards[number].interface.ip}\n"
@@ -115,7 +119,7 @@ def text(hosts: Sequence[SiteNode], links: Sequence[CommonNetwork]) -> str:
     return f"""# Made by 'mailha setup'; the same on both nodes.
 totem {{
     version: 2
-    # A witness tells its pairs apart by their names.
+    # A witness distinguishes its pairs by this name.
     cluster_name: mail-{secrets.token_hex(4)}
     transport: knet
     crypto_cipher: aes256
@@ -136,7 +140,7 @@ def settings(node: SiteNode) -> dict[str, str]:
 
 
 def around(text: str, name: str) -> tuple[str, str, str]:
-    """Return what is before a section of corosync.conf, the section, and what is after it.
+    """Split corosync.conf into the text before a section, the section, and the text after it.
 
     Raises errors.Failed if there is no such section.
     """
@@ -155,7 +159,7 @@ def around(text: str, name: str) -> tuple[str, str, str]:
 
 
 def edit(nodes: Sequence[SiteNode], change: Callable[[str], str]) -> None:
-    """Change corosync.conf on both nodes, and let Corosync read it. Raises errors.Failed."""
+    """Change corosync.conf on both nodes, and reload Corosync. Raises errors.Failed."""
     texts = [change(node.run(f"cat {FILE}") + "\n") for node in nodes]
     for node, changed in zip(nodes, texts):
         node.write(FILE, changed)
@@ -163,20 +167,20 @@ def edit(nodes: Sequence[SiteNode], change: Callable[[str], str]) -> None:
 
 
 def members(host: SiteNode) -> set[str]:
-    """Return the nodes that a machine sees online, none where no cluster runs."""
-    said = host.ask("timeout 10 crm_mon -1 --output-as=text 2>/dev/null "
-                    "| sed -n 's/.*Online: \\[ *\\(.*\\) *\\].*/\\1/p'")
-    return set(said.split())
+    """Return the nodes that a machine sees online. The set is empty if no cluster runs."""
+    output = host.ask("timeout 10 crm_mon -1 --output-as=text 2>/dev/null "
+                      "| sed -n 's/.*Online: \\[ *\\(.*\\) *\\].*/\\1/p'")
+    return set(output.split())
 
 
 def is_up(hosts: Sequence[SiteNode]) -> bool:
-    """Tell whether the machines are a cluster already."""
+    """Return True if the machines already form a cluster."""
     names = {host.name for host in hosts}
     return all(members(host) == names for host in hosts)
 
 
 def has_both(nodes: Sequence[SiteNode]) -> bool:
-    """Return whether each node has two nodes online and in service, whatever their names."""
+    """Return True if each node has two nodes online and in service, whatever their names."""
     return all(len(members(node)) == 2 for node in nodes)
 
 
@@ -184,11 +188,11 @@ def require_both(nodes: Sequence[SiteNode]) -> None:
     """Raise errors.Failed unless has_both()."""
     if not has_both(nodes):
         raise errors.Failed(f"{' and '.join(node.name for node in nodes)} are not both online and "
-                            "in service", remedy="'mailha status' says what to do")
+                            "in service", remedy="'mailha status' shows what to do")
 
 
 class ConfigureCorosync(Step):
-    """Make a machine a member of the pair. nodes: both; the first one makes the key."""
+    """Make a machine a member of the pair. nodes: both nodes; the first one creates the key."""
 
     title = "configure Corosync"
 
@@ -199,13 +203,13 @@ class ConfigureCorosync(Step):
         self._links = links
 
     def done(self) -> bool:
-        """Return whether the node has both nodes' addresses, and the key of the first one."""
+        """Return True if the node has both nodes' addresses, and the key of the first one."""
         configured = set(re.findall(r"^\s*ring\d_addr:\s*(\S+)", self.node.ask(f"cat {FILE}"),
                                     re.MULTILINE))
-        wanted = {str(card.interface.ip) for link in self._links[:MOST_LINKS]
-                  for card in link.cards}
-        own, first = (node.ask(f"sha256sum {KEY}") for node in (self.node, self._nodes[0]))
-        return configured == wanted and own == first != ""
+        expected = {str(card.interface.ip) for link in self._links[:MOST_LINKS]
+                    for card in link.cards}
+        own_key, first_key = (node.ask(f"sha256sum {KEY}") for node in (self.node, self._nodes[0]))
+        return configured == expected and own_key == first_key != ""
 
     def apply(self) -> None:
         """Write key and configuration. Raises errors.Failed on a node of another cluster."""
@@ -224,8 +228,8 @@ def require_no_resources(node: SiteNode) -> None:
     """Raise errors.Failed if a node is in a cluster with resources."""
     if node.test(f"grep -q '<primitive' {CIB}/cib.xml"):
         raise errors.Failed(f"{node.name} has resources of another cluster",
-                            remedy="if that is its mail cluster, start Pacemaker; else add the "
-                                   "mail to it by hand: /usr/share/doc/mailha/examples")
+                            remedy="if that is the mail cluster, start Pacemaker; otherwise add "
+                                   "the mail server by hand: see /usr/share/doc/mailha/examples")
 
 
 class StartCluster(Step):
@@ -234,7 +238,7 @@ class StartCluster(Step):
     title = "start Corosync and Pacemaker"
 
     def done(self) -> bool:
-        """Return whether both units are enabled and active."""
+        """Return True if both units are enabled and active."""
         return self.node.test("for unit in corosync pacemaker; do systemctl is-enabled --quiet "
                               "$unit; systemctl is-active --quiet $unit; done")
 
@@ -248,10 +252,10 @@ class StartCluster(Step):
 class DelayBoot(Step):
     """Keep a fenced node from joining before its fencing has been reported."""
 
-    title = "let Corosync wait for some seconds after a boot"
+    title = "delay the start of Corosync by some seconds after a boot"
 
     def done(self) -> bool:
-        """Return whether the unit is enabled."""
+        """Return True if the unit is enabled."""
         return self.node.exists(boot.LINK)
 
     def apply(self) -> None:
@@ -269,7 +273,7 @@ class WaitForCluster(Step):
         self._nodes = nodes
 
     def done(self) -> bool:
-        """Return whether each node has both online."""
+        """Return True if each node has both online."""
         return is_up(self._nodes)
 
     def apply(self) -> None:
@@ -278,4 +282,4 @@ class WaitForCluster(Step):
             raise errors.Failed(
                 f"{' and '.join(node.name for node in self._nodes)} do not see each other within "
                 f"{START:.0f} s", remedy="see 'journalctl -u corosync -u pacemaker' on both, and "
-                "whether a firewall lets UDP 5405 and 5406 through; then call 'mailha setup' again")
+                "check that the firewall allows UDP 5405 and 5406; then run 'mailha setup' again")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The directories of the site are copied to the mail disk. The originals are the way back."""
+"""Copy the site's directories to the mail disk. The originals are kept for a rollback."""
 
 from __future__ import annotations
 
@@ -24,37 +24,37 @@ from mailha.steps.state import COMMITTED, Uncommitted
 from mailha.steps.step import Step
 
 UNKNOWN = 1 << 40
-"""The size of what takes long to count."""
+"""The size that stands for "counting takes too long"."""
 
 COPY = 7 * 24 * 3600.0
-"""Seconds for copying the mail: as long as it takes."""
+"""Seconds for copying the mail: practically unlimited."""
 
 DIRTY = 60
 """Seconds for which a program may write through a memory map without changing the file's times."""
 
 MOVED = ".mailha-moved"
-"""The file on a disk that says that the mail on it counts, and which setup has put it there."""
+"""The file that marks the mail on a disk as the valid copy. It contains the id of the setup."""
 
 
 def size(node: SiteNode, directories: Sequence[str], kept: Sequence[str] = ()) -> int:
-    """Return how many MiB a node has in these directories, or UNKNOWN. kept: what stays."""
+    """Return the size of these directories in MiB, or UNKNOWN. kept: paths to leave out."""
     excludes = [f"--exclude={path}" for path in kept if path.startswith("/")]
-    said = node.ask("timeout 20 du --total --summarize --block-size=1M "
-                    f"{shlex.join([*excludes, '--', *directories])} 2>/dev/null "
-                    "| sed -n 's/\\ttotal$//p'") if directories else "0"
-    return int(said) if said.isdigit() else UNKNOWN
+    output = node.ask("timeout 20 du --total --summarize --block-size=1M "
+                      f"{shlex.join([*excludes, '--', *directories])} 2>/dev/null "
+                      "| sed -n 's/\\ttotal$//p'") if directories else "0"
+    return int(output) if output.isdigit() else UNKNOWN
 
 
-def require_space(node: SiteNode, volumes: Sequence[Volume], rooms: Sequence[int],
+def require_space(node: SiteNode, volumes: Sequence[Volume], capacities: Sequence[int],
                   kept: Sequence[str]) -> None:
-    """Raise errors.Failed for a disk that is too small. rooms: the bytes of each."""
-    for volume, room in zip(volumes, rooms):
+    """Raise errors.Failed if a disk is too small. capacities: the size of each, in bytes."""
+    for volume, capacity in zip(volumes, capacities):
         needed = size(node, volume.directories, kept)
-        if room >> 20 < needed < UNKNOWN:
+        if capacity >> 20 < needed < UNKNOWN:
             raise errors.Failed(
-                f"{volume.device} has {room >> 20} MiB, and {node.name} has {needed} MiB in "
+                f"{volume.device} has {capacity >> 20} MiB, and {node.name} has {needed} MiB in "
                 f"{errors.listed(list(volume.directories))}", remedy="name a larger disk, or "
-                "several; or say that a large directory belongs to the machine")
+                "several; or answer that a large directory belongs to the machine")
 
 
 def clock(node: SiteNode) -> int:
@@ -64,20 +64,21 @@ def clock(node: SiteNode) -> int:
 
 def copy(node: SiteNode, sources: Mapping[str, str], kept: Sequence[str], *, since: int = 0
          ) -> None:
-    """Make each source on the mail disk equal to its directory. Raises errors.Failed.
+    """Copy each directory to its source on the mail disk. Raises errors.Failed.
 
-    kept: the paths that stay on the machine. since: when an earlier copy began while the services
-    ran. rsync compares size and time, which may be equal although a file was written to meanwhile.
+    kept: the paths that stay on the machine. since: the start time of an earlier copy, made while
+    the services ran. Files changed since then are copied again, because the size and time that
+    rsync compares may still be equal.
     """
     for directory, source in sources.items():
         rsync = shlex.join(["rsync", "-aHAXS", "--numeric-ids", *_excludes(directory, kept)])
-        ends = shlex.join([f"{directory}/", f"{source}/"])
+        paths = shlex.join([f"{directory}/", f"{source}/"])
         prune = "".join(f"-path {shlex.quote(path)} -prune -o " for path in kept
                         if path.startswith(f"{directory}/"))
-        # The exit code 24 is for files that have vanished meanwhile. One that was truncated is an
-        # error, and the second time it is not. rsync's first line has the cause.
+        # Exit code 24 means that files have vanished. A file that is truncated meanwhile makes
+        # rsync fail, so it runs a second time. rsync's first line has the cause.
         node.run(f"""mkdir -p {shlex.quote(source)}
-copy() {{ said=$({'' if since else 'ionice -c 3 '}{rsync} "$@" {ends} 2>&1) || [ $? = 24 ]; }}
+copy() {{ said=$({'' if since else 'ionice -c 3 '}{rsync} "$@" {paths} 2>&1) || [ $? = 24 ]; }}
 fail() {{ echo "$said" | head -n 1 >&2; exit 1; }}
 copy --delete || copy --delete || fail
 """ + (f"""find {shlex.quote(directory)} {prune} -type f -newerct @{since - DIRTY} -printf '%P\\0' |
@@ -86,7 +87,7 @@ sync -f {shlex.quote(source)}""" if since else ""), timeout=COPY)
 
 
 def _excludes(directory: str, kept: Sequence[str]) -> list[str]:
-    """Return the options of rsync that leave out what stays on the machine."""
+    """Return the rsync options that exclude the paths that stay on the machine."""
     return [f"--exclude={_literal(path[len(directory):])}/**" for path in kept
             if path.startswith(f"{directory}/")]
 
@@ -98,8 +99,7 @@ def _literal(path: str) -> str:
 
 @contextlib.contextmanager
 def mounted(pair: Pair) -> Iterator[None]:
-    """Have the mail disks mounted on the original node. After an error the way back unmounts them.
-    """
+    """Keep the mail disks mounted on the original node. After an error the rollback unmounts."""
     claim(pair, pair.active)
     for volume in pair.site.volumes:
         pair.active.run(f"mkdir -p {volume.place}; mountpoint -q {volume.place} || "
@@ -109,14 +109,14 @@ def mounted(pair: Pair) -> Iterator[None]:
 
 
 def claim(pair: Pair, node: SiteNode) -> None:
-    """Make sure that only this node can write to the mail disks. No cluster sees to that yet."""
-    other = pair.standby if node is pair.active else pair.active
+    """Ensure that only this node can write to the mail disks. No cluster enforces that yet."""
+    peer = pair.standby if node is pair.active else pair.active
     for volume in pair.site.volumes:
-        if other.ask(f"findmnt --noheadings --source {shlex.quote(volume.device)}"):
-            raise errors.Failed(f"{volume.device} is mounted on {other.name}",
+        if peer.ask(f"findmnt --noheadings --source {shlex.quote(volume.device)}"):
+            raise errors.Failed(f"{volume.device} is mounted on {peer.name}",
                                 remedy="unmount it there")
     if pair.site.mirror:
-        drbd.make_primary(node, other)
+        drbd.make_primary(node, peer)
 
 
 def unmount(site: Site, node: SiteNode) -> None:
@@ -126,10 +126,10 @@ def unmount(site: Site, node: SiteNode) -> None:
 
 
 class Copy:
-    """What the steps of one move know about the copy.
+    """The state of the copy, shared by the steps of one move.
 
-    begun: when the first copy began. rehearsals: for each, when it began and ended, by the clock of
-    its node.
+    begun: the start time of the first copy. rehearsals: the start and end time of each rehearsal,
+    by the clock of its node.
     """
 
     def __init__(self) -> None:
@@ -151,7 +151,7 @@ class FirstCopy(CopyStep):
     title = "copy the data to the mail disk while the site runs"
 
     def apply(self) -> None:
-        """Copy all directories. What an earlier attempt has copied is used again."""
+        """Copy all directories. The files from an earlier attempt are reused."""
         self.copy.begun = clock(self.node)
         with mounted(self.pair):
             for volume in self.site.volumes:
@@ -160,10 +160,10 @@ class FirstCopy(CopyStep):
 
 
 class LastCopy(CopyStep):
-    """Copy what has changed since, and empty the queues of the copy.
+    """Copy the changes since the first copy, and empty the mail queues in the copy.
 
-    queues: patterns of their directories. A rehearsal must not deliver what waits there, or it
-    would be delivered twice.
+    queues: patterns of the queue directories. A rehearsal must not deliver the queued messages, or
+    they would be delivered twice.
     """
 
     title = "copy what has changed meanwhile"
@@ -204,7 +204,7 @@ class DiscardRehearsal(CopyStep):
 
 
 def _clear(node: SiteNode, volume: Volume) -> None:
-    """Remove all from a disk that is no copy of a directory, such as the records of the agents."""
+    """Remove everything from a disk except the copied directories, such as the agents' records."""
     spared = {"/lost+found", *volume.directories}
     parents = {path[:match.start()] for path in spared for match in re.finditer("/", path)}
     for parent in sorted(parents):
@@ -217,7 +217,7 @@ def _clear(node: SiteNode, volume: Volume) -> None:
 
 
 def _remove_stale(node: SiteNode, volume: Volume, kept: Sequence[str]) -> None:
-    """Remove from an earlier copy what is deleted or no longer moves. It may fill the disk."""
+    """Remove obsolete files from an earlier copy, because they may fill the disk."""
     _clear(node, volume)
     for directory in volume.directories:
         source = volume.place + directory
@@ -228,16 +228,16 @@ def _remove_stale(node: SiteNode, volume: Volume, kept: Sequence[str]) -> None:
 
 
 class Commit(Uncommitted):
-    """Pass the point of no return. mark: what tells this setup from earlier ones."""
+    """Pass the point of no return. mark: the id that distinguishes this setup from earlier ones."""
 
-    title = "commit: from now on the mail disk counts"
+    title = "commit: from now on the mail disk has the valid data"
 
     def __init__(self, pair: Pair, mark: str) -> None:
         super().__init__(pair.active, pair)
         self._mark = mark
 
     def apply(self) -> None:
-        """Mark the disks, leave them to Pacemaker, and write the mark on the node's own disk."""
+        """Mark the disks, release them for Pacemaker, and write the marker on the local disk."""
         with mounted(self.pair):
             add_own_homes(self.pair)
             for volume in self.site.volumes:
@@ -248,7 +248,7 @@ class Commit(Uncommitted):
 
 
 def add_own_homes(pair: Pair) -> None:
-    """Let accounts that only the standby has log in there while /home is that of the mail disk."""
+    """Copy the SSH keys of accounts that exist only on the standby to /home on the mail disk."""
     source = pair.site.contents.mounts.get("/home")
     for name in pair.standby.ask("ls /home").splitlines() if source else ():
         home = shlex.quote(f"{source}/{name}")
@@ -262,12 +262,12 @@ def add_own_homes(pair: Pair) -> None:
 
 @remote
 def set_aside(machine: Machine, directories: Sequence[str], kept: Sequence[str] = ()) -> list[str]:
-    """Rename each directory with data to *.before-mailha; return those that were.
+    """Rename each directory with data to *.before-mailha, and return the renamed directories.
 
-    Below a mount point, old data would be served by whatever starts there by mistake. In their
-    place is what package scripts and administrators need on the standby: the files of the packages,
-    the SSH keys in /home, and the paths in kept, which belong to the machine. A directory with a
-    mount at or below it stays as it is.
+    If old data stayed under a mount point, a service that is started by mistake would serve them.
+    The new directory holds only what package scripts and administrators need on the standby: the
+    files of the packages, the SSH keys in /home, and the paths in kept, which belong to the
+    machine. A directory with a mount at or below it is not changed.
     """
     database, table, renamed = PackageDatabase(machine), mounts.mounts(machine), []
     for directory in directories:
@@ -297,7 +297,7 @@ def _has_data(database: PackageDatabase, directory: str) -> bool:
 
 def _copy_skeleton(database: PackageDatabase, directory: str, new: str, kept: Sequence[str]
                    ) -> None:
-    """Copy of a directory what its place needs on the standby."""
+    """Copy the parts of a directory that a node needs while it is the standby."""
     paths = {directory, *(path for path in database.owners if path.startswith(f"{directory}/"))}
     for name in os.listdir(directory) if directory == "/home" else ():
         keys = f"/home/{name}/.ssh/authorized_keys"
@@ -313,7 +313,7 @@ def _copy_skeleton(database: PackageDatabase, directory: str, new: str, kept: Se
             os.mkdir(target)
         else:
             shutil.copy2(path, target, follow_symlinks=False)
-        # Mail must not be delivered to a directory that the administrator has made for it.
+        # A mail directory that the administrator created stays root's, so that no delivery works.
         if path != directory or path in database.owners or path.startswith("/var/lib/"):
             os.chown(target, status.st_uid, status.st_gid, follow_symlinks=False)
         if not stat.S_ISLNK(status.st_mode):
@@ -330,8 +330,8 @@ class SetAside(Step):
         self._listed = pair.site.contents
 
     def done(self) -> bool:
-        """Return whether the cluster has the site. It may have mounted the directories by now."""
-        # Not by cibadmin: after a power cut the cluster may not answer yet.
+        """Return True if the cluster has the site. It may have mounted the directories by now."""
+        # cibadmin is not used, because the cluster may not respond yet after a power cut.
         return self.node.test(f"grep -q 'id=\"{self._listed.resource('mounts')}\"' "
                               "/var/lib/pacemaker/cib/cib.xml")
 

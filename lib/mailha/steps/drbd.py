@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Without a disk that both machines see, DRBD mirrors one of each: release 8.4 or 9.
+"""Mirror a local disk of each machine with DRBD 8.4 or 9, where there is no shared disk.
 
-One resource has all disks of the mail, so that what is written to one after the other arrives in
-this order. Setup makes and fills it; after that Pacemaker alone starts it and says who is primary.
+One resource contains all mail disks, so that writes to different disks keep their order. Setup
+creates and fills the resource. After that only Pacemaker starts it and chooses the primary.
 """
 
 from __future__ import annotations
@@ -31,14 +31,14 @@ METADATA = 600.0
 """Seconds for writing the metadata of large and slow disks."""
 
 MOST = 20
-"""MiB/s for copying a disk while letters arrive. More than a third of what link and disks can do
-would stop the letters."""
+"""The highest resync rate in MiB/s while mail is delivered. More than a third of the speed of the
+link and the disks would stall the deliveries."""
 
 SAMPLE = 64
-"""MiB that are read to see how fast a disk is."""
+"""The MiB that are read to measure the speed of a disk."""
 
 SYNCHRONISE = 7 * 24 * 3600.0
-"""Seconds for the first synchronisation: as long as it takes."""
+"""Seconds for the first synchronisation: practically unlimited."""
 
 MODULE = "Debian's own kernels have it; on Ubuntu install linux-modules-extra-$(uname -r), on " \
     "RHEL kmod-drbd9x from ELRepo, on SUSE drbd-kmp-default"
@@ -47,33 +47,35 @@ BY_HAND = "/usr/share/doc/mailha/docs/drbd.md"
 
 
 def require(hosts: Sequence[SiteNode]) -> None:
-    """Raise errors.Failed for a machine without DRBD, or with resources of somebody else.
+    """Raise errors.Failed if a machine lacks DRBD, or already has other DRBD resources.
 
-    Both need the same release of its kernel module: 8.4 and 9 have different configurations.
+    Both machines need the same major release of the kernel module, because 8.4 and 9 have different
+    configurations.
     """
     releases = {}
     for host in hosts:
         if not host.ask("command -v drbdadm"):
-            raise errors.Failed(f"{host.name} has no drbdadm",
+            raise errors.Failed(f"drbdadm is not installed on {host.name}",
                                 remedy=how_to_install(host, "drbd-utils"))
-        releases[host.name] = found = release(host)
-        if found < (8, 4):
-            raise errors.Failed(f"the kernel of {host.name} has no module of DRBD 8.4 or 9",
+        releases[host.name] = version = release(host)
+        if version < (8, 4):
+            raise errors.Failed(f"the kernel of {host.name} has no module for DRBD 8.4 or 9",
                                 remedy=MODULE)
         others = set(host.ask("drbdadm sh-resources 2>/dev/null").split()) - {NAME}
         if others:
-            raise errors.Failed(f"{host.name} has the DRBD resource {', '.join(sorted(others))} "
-                                "already", remedy=f"set the mail's up by hand: {BY_HAND}")
+            raise errors.Failed(
+                f"{host.name} already has the DRBD resource {', '.join(sorted(others))}",
+                remedy=f"set up the resource for the mail by hand: see {BY_HAND}")
     if len({major for major, _ in releases.values()}) > 1:
         raise errors.Failed(" and ".join(f"{name} has DRBD {major}.{minor}" for
                                          name, (major, minor) in releases.items()),
-                            remedy="start kernels with the same release of DRBD on both")
+                            remedy="boot both nodes with the same release of DRBD")
 
 
 def release(host: SiteNode) -> tuple[int, int]:
     """Return the release of DRBD in a kernel, as in (8, 4); (0, 0) if there is none."""
-    said = host.ask("modprobe drbd 2>/dev/null || :; drbdadm --version 2>/dev/null")
-    code = re.search(r"^DRBD_KERNEL_VERSION_CODE=0x0*([0-9a-f]+)", said, re.MULTILINE)
+    output = host.ask("modprobe drbd 2>/dev/null || :; drbdadm --version 2>/dev/null")
+    code = re.search(r"^DRBD_KERNEL_VERSION_CODE=0x0*([0-9a-f]+)", output, re.MULTILINE)
     number = int(code[1], 16) if code else 0
     return number >> 16, number >> 8 & 255
 
@@ -85,13 +87,13 @@ def devices(number: int) -> list[str]:
 
 def text(hosts: Sequence[SiteNode], link: CommonNetwork, disks: Mapping[str, Sequence[str]],
          secret: str, *, rate: int = MOST, major: int = 9) -> str:
-    """Return the file of the resource, the same for all machines.
+    """Return the resource file, which is the same on all machines.
 
-    link: the network over which the disks are mirrored. disks: of each machine. rate: MiB/s for
-    copying a disk while letters arrive. major: the release of DRBD.
+    link: the replication network. disks: the backing disks of each machine. rate: the resync rate
+    in MiB/s while mail is delivered. major: the release of DRBD.
     """
     fencing = """\
-        # The peer out of sight: stop writing, let Pacemaker forbid it the promotion, go on then.
+        # If the peer is lost: suspend I/O until Pacemaker forbids the peer's promotion.
         fencing resource-and-stonith;
 """
     in_net, in_disk = (fencing, "") if major > 8 else ("", fencing)
@@ -100,11 +102,11 @@ def text(hosts: Sequence[SiteNode], link: CommonNetwork, disks: Mapping[str, Seq
                       for number, device in enumerate(devices(len(disks[hosts[0].name]))))
     nodes = ""
     for number, host in enumerate(hosts):
-        own = "".join(f"        volume {volume} {{ disk \"{disk}\"; }}\n"
-                      for volume, disk in enumerate(disks[host.name]))
+        backing = "".join(f"        volume {volume} {{ disk \"{disk}\"; }}\n"
+                          for volume, disk in enumerate(disks[host.name]))
         identity = f"        node-id {number};\n" if major > 8 else ""
         nodes += (f"    on {host.name} {{\n{identity}"
-                  f"        address {link.cards[number].interface.ip}:{PORT};\n{own}    }}\n")
+                  f"        address {link.cards[number].interface.ip}:{PORT};\n{backing}    }}\n")
     return f"""# Made by 'mailha setup'; the same on both nodes.
 resource {NAME} {{
     net {{
@@ -116,8 +118,8 @@ resource {NAME} {{
         verify-alg crc32c;
     }}
     disk {{
-{in_disk}        # How fast a disk may be filled, and while letters arrive: then a third of what
-        # link and disks can do, 20M at most.
+{in_disk}        # The resync rate: the maximum, and the rate while mail is delivered (a third of
+        # the speed of the link and the disks, 20M at most).
         c-max-rate 50M;
         c-min-rate {rate}M;
         c-fill-target 1M;
@@ -132,11 +134,10 @@ resource {NAME} {{
 
 def describe(hosts: Sequence[SiteNode], link: CommonNetwork, disks: Mapping[str, Sequence[str]]
              ) -> str:
-    """Return that file, with the secret and the rate that it has from an earlier call, or new ones.
-    """
-    made = hosts[0].ask(f"cat {FILE}")
-    secret = re.search(r'shared-secret "(\w+)"', made)
-    rate = re.search(r"c-min-rate (\d+)M", made)
+    """Return the resource file. The secret and the rate of an existing file are kept."""
+    existing = hosts[0].ask(f"cat {FILE}")
+    secret = re.search(r'shared-secret "(\w+)"', existing)
+    rate = re.search(r"c-min-rate (\d+)M", existing)
     return text(hosts, link, disks, secret[1] if secret else secrets.token_hex(16),
                 rate=int(rate[1]) if rate else _rate(hosts, link, disks),
                 major=release(hosts[0])[0])
@@ -153,22 +154,22 @@ def with_disks(resource: str, node: str, disks: Sequence[str]) -> str:
 
 def _rate(hosts: Sequence[SiteNode], link: CommonNetwork, disks: Mapping[str, Sequence[str]]
           ) -> int:
-    """Return a third of what the slowest of link and disks can do, in MiB/s, and MOST at most."""
+    """Return a third of the speed of the slowest link or disk in MiB/s, at most MAX_RATE."""
     speeds = [3.0 * MOST]
     for host, card in zip(hosts, link.cards):
-        # In Mbit/s; many a virtual card has none.
+        # The speed is in Mbit/s. Many virtual interfaces report none.
         speed = host.ask(f"cat /sys/class/net/{card.name}/speed")
         speeds += [int(speed) / 8] if speed.isdigit() and speed != "0" else []
         for disk in disks[host.name]:
-            said = host.ask(f"dd if={shlex.quote(disk)} of=/dev/null bs=1M count={SAMPLE} "
-                            "iflag=direct 2>&1")
-            taken = re.search(r"^(\d+) bytes.*, ([\d.e-]+) s,", said, re.MULTILINE)
-            speeds += [int(taken[1]) / 2**20 / float(taken[2])] if taken else []
+            output = host.ask(f"dd if={shlex.quote(disk)} of=/dev/null bs=1M count={SAMPLE} "
+                              "iflag=direct 2>&1")
+            match = re.search(r"^(\d+) bytes.*, ([\d.e-]+) s,", output, re.MULTILINE)
+            speeds += [int(match[1]) / 2**20 / float(match[2])] if match else []
     return max(1, int(min(speeds) / 3))
 
 
 def is_made(node: SiteNode, disks: Sequence[str]) -> bool:
-    """Return whether an earlier call has given these disks of a node the metadata of DRBD."""
+    """Return True if an earlier run has written DRBD metadata to these disks of a node."""
     return node.exists(MIRRORED) \
         and backing_disks(node.ask(f"cat {MIRRORED}")).get(node.name) == list(disks)
 
@@ -183,49 +184,49 @@ def make(node: SiteNode, resource: str) -> None:
              "systemctl disable --quiet drbd 2>/dev/null || :", timeout=METADATA)
 
 
-def make_primary(node: SiteNode, other: SiteNode) -> None:
+def make_primary(node: SiteNode, peer: SiteNode) -> None:
     """Make the mirrored disks writable on one node. Raises errors.Failed.
 
-    The first time this begins the synchronisation from there.
+    The first call starts the initial synchronisation from that node.
     """
-    for member in (node, other):
+    for member in (node, peer):
         member.run(f"drbdadm status {NAME} >/dev/null 2>&1 || drbdadm up {NAME} >&2")
-    seen = None
+    mirror = None
 
     def connected() -> bool:
-        nonlocal seen
-        seen = status(node)
-        return seen is not None and len(seen.own) == len(seen.peer) > 0
+        nonlocal mirror
+        mirror = status(node)
+        return mirror is not None and len(mirror.own) == len(mirror.peer) > 0
 
     if not in_time(CONNECT, connected):
-        raise errors.Failed(f"the DRBD of {node.name} and {other.name} do not see each other "
+        raise errors.Failed(f"DRBD does not connect between {node.name} and {peer.name} "
                             f"within {CONNECT:.0f} s",
-                            remedy=f"see whether a firewall lets TCP {PORT} through, and 'drbdadm "
-                                   f"status {NAME}'; then call 'mailha setup' again")
+                            remedy=f"check that the firewall allows TCP {PORT}, and see 'drbdadm "
+                                   f"status {NAME}'; then run 'mailha setup' again")
     # Without good data on either side there is nothing that --force could overwrite.
-    first = seen is not None and {*seen.own, *seen.peer} == {"Inconsistent"}
-    other.run(f"drbdadm secondary {NAME} >&2")
-    node.run(f"drbdadm primary {'--force ' if first else ''}{NAME} >&2")
+    is_first = mirror is not None and {*mirror.own, *mirror.peer} == {"Inconsistent"}
+    peer.run(f"drbdadm secondary {NAME} >&2")
+    node.run(f"drbdadm primary {'--force ' if is_first else ''}{NAME} >&2")
 
 
-def stop(hosts: Sequence[SiteNode], home: SiteNode) -> None:
-    """Leave the mirrored disks to Pacemaker. home: the primary. Raises errors.Failed."""
-    home.run(f"drbdadm secondary {NAME} >&2")
+def stop(hosts: Sequence[SiteNode], primary: SiteNode) -> None:
+    """Take the resource down, so that Pacemaker can start it. Raises errors.Failed."""
+    primary.run(f"drbdadm secondary {NAME} >&2")
     for host in hosts:
         host.run(f"drbdadm down {NAME} >&2")
 
 
 def behind(host: SiteNode) -> str:
-    """Return why the other machine could not take over, as in "12.34 % copied"; "" if it could.
+    """Return why the peer cannot take over, such as "12.34 % copied", or "" if it can.
 
-    That is also the answer of a machine without a mirrored disk.
+    The result is also "" on a machine without a mirrored disk.
     """
     mirror = status(host)
     return mirror.behind if mirror else ""
 
 
 def status(host: SiteNode, resource: str = NAME) -> Mirror | None:
-    """Return the state of the mirrored disks, None while DRBD has none of them."""
+    """Return the state of the mirrored disks, or None while the resource is down."""
     return parse(host.ask(f"drbdadm status {shlex.quote(resource)} 2>/dev/null")).get(resource)
 
 

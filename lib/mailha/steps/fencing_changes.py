@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A running pair gets another address, user or password for its fencing devices.
+"""Change the address, user or password of the fencing devices of a running pair.
 
-No machine is switched off here: with mail on one of them, a test of a mistyped address would do the
-damage that it is meant to prevent.
+No machine is powered off here. One of them is the active node, so a test of a mistyped address
+would cause the damage that it should prevent.
 """
 
 from __future__ import annotations
@@ -22,58 +22,60 @@ from mailha.steps.fencing import UUID
 from mailha.steps.step import Step
 
 NEXT = ".next"
-"""The ending of the program with a password that is not in use yet."""
+"""The suffix of the password script whose password is not in use yet."""
 
 CERTIFICATE = "certificate_sha256"
 
 
 def nodes_of(pair: Pair, device: FencingDevice) -> tuple[SiteNode, SiteNode]:
-    """Return the node that a device switches off, and the node that uses the device."""
+    """Return the node that a device powers off, and the node that uses the device."""
     is_active = device.node.partition(".")[0].lower() == pair.active.name.lower()
     return pair.nodes if is_active else (pair.standby, pair.active)
 
 
 def with_password(device: FencingDevice, programs: Sequence[str]) -> FencingDevice:
-    """Return a device that uses the next password, if its program is among some."""
+    """Return the device with the new password script, if its script is one of the programs."""
     program = device.parameters.get("password_script", "")
     return replace(device, parameters={**device.parameters, "password_script": program + NEXT}) \
         if program in programs else device
 
 
-def read_power(by: SiteNode, device: FencingDevice, *, has_moved: bool) -> dict[str, str]:
-    """Raise errors.Failed unless a device says "on". Return the parameters that it needs for that.
+def read_power(peer: SiteNode, device: FencingDevice, *, has_moved: bool) -> dict[str, str]:
+    """Raise errors.Failed unless a device reports "on". Return the extra parameters it needs.
 
-    has_moved: whether its address is new. Only then may a BMC have a new certificate.
+    has_moved: True if its address is new. Only then may a BMC have a new certificate.
     """
     if has_moved and device.agent == bmc.REDFISH:
-        seen = bmc.with_certificate(by, device).parameters
-        return {name: value for name, value in seen.items() if name == CERTIFICATE}
-    devices.require_on(by, device)
+        parameters = bmc.with_certificate(peer, device).parameters
+        return {name: value for name, value in parameters.items() if name == CERTIFICATE}
+    devices.require_on(peer, device)
     return {}
 
 
-def is_proven(pair: Pair, device: FencingDevice, other: FencingDevice | None) -> bool:
-    """Return whether a BMC is known to be that of its node. other: that of the other node.
+def is_proven(pair: Pair, device: FencingDevice, peer_device: FencingDevice | None) -> bool:
+    """Return True if a BMC provably belongs to its node. peer_device: the other node's device.
 
-    Raises errors.Failed if it is that of the other node.
+    Raises errors.Failed if the BMC belongs to the other node.
     """
-    node, by = nodes_of(pair, device)
-    address, own, others = device.parameters["ip"], node.ask(f"cat {UUID}"), by.ask(f"cat {UUID}")
-    identity = _identity(by, device)
-    is_distinct = bool(identity) and own != others
-    numeric = _resolve(by, address)
+    node, peer = nodes_of(pair, device)
+    address, node_uuid, peer_uuid = device.parameters["ip"], node.ask(f"cat {UUID}"), peer.ask(
+        f"cat {UUID}")
+    identity = _identity(peer, device)
+    is_distinct = bool(identity) and node_uuid != peer_uuid
+    numeric = _resolve(peer, address)
     is_alone = "systems_uri" not in device.parameters
-    if is_distinct and bmc.is_of(identity, others) or is_alone and (
-            bmc.own_address(by) in numeric
-            or other and numeric & _resolve(by, other.parameters.get("ip", ""))):
-        raise errors.Failed(f"the BMC at {address} is that of {by.name}, and not of {node.name}",
+    if is_distinct and bmc.is_of(identity, peer_uuid) or is_alone and (
+            bmc.own_address(peer) in numeric
+            or peer_device and numeric & _resolve(peer, peer_device.parameters.get("ip", ""))):
+        raise errors.Failed(f"the BMC at {address} belongs to {peer.name}, not to {node.name}",
                             remedy=f"correct the address; 'ipmitool lan print' on {node.name} "
                                    "shows it")
-    if is_distinct and bmc.is_of(identity, own) or is_alone and bmc.own_address(node) in numeric:
+    if is_distinct and bmc.is_of(identity,
+                                 node_uuid) or is_alone and bmc.own_address(node) in numeric:
         return True
-    # Some makers give all their BMCs the same number, so this is a reason to refuse but no proof.
-    if identity and other and identity == _identity(node, other):
-        raise errors.Failed(f"the BMC at {address} has the same GUID as the BMC of {by.name}",
+    # Some vendors give all their BMCs the same GUID. So this is a reason to refuse, but no proof.
+    if identity and peer_device and identity == _identity(node, peer_device):
+        raise errors.Failed(f"the BMC at {address} has the same GUID as the BMC of {peer.name}",
                             remedy=f"correct the address; if it is right, install ipmitool on "
                                    f"{node.name}, so that setup can read it there")
     return False
@@ -83,28 +85,28 @@ def _resolve(node: SiteNode, name: str) -> set[str]:
     return set(node.ask(f"getent ahosts {shlex.quote(name)} | cut -d ' ' -f 1").split())
 
 
-def _identity(by: SiteNode, device: FencingDevice) -> str:
+def _identity(peer: SiteNode, device: FencingDevice) -> str:
     """Return the GUID of a BMC, "" if it has none or does not speak IPMI."""
     if device.agent != bmc.IPMI:
         return ""
     try:
-        return by.call(bmc.ask_identity, address=device.parameters["ip"],
-                       user=device.parameters["username"],
-                       privilege=device.parameters.get("privlvl", "administrator"),
-                       program=device.parameters["password_script"])
+        return peer.call(bmc.ask_identity, address=device.parameters["ip"],
+                         user=device.parameters["username"],
+                         privilege=device.parameters.get("privlvl", "administrator"),
+                         program=device.parameters["password_script"])
     except (CommandFailed, KeyError):
         return ""
 
 
 def resource_of(node: SiteNode, device: FencingDevice) -> str:
-    """Return the resource of a device that is the only one of its node."""
+    """Return the resource of a node's only fencing device."""
     return next(resource.identifier for resource in every(model.configuration(node))
                 if resource.agent == f"stonith:{device.agent}"
                 and model.fence_target(resource).partition(":")[0] == device.node)
 
 
 class SetPassword(Step):
-    """Let the fence agents of a node use the next password."""
+    """Make the fence agents of a node use the new password."""
 
     def __init__(self, node: SiteNode, program: str) -> None:
         super().__init__(node)
@@ -112,7 +114,7 @@ class SetPassword(Step):
         self._program = program
 
     def done(self) -> bool:
-        """Return whether both programs are equal."""
+        """Return True if both programs are equal."""
         return self.node.test(f"cmp -s {self._program}{NEXT} {self._program}")
 
     def apply(self) -> None:
@@ -121,9 +123,9 @@ class SetPassword(Step):
 
 
 class RetryDevices(Step):
-    """Let Pacemaker forget that the fencing devices have failed with their old settings."""
+    """Clear the failures that the fencing devices had with their old settings."""
 
-    title = "let Pacemaker start the fencing devices"
+    title = "clear the failures of the fencing devices, so that Pacemaker starts them"
 
     def done(self) -> bool:
         """Return False: a failure may be under way."""

@@ -20,16 +20,17 @@ AGREE = 120.0
 """Seconds until DRBD has the new size on both nodes."""
 
 FILE_SYSTEM = 24 * 3600.0
-"""Seconds for a file system to grow: as long as it takes."""
+"""Seconds for a file system to grow: practically unlimited."""
 
 NO_FAILOVER = "No failover is possible until DRBD has synchronised the new part; 'mailha status' " \
-    "shows until when."
+    "shows the remaining time."
 
 
 def fills(inner: int, outer: int) -> bool:
-    """Return whether one layer uses all of the next one. Both are bytes.
+    """Return True if an inner layer uses all of the outer layer. Both sizes are in bytes.
 
-    DRBD keeps a bitmap for each peer, and ext4 does not use a last block group that is too short.
+    A small difference remains: DRBD keeps a bitmap for each peer, and ext4 does not use a last
+    block group that is too short.
     """
     return outer - inner < (8 << 20) + outer // 4096
 
@@ -51,12 +52,12 @@ class ResizeMap(Enlarge):
         self.title = f"resize the multipath map {device.name} to {size(device.limit)}"
 
     def apply(self) -> None:
-        """Resize it. Raises errors.Failed."""
+        """Resize the map. Raises errors.Failed."""
         path = shlex.quote(self._device.name)
         answer = self.node.run(
             f'multipathd resize map "$(lsblk --nodeps --noheadings --output NAME {path})" 2>&1 '
             "|| :")
-        # Some releases of multipathd end with 0 after "fail".
+        # Some releases of multipathd print "fail" and exit with 0.
         if disks.device(self.node, self._device.name).size < self._device.limit:
             raise errors.Failed(
                 f"multipathd on {self.node.name} has not resized {self._device.name}: "
@@ -69,7 +70,7 @@ class ResizePhysicalVolume(Enlarge):
     def __init__(self, node: SiteNode, device: Device, group: str) -> None:
         super().__init__(node)
         self._device = device
-        self.title = f"let the volume group {group} use all {size(device.limit)} of {device.name}"
+        self.title = f"extend the volume group {group} to all {size(device.limit)} of {device.name}"
 
     def apply(self) -> None:
         """Call pvresize."""
@@ -92,9 +93,10 @@ class ExtendVolume(Enlarge):
 
 
 class ResizeMirror(Enlarge):
-    """Let DRBD use all of its disks.
+    """Resize a DRBD device to the size of its backing disks.
 
-    volumes: of each node, the primary first. goal: the bytes of the smaller disk.
+    volumes: the volume of each node, the primary first. goal: the size of the smaller disk, in
+    bytes.
     """
 
     def __init__(self, volumes: Mapping[SiteNode, DrbdVolume], goal: int) -> None:
@@ -104,27 +106,28 @@ class ResizeMirror(Enlarge):
         self.title = f"resize /dev/drbd{volumes[self.node].minor} on both nodes"
 
     def apply(self) -> None:
-        """Resize it, and wait until both nodes have the size. Raises errors.Failed."""
-        own = self._volumes[self.node]
-        self.node.run(f"drbdadm resize minor-{own.minor}", timeout=RESIZE)
+        """Resize the device, and wait for both nodes. Raises errors.Failed."""
+        primary = self._volumes[self.node]
+        self.node.run(f"drbdadm resize minor-{primary.minor}", timeout=RESIZE)
         if not in_time(AGREE, lambda: all(
                 fills(disks.device(node, f"/dev/drbd{volume.minor}").size, self._goal)
                 for node, volume in self._volumes.items())):
             raise errors.Failed(
-                f"/dev/drbd{own.minor} has not grown to {size(self._goal)} on both nodes",
-                remedy=f"see 'drbdadm status {own.resource}', and whether the resource has a fixed "
-                       "'size'; then call 'mailha grow' again")
-        # The metadata are at the end of the disk. If that grows and the node boots before the next
-        # resize, DRBD finds them by a recorded size, which drbdadm updates on its own node only.
+                f"/dev/drbd{primary.minor} has not grown to {size(self._goal)} on both nodes",
+                remedy=f"see 'drbdadm status {primary.resource}', and check whether the resource "
+                       "has a fixed 'size'; then run 'mailha grow' again")
+        # The metadata are at the end of the disk. If the disk grows and the node boots before the
+        # next resize, DRBD finds them by a recorded size. drbdadm updates it only on its own node.
         for node, volume in self._volumes.items():
             node.run(f"drbdsetup check-resize {volume.minor}; sync -f /var/lib/drbd",
                      timeout=RESIZE)
 
 
 class GrowFileSystem(Enlarge):
-    """Let the mounted file system use all of its device.
+    """Grow the mounted file system to the size of its device.
 
-    nodes: the one that has it mounted first. device: its path on both. goal: bytes, for the title.
+    nodes: both nodes, the active node first. device: its path on both nodes. goal: the size in
+    bytes, for the title.
     """
 
     def __init__(self, nodes: Sequence[SiteNode], device: str, place: str, mounted: FileSystem,
@@ -137,16 +140,17 @@ class GrowFileSystem(Enlarge):
         self.title = f"grow the file system at {place} from {size(mounted.size)} to {size(goal)}"
 
     def apply(self) -> None:
-        """Grow it. Raises errors.Failed if the standby could not mount it afterwards."""
-        here, there = (disks.device(node, self._device).size for node in self._nodes)
-        if there < here:
+        """Grow the file system. Raises errors.Failed if the standby could not mount it then."""
+        active_size, standby_size = (disks.device(node, self._device).size for node in self._nodes)
+        if standby_size < active_size:
             raise errors.Failed(
-                f"{self._device} has {size(here)} on {self.node.name}, but {size(there)} on "
-                f"{self._nodes[1].name}, which could not mount a larger file system",
-                remedy="call 'mailha grow' again")
+                f"{self._device} has {size(active_size)} on {self.node.name}, but "
+                f"{size(standby_size)} on {self._nodes[1].name}, which could not mount a larger "
+                "file system",
+                remedy="run 'mailha grow' again")
         source, place = shlex.quote(self._mounted.source), shlex.quote(self._place)
-        # resize2fs would also write to a disk that the other node has mounted by now. The working
-        # directory keeps it mounted here until the command has ended.
+        # After a failover, resize2fs would write to a disk that the other node has mounted. The
+        # working directory keeps the disk mounted here until the command has ended.
         self.node.run(f"""cd {place}
 mountpoint -q . || {{ echo {place} is not mounted any more >&2; exit 1; }}
 {"xfs_growfs -d " + place if self._mounted.kind == "xfs" else "resize2fs " + source}""",

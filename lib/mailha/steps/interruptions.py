@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Ctrl-C and a closed terminal wait while a service is stopped for a step of the setup.
+"""Defer Ctrl-C and a closed terminal while a step of setup has a service stopped.
 
-The commands of a step run in sessions of their own, so the terminal's signals reach only us.
+The commands of a step run in separate sessions, so the terminal's signals reach only this process.
 """
 
 from __future__ import annotations
@@ -18,31 +18,31 @@ SIGNALS = (signal.SIGINT, signal.SIGHUP, signal.SIGTERM, signal.SIGQUIT, signal.
 
 
 class Uninterrupted:
-    """A step that is finished before an interruption counts. That raises KeyboardInterrupt then.
+    """Defers signals until the block ends, and then raises KeyboardInterrupt.
 
-    done: what it says if the step has succeeded; else it says the step's failure.
+    done: the message of that exception if the block succeeded. Otherwise the error is the message.
     """
 
     def __init__(self, done: str = "") -> None:
         self._done = done
-        self._before: dict[signal.Signals, Any] = {}
+        self._handlers: dict[signal.Signals, Any] = {}
         self._is_interrupted = False
 
     def __enter__(self) -> Uninterrupted:
-        self._before = {each: signal.signal(each, self._note) for each in SIGNALS}
+        self._handlers = {number: signal.signal(number, self._on_signal) for number in SIGNALS}
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None,
                  trace: TracebackType | None) -> None:
-        for each, handler in self._before.items():
-            signal.signal(each, handler)
+        for number, handler in self._handlers.items():
+            signal.signal(number, handler)
         if self._is_interrupted and (error is None or isinstance(error, errors.Failed)):
-            words = str(error or self._done)
-            raise KeyboardInterrupt(*[words] if words else []) from None
+            message = str(error or self._done)
+            raise KeyboardInterrupt(*[message] if message else []) from None
 
-    def _note(self, number: int, frame: FrameType | None) -> None:
+    def _on_signal(self, number: int, frame: FrameType | None) -> None:
         is_first, self._is_interrupted = not self._is_interrupted, True
         if is_first:
-            # Not by sys.stderr, which may be in the middle of a line.
+            # Bypass sys.stderr, which may be in the middle of a line.
             with contextlib.suppress(OSError):
-                os.write(2, b"\nmailha: please wait; this step has to be finished first\n")
+                os.write(2, b"\nmailha: please wait; this step must finish first\n")

@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The node timeout: for how many seconds a node may be silent before the other one fences it.
+"""The node timeout: the seconds for which a node may not respond before its peer fences it.
 
 It is Corosync's token. Corosync then waits for a consensus on the new membership, by default even
-longer than for the token. corosync.conf(5) allows a short consensus for two nodes. That alone would
-lose a node that stalls for little more than half of the token: knet has marked its links as down by
-then, and needs two pings to use them again. So the pings come often enough for the consensus.
-bench/stalls measures this.
+longer than for the token. corosync.conf(5) allows a short consensus for two nodes. With only that
+change, a node that stalls for little more than half of the token would be lost: knet has marked its
+links as down by then, and needs two pings to use them again. So the ping interval is shortened to
+fit into the consensus. bench/stalls measures this.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ PHYSICAL, VIRTUAL = 3, 10
 """The default in seconds. A busy host stops a virtual machine for seconds."""
 
 LONGEST = 20
-"""Seconds. The halves of a split notice it up to a fifth of the token apart. The fencing delay of
-8 s and the watchdog's reserve of 5 s must cover that."""
+"""The maximum in seconds. The two sides of a network split notice it up to a fifth of the token
+apart. The fencing delay of 8 s and the watchdog's reserve of 5 s must cover that."""
 
 CONSENSUS, PING_INTERVAL, PING_TIMEOUT = 600, 200, 500
-"""Milliseconds. The ping timeout is a sixth of the token, and at least this. For some seconds after
-a link was down, knet waits up to ten times as long. With the default, half of the token, it would
-not leave a link that flaps before the node is lost."""
+"""Milliseconds. The ping timeout is a sixth of the token, and at least PING_TIMEOUT. For some
+seconds after a link was down, knet waits up to ten times as long. With the default, half of the
+token, knet would not leave a flapping link before the node is lost."""
 
 RELOAD = 30.0
 
@@ -41,9 +41,9 @@ _REPLACED = re.compile(rf"(?m)^[ \t]*(?:{re.escape(_COMMENT)}|# A busy host stop
 
 
 def trouble(text: str) -> str:
-    """Return why a text is no node timeout, "" if it is one."""
+    """Return why a text is not a valid node timeout, or "" if it is valid."""
     return "" if text.isdecimal() and 1 <= int(text) <= LONGEST \
-        else f"'{text}' is no whole number of seconds from 1 to {LONGEST}"
+        else f"'{text}' is not a whole number of seconds from 1 to {LONGEST}"
 
 
 def default(nodes: Sequence[SiteNode]) -> int:
@@ -58,13 +58,13 @@ def present(node: SiteNode) -> int:
 
 
 def with_timeout(text: str, seconds: int) -> str:
-    """Return a corosync.conf with a timeout. Raises errors.Failed if it is not fit for that."""
+    """Return corosync.conf with this timeout. Raises errors.Failed if the file is unsuitable."""
     values, nodes, _ = quorum.settings(text)
     if len(nodes) != 2 or values.get("totem.transport", "knet") != "knet" \
             or "totem.join" in values or "totem.interface.knet_pong_count" in values:
         raise errors.Failed(
             f"{corosync.FILE} is not for two nodes with knet, or it sets join or knet_pong_count",
-            remedy="change 'token' in it yourself on all nodes, and call 'corosync-cfgtool -R'")
+            remedy="change 'token' by hand on all nodes, and run 'corosync-cfgtool -R'")
     before, totem, after = corosync.around(text, "totem")
     first, *lines, last = _REPLACED.sub("", totem).splitlines(keepends=True)
     body, token = "".join(lines), seconds * 1000
@@ -79,16 +79,16 @@ def with_timeout(text: str, seconds: int) -> str:
 
 
 def is_set(node: SiteNode, seconds: int) -> bool:
-    """Return whether a node has a timeout, in its file and in the running Corosync."""
-    wanted = {"token": seconds * 1000, "consensus": CONSENSUS}
+    """Return True if a node has a timeout, in its file and in the running Corosync."""
+    expected = {"token": seconds * 1000, "consensus": CONSENSUS}
     written, running = corosync.settings(node), node.ask("corosync-cmapctl runtime.config.totem.")
     return all(written.get(f"totem.{name}") == str(value)
                and f"totem.{name} (u32) = {value}\n" in f"{running}\n"
-               for name, value in wanted.items())
+               for name, value in expected.items())
 
 
 class SetNodeTimeout(Step):
-    """Give both nodes a timeout. Corosync and the mail keep running."""
+    """Set the timeout on both nodes. Corosync and the mail services keep running."""
 
     def __init__(self, nodes: Sequence[SiteNode], seconds: int) -> None:
         super().__init__(nodes[0])
@@ -97,7 +97,7 @@ class SetNodeTimeout(Step):
         self._seconds = seconds
 
     def done(self) -> bool:
-        """Return whether both nodes have it."""
+        """Return True if both nodes have the timeout."""
         return all(is_set(node, self._seconds) for node in self._nodes)
 
     def apply(self) -> None:
@@ -105,5 +105,5 @@ class SetNodeTimeout(Step):
         corosync.require_both(self._nodes)
         corosync.edit(self._nodes, lambda text: with_timeout(text, self._seconds))
         if not in_time(RELOAD, self.done):
-            raise errors.Failed(f"Corosync has not taken the new settings of {corosync.FILE}",
+            raise errors.Failed(f"Corosync has not applied the new settings of {corosync.FILE}",
                                 remedy="see 'journalctl -u corosync' on both nodes")

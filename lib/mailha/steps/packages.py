@@ -20,7 +20,7 @@ from mailha.steps.step import Step
 
 MTA = "mail-transport-agent"
 FIREWALLS = ("nftables", "iptables")
-"""Of the machine, but fail2ban only recommends them, and bans nothing without them."""
+"""These belong to the machine, but fail2ban needs them to ban, although it only recommends them."""
 TIMEOUT = 4 * 3600.0
 
 _is_kernel = matcher(["linux-image*", "linux-modules*", "linux-generic*", "linux-virtual*",
@@ -60,7 +60,8 @@ class NodeSoftware:
 
     def providers(self, alternatives: Sequence[str]) -> list[str]:
         """Return the installed packages that satisfy a dependency."""
-        return [name for wanted in alternatives for name in self._providers.get(wanted, ())]
+        return [name for alternative in alternatives
+                for name in self._providers.get(alternative, ())]
 
 
 @remote
@@ -87,34 +88,35 @@ def list_software(machine: Machine, machine_sources: list[str]) -> dict[str, Any
                 **details.get(name, {})} for name, package in database.packages.items()}}
 
 
-def _wanted(source: NodeSoftware, standby: NodeSoftware, needed: set[str]) -> set[str]:
+def _required(source: NodeSoftware, standby: NodeSoftware, needed: set[str]) -> set[str]:
     """Return the packages of the source that the standby must have."""
     pending = [name for name, package in source.packages.items()
                if package.kind != MACHINE and (name in needed or not package.automatic)]
-    wanted: set[str] = set()
+    required: set[str] = set()
     while pending:
         name = pending.pop()
-        if name in wanted or _is_kernel(name):
+        if name in required or _is_kernel(name):
             continue
-        wanted.add(name)
+        required.add(name)
         package = source.packages[name]
         if package.kind == MACHINE and name in standby.packages:
             continue
         for alternatives in package.depends:
             providers = source.providers(alternatives)
-            portable = [other for other in providers if source.packages[other].kind != MACHINE]
+            portable = [provider
+                        for provider in providers if source.packages[provider].kind != MACHINE]
             pending += portable or ([] if standby.providers(alternatives) else providers[:1])
         for alternatives in package.recommends if package.kind != MACHINE else ():
-            pending += [other for other in source.providers(alternatives)
-                        if source.packages[other].kind != MACHINE or other in FIREWALLS]
-    return wanted
+            pending += [provider for provider in source.providers(alternatives)
+                        if source.packages[provider].kind != MACHINE or provider in FIREWALLS]
+    return required
 
 
 def select(source: NodeSoftware, standby: NodeSoftware, needed: set[str]) -> dict[str, str]:
     """Return the packages to install, each with its version, or with "" if any version will do."""
     requests = {}
     aligned = set()     # source packages of which all binary packages get the source's version
-    for name in _wanted(source, standby, needed):
+    for name in _required(source, standby, needed):
         package, present = source.packages[name], standby.packages.get(name)
         is_needed = name in needed and package.kind != MACHINE
         if present and present.configured and (present.version == package.version or not is_needed):
@@ -123,8 +125,9 @@ def select(source: NodeSoftware, standby: NodeSoftware, needed: set[str]) -> dic
         if is_needed:
             aligned.add(package.source)
         if requests[name]:
-            aligned.update(source.packages[other].source for other in package.strict
-                           if other in source.packages and source.packages[other].kind != MACHINE)
+            aligned.update(source.packages[dependency].source for dependency in package.strict
+                           if dependency in source.packages
+                           and source.packages[dependency].kind != MACHINE)
     # The old and new versions, for the siblings that only the standby has.
     changes = {}
     for name, present in standby.packages.items():
@@ -229,7 +232,7 @@ def plan(source: SiteNode, standby: SiteNode, needed: Sequence[str],
     """Return what InstallPackages will do. Raises errors.Failed if it cannot work.
 
     needed: the packages that must have the same version on both nodes. machine_sources: the source
-    packages that the administrator declared the machine's. Writes only scratch files.
+    packages that the administrator has assigned to the machine. Writes only scratch files.
     """
     return _Comparison(source, standby, needed, machine_sources).simulate()
 
@@ -261,7 +264,7 @@ class InstallPackages(Step):
         return _Comparison(self._source, self.node, self._needed, self._machine_sources)
 
     def done(self) -> bool:
-        """Return whether nothing is missing and no installation is unfinished."""
+        """Return True if nothing is missing and no installation is unfinished."""
         return not self.node.exists(apt.UNFINISHED) and not self._compare().requests
 
     def apply(self) -> str | None:

@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Postfix joins a cluster that has run without it.
+"""Add Postfix to a running cluster.
 
-The mail server is not restarted. Postfix starts on the mail disk while the cluster does not know it
-yet: if that fails, no mail moves, and Postfix goes on as before. The cluster then finds it running.
+The mail server is not restarted. Postfix is started on the mail disk before the cluster has its
+resource. If that start fails, no failover happens, and Postfix continues as before. Otherwise the
+cluster finds it running.
 """
 
 from __future__ import annotations
@@ -22,21 +23,21 @@ from mailha.steps import cluster, configuration, data, rehearsal, units
 from mailha.steps.step import Step
 
 COPIED = ("/etc/postfix", "/etc/aliases", "/etc/aliases.db")
-"""What Postfix needs on the standby of a cluster without config-sync."""
+"""The files that Postfix needs on the standby of a cluster without config-sync."""
 
 MOVED = "moved"
-"""How the names of messages from the standby begin: no queue id looks like that."""
+"""The prefix of the queue files from the standby. No queue id starts with it."""
 
 TO_MAILDROP = f"""\
 [ ! -e /etc/postfix/main.cf ] || postsuper -r ALL incoming active deferred
 cd {USUAL_QUEUE}/maildrop 2>/dev/null || exit 0
 for file in *; do
 case $file in '*'|{MOVED}*) continue ;; esac
-# One that is still written has no such permission yet.
+# A file that is still being written is not executable yet.
 [ ! -x "$file" ] || mv "$file" "{MOVED}$file"
 done
 ls | grep ^{MOVED} | head -n 1 || :"""
-"""Prints the name of a message if any waits."""
+"""Moves the queued messages to maildrop, and prints the name of one of them, if any."""
 
 BACK = f"""\
 if [ -d {{queue}} ]; then
@@ -48,7 +49,7 @@ for part in maildrop hold; do
 -exec mv -t {USUAL_QUEUE}/$part {{{{}}}} +
 done
 fi"""
-"""Messages that a start has taken along go back into the node's own queue."""
+"""Returns the messages that a start has moved to the mail disk to the node's local queue."""
 
 FSTAB = "/etc/fstab"
 
@@ -58,19 +59,19 @@ BINDS = f"""awk -v queue={USUAL_QUEUE}/ '$1 !~ /^#/ && $4 ~ /(^|,)r?bind(,|$)/ &
 
 
 def require_movable_queue(pair: Pair) -> None:
-    """Raise errors.Failed if the queue of a node is a disk. The agent mounts the shared one there.
-    """
+    """Raise errors.Failed if a queue directory is a mount point: the agent mounts over it."""
     for node in pair.nodes:
         if node.test(f"mountpoint -q {USUAL_QUEUE}"):
-            raise errors.Failed(f"{USUAL_QUEUE} on {node.name} is a disk of its own",
-                                remedy="with Postfix stopped, copy what is on it into the "
-                                       "directory below it, and take it out of /etc/fstab")
+            raise errors.Failed(f"{USUAL_QUEUE} on {node.name} is a separate file system",
+                                remedy="stop Postfix, copy the contents into the directory under "
+                                       "the mount, and remove the mount from /etc/fstab")
 
 
 class CopyQueueMounts(Step):
-    """Give the standby the bind mounts into and out of Postfix's chroot. /etc/fstab is not copied.
+    """Give the standby the bind mounts into and out of Postfix's chroot.
 
-    Without them Postfix starts there, and cannot reach saslauthd or a database.
+    config-sync does not copy /etc/fstab. Without these mounts Postfix starts on the standby, but
+    cannot reach saslauthd or a database.
     """
 
     title = "copy the bind mounts of Postfix's chroot from the other node"
@@ -80,25 +81,25 @@ class CopyQueueMounts(Step):
         self._active = pair.active
 
     def done(self) -> bool:
-        """Return whether the standby has each of these mounts in its /etc/fstab."""
+        """Return True if the standby has each of these mounts in its /etc/fstab."""
         return not self._missing()
 
     def apply(self) -> str | None:
-        """Mount each one and add its line. Return a warning for those that cannot be mounted."""
+        """Add each mount, also to /etc/fstab. Return a warning for the mounts that fail."""
         warnings = []
         for source, target, options in self._missing():
             try:
                 self._add(source, target, options)
             except CommandFailed as error:
-                warnings.append(f"warning: {self._active.name} binds {source} to {target}, and "
+                warnings.append(f"warning: {self._active.name} binds {source} to {target}, but "
                                 f"that fails {error.reason}; add this mount to /etc/fstab there")
         return "\n".join(warnings) or None
 
     def _missing(self) -> list[list[str]]:
         """Return source, target and options of each mount that only the active node has."""
-        wanted, known = ([line.split() for line in node.ask(BINDS).splitlines()]
-                         for node in (self._active, self.node))
-        return [row for row in wanted if row[1] not in [target for _, target, _ in known]
+        on_active, on_standby = ([line.split() for line in node.ask(BINDS).splitlines()]
+                                 for node in (self._active, self.node))
+        return [row for row in on_active if row[1] not in [target for _, target, _ in on_standby]
                 and self._active.test(f"mountpoint -q {shlex.quote(row[1])}")]
 
     def _add(self, source: str, target: str, options: str) -> None:
@@ -108,7 +109,7 @@ class CopyQueueMounts(Step):
             paths + """[ -d "$source" ] && stat -L -c '-o %U -g %G -m %a' "$source" """)
         make = f'[ -e "$source" ] || install -d {owner} "$source"; mkdir -p "$target"' if owner \
             else 'stat "$source"; [ -e "$target" ] || install -D -m 644 /dev/null "$target"'
-        # A source that is missing must not stop the boot.
+        # A missing source must not stop the boot.
         if "nofail" not in options.split(","):
             options += ",nofail"
         self.node.keep(FSTAB)
@@ -119,25 +120,25 @@ sync {FSTAB}; systemctl daemon-reload""", timeout=units.RELOAD)
 
 
 class AddPostfix(Step):
-    """Let Postfix move with the mail, with the messages that wait on both nodes.
+    """Put Postfix under cluster control, with the queued messages of both nodes.
 
-    It cannot be interrupted: no later call would recognise a Postfix that is half way.
+    The step cannot be interrupted, because a later run would not recognise a half-migrated Postfix.
     """
 
-    title = "let Postfix move with the mail; it accepts no mail for some seconds"
+    title = "add Postfix to the cluster; it accepts no mail for some seconds"
     interruptible = False
 
     def __init__(self, pair: Pair) -> None:
         super().__init__(pair.active)
         self._pair = pair
-        # The disk with most room: messages wait there while the mail server does not run.
+        # Use the disk with the most free space: the queue grows while the mail server is down.
         places = shlex.join(volume.place for volume in pair.site.volumes)
-        roomiest = self.node.run(f"df --output=avail,target {places} | tail -n +2 | sort -rn "
-                                 "| head -n 1").partition(" ")[2].strip()
-        volume = next((volume for volume in pair.site.volumes if volume.place == roomiest), None)
+        largest = self.node.run(f"df --output=avail,target {places} | tail -n +2 | sort -rn "
+                                "| head -n 1").partition(" ")[2].strip()
+        volume = next((volume for volume in pair.site.volumes if volume.place == largest), None)
         if volume is None:
             raise errors.Failed(f"no mail disk is mounted on {self.node.name}",
-                                remedy="'mailha check' may know why")
+                                remedy="'mailha check' may show why")
         self.queue = f"{volume.place}/{PRODUCT.resource}"
         self._resource = PRODUCT.primitive({"queue_dir": self.queue})
         self._patch = render.Patch(old=cluster.is_old(self.node))
@@ -145,14 +146,14 @@ class AddPostfix(Step):
         self._patch.order(volume.resource, PRODUCT.resource)
 
     def done(self) -> bool:
-        """Return whether the cluster has the resource."""
+        """Return True if the cluster has the resource."""
         return cluster.has(self.node, PRODUCT.resource)
 
     def apply(self) -> str:
         """Start Postfix on the mail disk, and give it to the cluster."""
         standby = self._pair.standby
         if not standby.test(f"command -v postconf && [ -e {USUAL_QUEUE} ]"):
-            raise errors.Failed(f"{standby.name} has no Postfix",
+            raise errors.Failed(f"Postfix is not installed on {standby.name}",
                                 remedy=how_to_install(standby, "postfix"))
         require_movable_queue(self._pair)
         cluster.require_harmless(self.node, self._patch)
@@ -164,16 +165,16 @@ class AddPostfix(Step):
             if self.node.test("postfix status"):
                 raise
             raise errors.Failed(
-                str(error), remedy=f"Postfix is off on {self.node.name}: if 'crm_mon -1rf' does "
-                "not show it, call 'systemctl start postfix' there") from None
-        return f"Postfix is in the cluster, on {self.node.name}. The MX record must lead to " \
+                str(error), remedy=f"Postfix is stopped on {self.node.name}: if 'crm_mon -1rf' "
+                "does not show it, run 'systemctl start postfix' there") from None
+        return f"Postfix is in the cluster, on {self.node.name}. The MX record must point to " \
             f"{self._pair.site.ip}." + (f"\n{warning}" if warning else "")
 
     def _start_on_the_disk(self) -> None:
-        """Start Postfix with the queue that moves. After a failure it is started as before."""
+        """Start Postfix with its queue on the mail disk. After a failure, start it as before."""
         pair, rows = self._pair, [programs.POSTFIX]
         try:
-            self._hand_over()
+            self._move_standby_queue()
             units.stop(self.node, PRODUCT.units)
             configuration.keep(self.node, rows)
             configuration.configure(pair, rows)
@@ -181,11 +182,11 @@ class AddPostfix(Step):
             for node in pair.nodes:
                 configuration.RelayOwnMail(node, pair, rows).apply()
         except errors.Failed:
-            self._take_back()
+            self._roll_back()
             raise
 
-    def _hand_over(self) -> None:
-        """Stop Postfix on the standby, and move its messages. Each is on one node at any time."""
+    def _move_standby_queue(self) -> None:
+        """Stop Postfix on the standby, and move its queued messages to the active node."""
         standby, drop = self._pair.standby, f"{USUAL_QUEUE}/maildrop"
         units.stop(standby, PRODUCT.units)
         if standby.run(TO_MAILDROP, timeout=units.STOP):
@@ -193,8 +194,8 @@ class AddPostfix(Step):
                   f"{drop}/", f"{drop}/", timeout=data.COPY)
             standby.run(f"find {drop} -name '{MOVED}*' -delete")
 
-    def _take_back(self) -> None:
-        """Let Postfix run on both nodes as before."""
+    def _roll_back(self) -> None:
+        """Start Postfix on both nodes as before."""
         with contextlib.suppress(errors.Failed):
             rehearsal.call_agent(self.node, self._resource, "stop")
         self.node.ask(f"systemctl stop {STANDBY}\n" + BACK.format(queue=shlex.quote(self.queue)),
@@ -206,9 +207,9 @@ class AddPostfix(Step):
                      "done", timeout=units.STOP)
 
     def _load(self) -> None:
-        """Give the cluster the Postfix that runs, and the standby its configuration."""
+        """Add the running Postfix to the cluster, and copy its configuration to the standby."""
         pair = self._pair
-        # config-sync of an earlier profile withholds a file that has the address of its node.
+        # With an earlier profile, config-sync skips a file that contains the node's address.
         table = programs.POSTFIX.files[-1]
         pair.standby.write(table, self.node.run(f"cat {table}") + "\n")
         self.node.run(cluster.MODIFY, stdin=str(self._patch), timeout=cluster.SIMULATION)

@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The rehearsal: the site runs from the copy on each node, and the two are compared.
+"""The rehearsal: the site runs from the copy on each node, and the results are compared.
 
 The resource agents are called directly, in the order in which Pacemaker will call them. So the
-cluster has no resources yet, and the way back does not need it. All that a rehearsal changes on a
-node besides the guards is in /run or is a mount, and a power cut removes it.
+cluster has no resources yet, and a rollback does not need the cluster. Apart from the guards, a
+rehearsal only writes to /run and adds mounts, so a power cut undoes it.
 
-Clients are locked out by IPAddressDeny= on each unit. It works in both directions, so no message
-leaves either, and it leaves SSH, Corosync and the firewall alone.
+Clients are locked out by IPAddressDeny= on each unit. That works in both directions, so no message
+leaves either, and it does not affect SSH, Corosync or the firewall.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from mailha.steps.state import Uncommitted
 LOCKOUT = "zz-mailha-lockout.conf"
 
 LISTEN = 60.0
-"""Seconds after the start in which all listeners must be there."""
+"""Seconds after the start until all services must listen."""
 
 REACH = 15.0
 """Seconds for the other node to learn where the floating address is."""
@@ -39,12 +39,13 @@ REACH = 15.0
 
 @dataclass
 class Findings:
-    """What the steps of one rehearsal hand on to each other.
+    """The results that the steps of one rehearsal share.
 
     reached: the standard ports at which the standby reaches the single server. allowed: the
-    addresses that are not locked out. recipients: addresses that the single server accepts; none if
-    no test message may be sent. single: the banners and certificates of the single server. seen: by
-    node, what is compared. counts: the messages of each user when the last node was stopped.
+    addresses that are not locked out. recipients: addresses that the single server accepts; empty
+    if no test message may be sent. single: the banners and certificates of the single server. seen:
+    the values to compare, by node. counts: the number of messages of each user at the end of the
+    last rehearsal.
     """
 
     reached: list[int] = field(default_factory=list)
@@ -56,32 +57,32 @@ class Findings:
 
 
 def queues(site: Site) -> list[str]:
-    """Return the patterns of the directories in which messages of the site wait."""
+    """Return the patterns of the site's queue directories."""
     return [pattern for row in programs.of_site(site.contents) for pattern in row.queues]
 
 
-def require_lockout(node: SiteNode, other: SiteNode, address: str) -> None:
+def require_lockout(node: SiteNode, peer: SiteNode, address: str) -> None:
     """Raise errors.Failed unless systemd can cut a unit off the network.
 
-    Without support in the kernel, systemd accepts IPAddressDeny= and does nothing. address: that of
-    the other node.
+    Without kernel support, systemd accepts IPAddressDeny= and does nothing. address: the peer's
+    address.
     """
     connect = shlex.quote(f"import socket; socket.create_connection(('{address}', 22), 1)")
     if node.test(f"systemd-run --quiet --wait --collect -p IPAddressDeny=any /usr/bin/python3 -c "
                  f"{connect}"):
         raise errors.Failed(
             f"systemd on {node.name} cannot lock clients out: a unit with IPAddressDeny=any still "
-            f"reaches {other.name}", remedy="setup needs a kernel with CONFIG_CGROUP_BPF and "
-            "control groups of version 2, as the kernels of the distributions have them")
+            f"reaches {peer.name}", remedy="setup needs a kernel with CONFIG_CGROUP_BPF and "
+            "cgroup v2, such as the standard kernels of the distributions")
 
 
 class Baseline(Uncommitted):
-    """Note what the single server shows, as the measure for the rehearsal.
+    """Record how the single server behaves, as the reference for the rehearsal.
 
-    address: of the original node. network: its network mounts.
+    address: the address of the original node. network: its network mounts.
     """
 
-    title = "look at the single server"
+    title = "probe the single server"
 
     def __init__(self, pair: Pair, findings: Findings, address: str, network: Sequence[str]
                  ) -> None:
@@ -91,12 +92,12 @@ class Baseline(Uncommitted):
         self._network = network
 
     def apply(self) -> str | None:
-        """Read the listeners again, and find out whom the rehearsal may talk to."""
+        """Read the listeners again, and find the hosts that the rehearsal may connect to."""
         site, findings = self.site, self._findings
         # A slow service may not have listened yet when the inventory was taken after a boot.
-        held = self.node.call(observation.listeners)
+        listening = self.node.call(observation.listeners)
         site.contents = listed = site.contents._replace(units=[
-            unit._replace(listens=held.get(unit.name, unit.listens)) if unit.daemon else unit
+            unit._replace(listens=listening.get(unit.name, unit.listens)) if unit.daemon else unit
             for unit in site.contents.units])
         ports = sorted(_ports(site).intersection(observation.STANDARD))
         findings.reached = self.pair.standby.call(observation.reachable, address=self._address,
@@ -131,23 +132,23 @@ class Baseline(Uncommitted):
 
 
 class ClientGotIn(errors.Failed):
-    """The copy has mail that the original lacks."""
+    """A client has delivered a message to the copy, which the original lacks."""
 
 
 class Rehearse(Uncommitted):
-    """Start the site from the copy on one node, look at it, and stop it."""
+    """Start the site from the copy on one node, probe it, and stop it."""
 
     title = "rehearse: run the site from the copy, with clients locked out"
 
     def __init__(self, node: SiteNode, pair: Pair, findings: Findings, copy: Copy) -> None:
         super().__init__(node, pair)
-        self._other = pair.standby if node is pair.active else pair.active
+        self._peer = pair.standby if node is pair.active else pair.active
         self._findings = findings
         self._copy = copy
         self._directories = list(pair.site.contents.mounts)
 
     def apply(self) -> str:
-        """Rehearse. After an error the way back stops what runs."""
+        """Run the rehearsal. After an error the rollback stops the resources."""
         data.claim(self.pair, self.node)
         begin = data.clock(self.node)
         self._lock_out()
@@ -155,19 +156,19 @@ class Rehearse(Uncommitted):
             call_agent(self.node, resource, "start")
         require_listeners(self.node, self.site.contents)
         self._require_ports()
-        seen = self._findings.seen[self.node.name] = self.node.call(
+        observed = self._findings.seen[self.node.name] = self.node.call(
             observation.banners, address=self.site.ip, ports=sorted(_ports(self.site)),
             nodes=self.site.nodes, timeout=4 * observation.ANSWER)
         before = self._count()
         self._compare_counts(before)
-        result = self._send_test(seen)
+        result = self._send_test(observed)
         self._findings.counts = self._require_no_new_mail(before)
         end(self.node, self.site)
         self._copy.rehearsals.append((begin, data.clock(self.node)))
         self._compare()
         listeners = sum(len(ports_of(unit.listens)) for unit in self.site.contents.units)
         counted = f"mailboxes: {len(before)}, messages: {sum(before.values())}" if before else \
-            "no messages were found that could be counted"
+            "found no messages to count"
         if before and result and self.node is self.pair.standby:
             counted += " after the first test"
         return f"ports: {listeners}, {counted}{result}"
@@ -186,24 +187,24 @@ done
 systemctl daemon-reload""", timeout=units.RELOAD)
 
     def _require_ports(self) -> None:
-        """Raise errors.Failed unless the floating address is reached as the single server was."""
-        wanted, ip = self._findings.reached, self.site.ip
+        """Raise errors.Failed unless the single server's ports are open at the floating address."""
+        expected, ip = self._findings.reached, self.site.ip
         reached: list[int] = []
 
         def reaches_all() -> bool:
-            reached[:] = self._other.call(observation.reachable, address=ip, ports=wanted)
-            return reached == wanted
+            reached[:] = self._peer.call(observation.reachable, address=ip, ports=expected)
+            return reached == expected
 
         if in_time(REACH, reaches_all):
             return
-        closed = [port for port in wanted if port not in reached]
+        closed = [port for port in expected if port not in reached]
         inside = self.node.call(observation.reachable, address=ip, ports=closed)
-        what = f"port {errors.listed(list(map(str, closed)))} of {ip} on {self.node.name}"
+        target = f"port {errors.listed(list(map(str, closed)))} of {ip} on {self.node.name}"
         if not inside:
-            raise errors.Failed(f"nothing listens on {what}",
-                                remedy="let the services listen on all addresses")
-        network = "; or the network does not let an address move, as in most clouds"
-        raise errors.Failed(f"{self._other.name} cannot reach {what}",
+            raise errors.Failed(f"nothing listens on {target}",
+                                remedy="configure the services to listen on all addresses")
+        network = "; or the network does not allow a floating address, as in most clouds"
+        raise errors.Failed(f"{self._peer.name} cannot reach {target}",
                             remedy=f"open the ports in the firewall of {self.node.name}"
                                    f"{'' if reached else network}")
 
@@ -219,15 +220,15 @@ systemctl daemon-reload""", timeout=units.RELOAD)
                      and (number or not _is_local_only(self.pair, name))]
         if differing:
             name = differing[0]
-            here = f"{counts[name]} on" if name in counts else "is unknown on"
+            on_this_node = f"{counts[name]} on" if name in counts else "is unknown on"
             raise errors.Failed(
-                f"{name} has {self._findings.counts[name]} messages on {first} and {here} "
+                f"{name} has {self._findings.counts[name]} messages on {first} and {on_this_node} "
                 f"{self.node.name}" + (f" ({len(differing)} differ)" if differing[1:] else ""),
-                remedy="if that mail is in a directory that does not move, add it at the question "
-                       "about the machine as +PATH, or with 'move:' in the file of --answers")
+                remedy="if that mail is in a directory that does not move, add it as +PATH at the "
+                       "question about the machine, or with 'move:' in the --answers file")
 
-    def _send_test(self, seen: dict[str, Any]) -> str:
-        """Send a message through all filters; return what became of it, for the administrator."""
+    def _send_test(self, observed: dict[str, Any]) -> str:
+        """Send a test message through all filters, and return the result for the administrator."""
         findings, outcome = self._findings, None
         for recipient in findings.recipients:
             outcome = self.node.call(
@@ -243,13 +244,13 @@ systemctl daemon-reload""", timeout=units.RELOAD)
         if outcome["code"] // 100 == 4:
             raise errors.Failed(f"a test message for {recipient} {outcome['result']} on "
                                 f"{self.node.name}", remedy="see the mail log there")
-        seen["the test message"] = outcome["result"] if outcome["code"] == 250 else "is refused"
-        seen.update({f"the header {name} of the test message": "present"
-                     for name in outcome["headers"]})
+        observed["the test message"] = outcome["result"] if outcome["code"] == 250 else "is refused"
+        observed.update({f"the header {name} of the test message": "present"
+                         for name in outcome["headers"]})
         return f"; a test message for {recipient} {outcome['result']}"
 
     def _require_no_new_mail(self, before: Mapping[str, int]) -> dict[str, int]:
-        """Return the counts now. Raises ClientGotIn for a message that is no test message."""
+        """Return the current counts. Raises LockoutBreached if a real message has arrived."""
         after = self._count()
         places = [f"the mailbox {name}" for name, number in after.items()
                   if number > before.get(name, 0) and number - before.get(name, 0)
@@ -264,46 +265,46 @@ systemctl daemon-reload""", timeout=units.RELOAD)
         return after
 
     def _compare(self) -> None:
-        """Raise errors.Failed if the standby shows something else than the original node."""
+        """Raise errors.Failed if the standby behaves differently from the original node."""
         first, second = (self._findings.seen.get(node.name) for node in self.pair.nodes)
         if first is not None and second is not None:
-            differences = [f"{what}: '{value}' on {self.pair.active.name}, "
-                           f"'{second.get(what, 'none')}' on {self.pair.standby.name}"
-                           for what, value in first.items() if second.get(what) != value
-                           and not _is_generated(what, self._findings.single.get(what), value,
-                                                 second.get(what))]
+            differences = [f"{item}: '{value}' on {self.pair.active.name}, "
+                           f"'{second.get(item, 'none')}' on {self.pair.standby.name}"
+                           for item, value in first.items() if second.get(item) != value
+                           and not _is_generated(item, self._findings.single.get(item), value,
+                                                 second.get(item))]
             if differences:
                 raise errors.Failed(f"the nodes differ in {'; '.join(differences[:3])}",
                                     remedy="look for a setting that depends on the node's name, or "
                                            "for a file that belongs to the machine")
 
 
-def _is_generated(what: str, *values: str | None) -> bool:
-    """Return whether a server shows a new certificate at each start, as Exim without one does."""
-    return what.startswith("the certificate") and "none" not in values \
+def _is_generated(item: str, *values: str | None) -> bool:
+    """Return True if a server generates a certificate at each start, as Exim may do."""
+    return item.startswith("the certificate") and "none" not in values \
         and len(set(filter(None, values))) == len(values)
 
 
 def require_listeners(node: SiteNode, listed: Contents) -> None:
-    """Raise errors.Failed unless each unit is there, and listens as it did before."""
+    """Raise errors.Failed unless each unit is installed, and listens as it did before."""
     missing: dict[str, str] = {}
     names = [unit.name for unit in listed.units]
     states = node.run(f"systemctl show --property=LoadState --value -- {shlex.join(names)}").split()
     for name, state in zip(names, states):
         if state != "loaded":
             raise errors.Failed(f"{name} is {state} on {node.name}",
-                                remedy="install or unmask it there, or say that it belongs to "
+                                remedy="install or unmask it there, or answer that it belongs to "
                                        "the machine")
 
     def all_listen() -> bool:
-        held = {socket for sockets in node.call(observation.listeners).values()
-                for socket in sockets}
-        ports = ports_of(held)
+        listening = {socket for sockets in node.call(observation.listeners).values()
+                     for socket in sockets}
+        ports = ports_of(listening)
         missing.clear()
         for unit in listed.units:
             lacking = [f"port {port}" for port in sorted(ports_of(unit.listens) - ports)]
             # Unix sockets may have a process id in their name, so one of them is enough.
-            if not ports_of(unit.listens) and held.isdisjoint(unit.listens):
+            if not ports_of(unit.listens) and listening.isdisjoint(unit.listens):
                 lacking = list(unit.listens[:1])
             if lacking and unit.part != JOBS:
                 missing[unit.name] = lacking[0]
@@ -341,12 +342,12 @@ def call_agent(node: SiteNode, resource: Primitive, action: str) -> None:
     command = shlex.join(["env", *(f"{name}={value}" for name, value in variables.items()),
                           f"/usr/lib/ocf/resource.d/{provider}/{kind}", action])
     try:
-        # Into a file: IPaddr2 leaves a process behind that would keep a pipe open.
+        # The output goes to a file, because IPaddr2 leaves a process that would keep a pipe open.
         node.run(f"""log=$(mktemp); trap 'rm -f $log' EXIT
 {command} >$log 2>&1 </dev/null && exit
 {{ cat $log; sed -n 's/^ocf-exit-reason://p' $log; }} >&2; exit 1""", timeout=seconds + 30)
     except CommandFailed as error:
-        raise errors.Failed(f"{resource.name} does not {action} {error.reason}") from None
+        raise errors.Failed(f"{resource.name} failed to {action} {error.reason}") from None
 
 
 def _ports(site: Site) -> set[int]:
@@ -356,7 +357,7 @@ def _ports(site: Site) -> set[int]:
 
 
 def _is_local_only(pair: Pair, name: str) -> bool:
-    """Return whether a user is a system account of the original node, which is not copied."""
+    """Return True if a user is a system account of the original node, which is not copied."""
     uid = pair.active.ask(f"awk -F : -v name={shlex.quote(name)} '$1 == name {{ print $3 }}' "
                           "/etc/passwd")
     return uid.isdigit() and not 1000 <= int(uid) < 60000

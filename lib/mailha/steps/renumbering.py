@@ -36,7 +36,7 @@ _CONTAINER = re.compile(r"/(machine\.slice|docker|lxc\.payload[^/]*|docker-\w+\.
 _SERVICE = re.compile(r"/system\.slice/(?:[^/]+\.slice/)*([^/]+\.service)")
 
 _must_not_stop = matcher(["ssh.*", "ssh@*", "sshd*", "dbus*", "systemd-*"])
-"""Setup's own connection depends on these services, so they are only restarted at the end."""
+"""Setup's SSH connection depends on these services, so they are only restarted at the end."""
 
 
 class FileOwner(NamedTuple):
@@ -176,7 +176,7 @@ def _systemctl(machine: Machine, *arguments: str) -> str:
 
 
 def _stop_services(machine: Machine, journal: RenumberingJournal) -> list[str]:
-    """Stop the services of the accounts and return them. Those of the site stay stopped."""
+    """Stop the services of the accounts, and return them. The site's services stay stopped."""
     services = _processes(machine, journal.uids, journal.gids)[0]
     if services:
         database = PackageDatabase(machine)

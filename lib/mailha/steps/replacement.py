@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a new machine needs, besides the steps of setup, to take the place of a node."""
+"""The steps that a replacement node needs in addition to the steps of setup."""
 
 from __future__ import annotations
 
@@ -29,26 +29,26 @@ def digests(node: SiteNode) -> list[str]:
 class Revoke(Step):
     """Change all secrets with which the old machine could join the pair, or log in.
 
-    If it came back, it could run the mail, and no device would switch it off any more.
+    If the old machine came back, it could start the mail server, and no device could fence it.
     old: digests() before the change.
     """
 
     def __init__(self, pair: Pair, old: Sequence[str]) -> None:
         super().__init__(pair.active)
-        self.title = f"change the keys, so that the old {pair.standby.name} cannot come back"
+        self.title = f"change the keys, so that the old {pair.standby.name} cannot rejoin"
         self._pair = pair
         self._old = old
 
     def done(self) -> bool:
-        """Return whether the new machine has got the new key, which comes after this step."""
+        """Return True if the new machine has the new key, which a later step copies."""
         return digests(self.node)[0] != self._old[0] and has_key(self._pair)
 
     def apply(self) -> None:
-        """Write new secrets unless an earlier call has, and load them while the mail runs."""
+        """Write new secrets unless an earlier run has, and load them without downtime."""
         key, secret = digests(self.node)
         if key == self._old[0]:
             name = self._pair.site.standby
-            # The test of the old machine's fencing says nothing about the new one.
+            # The fencing test of the old machine proves nothing about the new one.
             self.node.run(f"""mailha sync pair {name} --remove >/dev/null 2>&1 || :
 [ ! -e {AUTHORIZED} ] ||
     sed -i --follow-symlinks '/ {COMMENT}$/d; / {access.COMMENT}$/d' {AUTHORIZED}
@@ -60,18 +60,18 @@ class Revoke(Step):
                 r'shared-secret *"[^"]*"', f'shared-secret "{secrets.token_hex(16)}"',
                 self.node.run(f"cat {drbd.FILE}")) + "\n", 0o600)
         if self._pair.site.mirror:
-            # Not "adjust": that may detach the disk below the mail.
+            # "drbdadm adjust" is not used, because it may detach the disk of the running site.
             self.node.run(f"drbdadm cstate {drbd.NAME} | grep -q StandAlone "
                           f"&& drbdadm connect {drbd.NAME} || drbdadm net-options {drbd.NAME}")
 
 
 def has_key(pair: Pair) -> bool:
-    """Return whether both machines have the same key of Corosync."""
+    """Return True if both machines have the same Corosync key."""
     return digests(pair.standby)[0] == digests(pair.active)[0]
 
 
 class CopyOwnFiles(Step):
-    """Copy the list of the site, and the passwords. config-sync never copies these files."""
+    """Copy the site list and the passwords. config-sync never copies these files."""
 
     title = "copy the list of the site, the settings for alerts and the fencing passwords"
 
@@ -84,20 +84,20 @@ class CopyOwnFiles(Step):
         return False
 
     def apply(self) -> None:
-        """Copy them. Raises errors.Failed if the new machine cannot fence the other node then."""
+        """Copy the files. Raises errors.Failed if the new machine cannot fence its peer."""
         active, fencing = self._pair.active, self._pair.site.fencing
         rsync(active, self.node, ["--archive", "--exclude=/*/"], "/etc/mailha/", "/etc/mailha/")
-        named = {value for several in fencing.values() for device in several
+        paths = {value for node_devices in fencing.values() for device in node_devices
                  for value in device.parameters.values()
                  if value.startswith("/") and active.test(f"[ -f {shlex.quote(value)} ]")}
         rsync(active, self.node, ["--archive", "--relative", "--no-implied-dirs", "--from0",
-                                  "--files-from=-"], "/", "/", stdin="\0".join(sorted(named)))
+                                  "--files-from=-"], "/", "/", stdin="\0".join(sorted(paths)))
         for device in fencing.get(self._pair.site.active, ()):
             devices.require_on(fencing_changes.nodes_of(self._pair, device)[1], device)
 
 
 class CopySite(Step):
-    """Copy the configuration and the accounts, and start what runs on both nodes.
+    """Copy the configuration and the accounts, and start the services that run on both nodes.
 
     disabled: the units that the cluster starts as resources of the class systemd.
     """
@@ -110,11 +110,11 @@ class CopySite(Step):
         self._disabled = disabled
 
     def done(self) -> bool:
-        """Return whether the machine has joined. From then on config-sync copies."""
+        """Return True if the machine has joined. From then on config-sync copies."""
         return has_key(self._pair) and self.node.exists(f"{peers.PEERS}/{self._pair.site.active}")
 
     def apply(self) -> str:
-        """Copy them; return warnings."""
+        """Copy the files and accounts, and return warnings."""
         listed = self._pair.site.contents
         warnings = configuration.copy(self._pair, listed)
         data.add_own_homes(self._pair)
@@ -129,7 +129,7 @@ class CopySite(Step):
 class CreateEmptyCopy(Step):
     """Erase the new machine's disks for DRBD. DRBD fills them when the node is in service.
 
-    disks: each a device, or a volume group.
+    disks: devices or volume groups.
     """
 
     def __init__(self, pair: Pair, disks: Sequence[str]) -> None:
@@ -137,10 +137,10 @@ class CreateEmptyCopy(Step):
         self._pair = pair
         self._disks = disks
         self._devices = [disk.device(answer) for answer in disks]
-        self.title = f"erase {errors.listed(self._devices)}, and write the metadata of DRBD"
+        self.title = f"erase {errors.listed(self._devices)}, and write the DRBD metadata"
 
     def done(self) -> bool:
-        """Return whether the disks have the metadata, or the machine has joined since."""
+        """Return True if the disks have the metadata, or the machine has joined since."""
         return drbd.is_made(self.node, self._devices) or has_key(self._pair)
 
     def apply(self) -> None:
@@ -161,29 +161,29 @@ class CreateEmptyCopy(Step):
 
 
 def backing_sizes(pair: Pair) -> list[int]:
-    """Return the bytes of each disk below the surviving copy."""
+    """Return the size in bytes of each backing disk of the active node."""
     return [disk.room(pair.active, device) for device in pair.site.backing[pair.site.active]]
 
 
 def require_other_disk(pair: Pair, device: str) -> None:
-    """Raise errors.Failed if a disk of the new machine is one below the surviving copy.
+    """Raise errors.Failed if a disk of the new machine is a backing disk of the active node.
 
-    It only reads. The last block of such a disk has a random number that DRBD has given to it.
+    The check only reads. DRBD has written a random number into the last block of a backing disk.
     """
     def last_block(node: SiteNode, path: str) -> str:
         return node.run(f"""disk={shlex.quote(path)}
 dd if=$disk bs=4096 count=1 skip=$(($(blockdev --getsize64 $disk) / 4096 - 1)) iflag=direct \
     status=none | sha256sum""")
 
-    if last_block(pair.standby, device) in [last_block(pair.active, own)
-                                            for own in pair.site.backing[pair.site.active]]:
+    if last_block(pair.standby, device) in [last_block(pair.active, backing)
+                                            for backing in pair.site.backing[pair.site.active]]:
         raise errors.Failed(f"{device} on {pair.standby.name} is the disk on which "
                             f"{pair.active.name} has the only copy of the mail",
                             remedy="name a disk of the new machine with --disk")
 
 
 class JoinCorosync(Step):
-    """Give the new machine the configuration and the key of Corosync."""
+    """Copy corosync.conf and the Corosync key to the new machine."""
 
     title = corosync.ConfigureCorosync.title
 
@@ -192,11 +192,11 @@ class JoinCorosync(Step):
         self._pair = pair
 
     def done(self) -> bool:
-        """Return whether it has the new key."""
+        """Return True if the machine has the new key."""
         return has_key(self._pair)
 
     def apply(self) -> None:
-        """Stop the cluster of one node that Debian starts, and copy the files; the key is last."""
+        """Stop Debian's default one-node cluster, and copy the files, the key last."""
         self.node.run(f"systemctl stop pacemaker corosync; rm -f {corosync.CIB}/cib*",
                       timeout=corosync.STOP)
         for path in (corosync.FILE, corosync.KEY):
@@ -212,19 +212,19 @@ class WaitForNode(ClusterStep):
         self._name = name
 
     def done(self) -> bool:
-        """Return whether it is online."""
+        """Return True if the node is online."""
         return self._name in self._status().online
 
     def apply(self) -> None:
         """Wait."""
         if not in_time(2 * corosync.START, self.done):
             raise errors.Failed(f"{self._name} has not joined the cluster", remedy=(
-                "see 'journalctl -u corosync -u pacemaker' on both nodes, and whether a firewall "
-                f"lets UDP 5405 and 5406 through; then call 'mailha replace {self._name}' again"))
+                "see 'journalctl -u corosync -u pacemaker' on both nodes, and check that the "
+                f"firewall allows UDP 5405 and 5406; then run 'mailha replace {self._name}' again"))
 
 
 class RequireConfiguration(configuration.PushConfiguration):
-    """Let config-sync compare the nodes. Until they are equal, the new node must not serve."""
+    """Compare the nodes with config-sync. The new node must not serve until they are equal."""
 
     def apply(self) -> None:
         """Compare, and send what differs."""
@@ -233,7 +233,7 @@ class RequireConfiguration(configuration.PushConfiguration):
 
 
 class BeginService(SetService):
-    """Let the new node run resources."""
+    """Allow the new node to run resources."""
 
     def done(self) -> bool:
         """Return False: an earlier step of the same plan takes the node out of service."""
@@ -250,7 +250,7 @@ class WaitForCopy(ClusterStep):
         self._name = name
 
     def done(self) -> bool:
-        """Return whether both copies are up to date."""
+        """Return True if both copies are up to date."""
         return not drbd.behind(self.node)
 
     def apply(self) -> None:
@@ -262,5 +262,5 @@ class WaitForCopy(ClusterStep):
             if not in_time(drbd.CONNECT, lambda: is_copying() or self.done()):
                 raise errors.Failed(
                     f"DRBD does not copy the disk to {self._name}: {drbd.behind(self.node)}",
-                    remedy=f"see 'dmesg' there, and whether a firewall lets TCP {drbd.PORT} pass")
+                    remedy=f"see 'dmesg' there, and check that the firewall allows TCP {drbd.PORT}")
             in_time(TIMEOUT, lambda: not is_copying())

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The files that define package repositories, on their way from the source to the standby.
+"""Copy the files that define package repositories from the source to the standby.
 
-They travel as JSON: for each path its mode and its bytes, decoded as Latin-1.
+They are transferred as JSON: for each path its mode and its bytes, decoded as Latin-1.
 """
 
 from __future__ import annotations
@@ -92,12 +92,12 @@ def missing_apt(machine: Machine, files: dict[str, Any], prefix: str = "") -> di
     files: the source's read_apt(). prefix: where write() will put the keys. The source lists come
     last, so an interrupted write() is completed by the next one.
     """
-    own = read_apt(machine)
-    known = {pair for path, (_, text) in own.items() if _is_source_list(path)
-             for _, pairs in _entries(path, text) for pair in pairs}
+    local_files = read_apt(machine)
+    configured = {pair for path, (_, text) in local_files.items() if _is_source_list(path)
+                  for _, pairs in _entries(path, text) for pair in pairs}
     keys, lists = {}, {}
     for path, (mode, text) in files.items():
-        entries = [entry for entry, pairs in _entries(path, text) if not pairs <= known
+        entries = [entry for entry, pairs in _entries(path, text) if not pairs <= configured
                    and all(_is_usable(machine, uri) for uri, _ in pairs)] \
             if _is_source_list(path) else []
         if not entries:
@@ -114,7 +114,7 @@ def missing_apt(machine: Machine, files: dict[str, Any], prefix: str = "") -> di
     if not lists:
         return {}
     for path, content in files.items():
-        if path.startswith(_OTHERS[::2]) and own.get(path, [0, None])[1] != content[1]:
+        if path.startswith(_OTHERS[::2]) and local_files.get(path, [0, None])[1] != content[1]:
             target = f"{path}.d/{_PARTS[path]}" if path in _PARTS else path
             if not machine.files.exists(target):
                 keys[target] = content

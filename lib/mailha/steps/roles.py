@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Which node has the mail, and which may have it. These steps need only Pacemaker on this node."""
+"""Switch over, and take a node out of service. These steps need only the local Pacemaker."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ CONFIG_SYNC = "config-sync"
 
 
 class ClusterStep(Step):
-    """A step that gives orders to Pacemaker on this node."""
+    """A step that sends commands to Pacemaker on this node."""
 
     def __init__(self, machine: Machine) -> None:
         super().__init__(local(machine))
@@ -36,16 +36,16 @@ class ClusterStep(Step):
 
 
 class FinishSync(ClusterStep):
-    """Let config-sync on the active node send all that the standby lacks."""
+    """Make config-sync on the active node send all pending changes to the standby."""
 
-    title = "let config-sync compare the configuration of the nodes"
+    title = "compare the configuration of the nodes with config-sync"
 
     def __init__(self, machine: Machine, active: str, here: str) -> None:
         super().__init__(machine)
         self._active = "" if active == here else active
 
     def done(self) -> bool:
-        """Return False: only a comparison shows it."""
+        """Return False: the comparison always runs."""
         return False
 
     def apply(self) -> None:
@@ -57,25 +57,25 @@ class FinishSync(ClusterStep):
                 self.node.run(ssh.PUSH, timeout=PUSH)
         except errors.Failed as error:
             raise errors.Failed(f"config-sync is behind, so nothing was changed: {error}",
-                                remedy=f"--ignore {CONFIG_SYNC} goes on without it") from None
+                                remedy=f"--ignore {CONFIG_SYNC} continues without it") from None
 
 
 class MoveMail(ClusterStep):
-    """Move the mail to a node. If it cannot start there, Pacemaker brings it back."""
+    """Switch over to a node. If the mail server cannot start there, Pacemaker moves it back."""
 
     def __init__(self, machine: Machine, service: MailService, target: str) -> None:
         super().__init__(machine)
-        self.title = f"move the mail to {target}"
+        self.title = f"switch over to {target}"
         self._service = service
         self._target = target
 
     def done(self) -> bool:
-        """Return whether the mail runs there, and no constraint of the move is left."""
+        """Return True if the target is the active node, and the switchover left no constraint."""
         return self._service.node(self._status()) == self._target \
             and not under_way(cib.read(self._machine, QUESTION), self._service)
 
     def apply(self) -> None:
-        """Move it, and wait. Raises errors.Failed with the cause if it does not run there."""
+        """Switch over, and wait. Raises errors.Failed with the cause if the start fails."""
         service = self._service
         if service.node(self._status()) == self._target:        # crm_resource would refuse that
             self.node.run(f"crm_resource --quiet --resource {service.server} --clear")
@@ -93,9 +93,9 @@ class MoveMail(ClusterStep):
                      "Pacemaker does not place it there; 'crm_simulate -sL' shows the scores")
         node = service.node(status)
         raise errors.Failed(
-            f"the mail does not start on {self._target}: {cause}",
-            remedy=f"it runs on {node} again" if node and node != self._target
-            else "'mailha status' says what to do")
+            f"the mail services do not start on {self._target}: {cause}",
+            remedy=f"they run on {node} again" if node and node != self._target
+            else "'mailha status' shows what to do")
 
 
 def under_way(configuration: cib.Cib, service: MailService) -> str:
@@ -107,17 +107,17 @@ def under_way(configuration: cib.Cib, service: MailService) -> str:
 
 
 class SetService(ClusterStep):
-    """Take a node out of service, or back into it. That is Pacemaker's standby."""
+    """Take a node out of service, or put it back, with Pacemaker's attribute "standby"."""
 
     def __init__(self, machine: Machine, name: str, *, in_service: bool) -> None:
         super().__init__(machine)
-        self.title = f"let {name} run resources again" if in_service \
+        self.title = f"allow {name} to run resources again" if in_service \
             else f"stop all resources on {name}, and start none there"
         self._name = name
         self._in_service = in_service
 
     def done(self) -> bool:
-        """Return whether Pacemaker shows the node so."""
+        """Return True if Pacemaker shows the node in that state."""
         return (self._name not in self._status().standby) == self._in_service
 
     def apply(self) -> None:

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """dnf and zypper for steps/packages.py, in the simplest form. Only apt is tested on real machines.
 
-rpm packages do not start their services, and neither tool removes a package unless it is told to.
+rpm packages do not start their services, and neither tool removes a package without a request.
 """
 
 from __future__ import annotations

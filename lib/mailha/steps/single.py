@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A pair becomes one machine, which keeps the mail disk and the floating addresses.
+"""Turn a pair back into a single server, which keeps the mail disk and the floating addresses.
 
-One unit does at each boot what the cluster did before it started the services. Lines in /etc/fstab
-could not: a path of the machine below a directory that moves is bound before it is covered. The
-unit and its script need no part of mailha, so the package can be removed.
+At each boot one unit does what the cluster did before it started the services. /etc/fstab cannot do
+that: a path that stays on the machine must be bound before the mount of its parent hides it. The
+unit and its script do not need mailha, so the package can be removed.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ directory() {    # SOURCE DIRECTORY [PATH BELOW IT THAT STAYS ON THIS MACHINE]..
     mount --rbind "$source" "$target"
 }
 
-queue() {    # the same for Postfix; mail that was submitted before the mount goes along
+queue() {    # the same for Postfix; mail that was submitted before the mount is moved, too
     [ "$1" -ef "$2" ] || find "$2/maildrop" -type f -perm -u+x -exec mv -n -t "$1/maildrop" {} +
     directory "$@"
 }
@@ -86,13 +86,13 @@ queue() {    # the same for Postfix; mail that was submitted before the mount go
 
 @dataclass
 class SingleMachine:
-    """What the active node runs without the cluster. It is read while the cluster still runs.
+    """The site as the active node will run it alone. It is read while the cluster still runs.
 
-    node: its name. title: of the mail server. script: the text of SCRIPT. units: what starts at
-    boot. guarded: the services that need the mail disk. places: where the disks are mounted.
-    address: the floating one. nodes: the names of both. ports: those of mail on which it listens.
-    mirrors: the resources of DRBD, without which the node mounts its own disks.
-    has_watchdog: whether the nodes run sbd.
+    node: the name of that node. title: the name of the mail server. script: the text of SCRIPT.
+    units: the units that start at boot. guarded: the services that need the mail disk. places: the
+    mount points of the disks. address: the floating address. nodes: the names of both nodes. ports:
+    the mail ports on which the site listens. mirrors: the DRBD resources; the node will mount their
+    backing disks directly. has_watchdog: True if the nodes run sbd.
     """
 
     node: str
@@ -109,26 +109,26 @@ class SingleMachine:
 
 
 def resource_file(name: str) -> str:
-    """Return the file of a resource of DRBD."""
+    """Return the path of a DRBD resource file."""
     return f"/etc/drbd.d/{name}.res"
 
 
 def require_good_copy(node: SiteNode, resources: Sequence[str]) -> None:
-    """Raise errors.Failed unless the node's own disks have the newest data."""
+    """Raise errors.Failed unless the node's local disks have the newest data."""
     for name in resources:
         mirror = drbd.status(node, name)
         if not mirror or not mirror.is_up_to_date:
             raise errors.Failed(
-                f"the disk of {node.name} below DRBD's '{name}' is "
+                f"the disk of the DRBD resource '{name}' on {node.name} is "
                 f"{'/'.join(mirror.own) if mirror else 'down'}, not UpToDate; nothing was changed",
-                remedy="'mailha status' says how to repair it; call 'mailha setup --undo' again "
+                remedy="'mailha status' shows how to repair it; run 'mailha setup --undo' again "
                        "when it is synchronised")
 
 
 class VerifyCopy(Step):
-    """Look at the active node's copy again: the plan may be old, as after an interruption."""
+    """Check the active node's copy again, because the plan may be from an interrupted run."""
 
-    title = "verify that this node's copy of DRBD is up to date"
+    title = "verify that this node's DRBD disk is up to date"
 
     def __init__(self, node: SiteNode, standby: SiteNode, single: SingleMachine) -> None:
         super().__init__(node)
@@ -136,55 +136,55 @@ class VerifyCopy(Step):
         self._single = single
 
     def done(self) -> bool:
-        """Return whether the standby has left, after which its copy cannot become newer."""
+        """Return True if the standby has left, after which its copy cannot become newer."""
         return not self._standby.exists(corosync.FILE) \
             or self._single.has_watchdog and watchdog.StopPacemaker(self._standby).done()
 
     def apply(self) -> None:
-        """Raise errors.Failed unless it is."""
+        """Raise errors.Failed unless the copy is up to date."""
         require_good_copy(self.node, self._single.mirrors)
 
 
 class StopTimer(Step):
-    """End the probes and alerts of a node."""
+    """Stop the probes and alerts of a node."""
 
     title = "stop the timer that probes the mail and sends alerts"
 
     def done(self) -> bool:
-        """Return whether the timer is disabled."""
+        """Return True if the timer is disabled."""
         return not self.node.exists(watch_settings.LINK)
 
     def apply(self) -> None:
-        """Disable it."""
+        """Stop and disable the timer."""
         self.node.run(f"systemctl stop {watch_settings.TIMER}\n"
                       f"systemctl disable --quiet {watch_settings.TIMER}")
 
 
 class LeaveCluster(Step):
-    """Stop the cluster on a node for good. Pacemaker stops the resources in their order."""
+    """Stop and disable the cluster on a node. Pacemaker stops the resources in their order."""
 
     def __init__(self, node: SiteNode, single: SingleMachine) -> None:
         super().__init__(node)
         self._single = single
         self._is_active = node.name == single.node
         self.title = "stop and disable the cluster; " + (
-            "the mail stops for a moment" if self._is_active else "the guards stay")
+            "the mail services stop for a moment" if self._is_active else "the guards stay")
 
     def done(self) -> bool:
-        """Return whether the node has no configuration of Corosync."""
+        """Return True if the node has no corosync.conf."""
         return not self.node.exists(corosync.FILE)
 
     def apply(self) -> None:
-        """Stop it, and set its files aside. Raises errors.Failed if a mail disk stays mounted."""
+        """Stop the cluster and remove its files. Raises errors.Failed if a disk stays mounted."""
         if self._is_active:
-            # The stop of Postfix's resource would start the relay, which has another queue.
+            # The stop of the MTA's resource would start the relay, which has another queue.
             self.node.run("systemctl disable --quiet --now mailha-postfix mailha-exim\n"
                           f"rm -rf {programs.STANDBY_POSTFIX} {programs.STANDBY_EXIM}")
         self.node.run("systemctl stop pacemaker corosync", timeout=2 * units.STOP)
         for place in self._single.places:
             if not self._is_active and self.node.test(f"mountpoint -q {shlex.quote(place)}"):
                 raise errors.Failed(f"{place} is still mounted on {self.node.name}",
-                                    remedy="unmount it, and call 'mailha setup --undo' again")
+                                    remedy="unmount it, and run 'mailha setup --undo' again")
         if self._single.has_watchdog:
             self.node.run(watchdog.DISABLE)
         watchdog.remove(self.node)
@@ -200,31 +200,31 @@ mv {corosync.FILE} {KEPT}; sync""", timeout=units.RELOAD)
 
 
 class RemoveMirror(Step):
-    """Remove a resource of DRBD. Its metadata would not show what is written to the disk later."""
+    """Remove a DRBD resource and its metadata, which would not reflect later writes to the disk."""
 
     def __init__(self, node: SiteNode, resource: str) -> None:
         super().__init__(node)
         self._resource = resource
-        self.title = f"remove DRBD's '{resource}' and its metadata; the data stay on the disk"
+        self.title = f"remove the DRBD resource '{resource}' and its metadata; the data stay"
 
     def done(self) -> bool:
-        """Return whether the node has no configuration of the resource."""
+        """Return True if the node has no configuration of the resource."""
         return not self.node.exists(resource_file(self._resource))
 
     def apply(self) -> str | None:
-        """Remove it. Raises errors.Failed if its device is in use."""
+        """Remove the resource. Raises errors.Failed if its device is in use."""
         name = shlex.quote(self._resource)
         self.node.run(f"! drbdadm status {name} >/dev/null 2>&1 || drbdadm down {name}")
-        # A standby's disk that has failed must not keep the mail down.
+        # A failed disk on the standby must not keep the mail services down.
         is_wiped = self.node.test(f"drbdadm -- --force wipe-md {name}", timeout=drbd.METADATA)
         self.node.run(f"mv {shlex.quote(resource_file(self._resource))} {KEPT}; sync",
                       timeout=units.RELOAD)
         return None if is_wiped else \
-            "warning: the metadata could not be removed; never use this disk with DRBD again"
+            "warning: cannot remove the metadata; never use this disk with DRBD again"
 
 
 class KeepSite(Step):
-    """Let the machine mount the disk and take the address at each boot."""
+    """Make the machine mount the disk and add the address at each boot."""
 
     title = f"write {SINGLE_UNIT}, which mounts the mail disk and adds the address at each boot"
 
@@ -233,7 +233,7 @@ class KeepSite(Step):
         self._single = single
 
     def done(self) -> bool:
-        """Return whether the unit is enabled."""
+        """Return True if the unit is enabled."""
         return self.node.test(f"systemctl is-enabled --quiet {SINGLE_UNIT}")
 
     def apply(self) -> None:
@@ -248,7 +248,7 @@ sync; systemctl enable --quiet {SINGLE_UNIT}""", stdin=DROP_IN_TEXT, timeout=uni
 
 
 class StartSite(Step):
-    """Let systemd run the site, as it will after each boot."""
+    """Start the site with systemd, as each boot will do."""
 
     title = "remove the guards, and start the site without the cluster"
 
@@ -257,16 +257,16 @@ class StartSite(Step):
         self._single = single
 
     def done(self) -> bool:
-        """Return False: all of it may be repeated."""
+        """Return False: the step is safe to repeat."""
         return False
 
     def apply(self) -> str | None:
-        """Enable and start the units. Raises errors.Failed if a port of mail stays closed."""
+        """Enable and start the units. Raises errors.Failed if a mail port stays closed."""
         single = self._single
         self.node.run(f"""mailha guards off --all >/dev/null
 for unit in {shlex.join(single.units)}; do
     ! systemctl is-enabled "$unit" 2>/dev/null | grep -qx enabled || continue
-    # An init script gets its links only where a service has nothing else.
+    # Enable an init script only if the service has no native unit.
     SYSTEMCTL_SKIP_SYSV=1 systemctl enable --quiet --no-reload -- "$unit" 2>/dev/null ||
         systemctl enable --quiet --no-reload -- "$unit" || :
     ! systemctl is-enabled "$unit" 2>/dev/null | grep -qx static ||
@@ -275,13 +275,13 @@ done
 sync; systemctl daemon-reload""", timeout=units.STOP)
         if units.start(self.node, [SINGLE_UNIT]):
             raise errors.Failed(f"the mail is down: {SINGLE_UNIT} fails on {self.node.name}",
-                                remedy=f"'{SCRIPT} start' there shows why; then call 'mailha setup "
+                                remedy=f"'{SCRIPT} start' there shows why; then run 'mailha setup "
                                        "--undo' again")
         failed = units.start(self.node, single.units)
         if not in_time(LISTENING, lambda: not self._closed()):
             raise errors.Failed(
                 f"nothing listens on port {self._closed()[0]} of {self.node.name}",
-                remedy="see 'systemctl --failed' there; then call 'mailha setup --undo' again")
+                remedy="see 'systemctl --failed' there; then run 'mailha setup --undo' again")
         return "\n".join(f"warning: {name} does not start; see 'journalctl -u {name}'"
                          for name in failed) or None
 

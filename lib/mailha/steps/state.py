@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""How far the move of a site is. The marks are on the original node's own disk."""
+"""The progress of a site's move into the cluster, as marker files on the original node's disk."""
 
 from __future__ import annotations
 
@@ -14,20 +14,20 @@ PAUSED = f"{DIRECTORY}/paused"
 """The units that were stopped for the test of the original node's fencing."""
 
 BEGUN = f"{DIRECTORY}/begun"
-"""The move has begun to copy. If it ends now, it is not resumed but taken back."""
+"""The copy has begun. A move that is interrupted now is rolled back, not resumed."""
 
 STOPPED = f"{DIRECTORY}/stopped"
-"""The single server is being changed and stopped. Has the units to start on the way back."""
+"""The single server is being changed and stopped. Lists the units that a rollback starts."""
 
 COMMITTED = f"{DIRECTORY}/committed"
-"""The point of no return: from now on the data on the mail disk count."""
+"""The point of no return: from now on the data on the mail disk are the valid copy."""
 
 REPLACED = f"{DIRECTORY}/replaced"
 """A directory with the configuration files as they were before the move changed them."""
 
 
 class Uncommitted(Step):
-    """A step before the point of no return. It counts only together with all the others."""
+    """A step before the point of no return. It is done only when the whole move is committed."""
 
     def __init__(self, node: SiteNode, pair: Pair) -> None:
         super().__init__(node)
@@ -35,5 +35,5 @@ class Uncommitted(Step):
         self.site = pair.site
 
     def done(self) -> bool:
-        """Return whether the move is committed."""
+        """Return True if the move is committed."""
         return self.pair.active.exists(COMMITTED)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A step: one change on one node, which can say whether it is already done."""
+"""A step: one change on one node, which can report whether it is already done."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ class Step:
         self.node = node
 
     def done(self) -> bool:
-        """Return whether the node is already as apply() leaves it. Changes nothing."""
+        """Return True if the node is already as apply() leaves it. Changes nothing."""
         raise NotImplementedError
 
     def apply(self) -> str | None:
-        """Make the change; an earlier call may have been cut short at any point.
+        """Make the change. An earlier run may have been interrupted at any point.
 
         Returns a remark for the administrator, if there is one.
         """

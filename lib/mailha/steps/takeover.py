@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A node goes on alone: the other one counts as off, and Corosync no longer waits for it."""
+"""Let one node continue alone: its peer counts as off, and Corosync no longer waits for it."""
 
 from __future__ import annotations
 
@@ -20,42 +20,43 @@ FENCING = 60
 
 
 class FenceOther(ClusterStep):
-    """Have the other node off. confirm: called if no device can switch it off.
+    """Fence the other node.
 
-    It raises errors.Failed unless the administrator has seen that the node is off.
+    confirm: called if no device can power the node off. It raises errors.Failed unless the
+    administrator has verified that the node is off.
     """
 
-    def __init__(self, machine: Machine, other: str, confirm: Callable[[], None]) -> None:
+    def __init__(self, machine: Machine, peer: str, confirm: Callable[[], None]) -> None:
         super().__init__(machine)
-        self.title = f"switch {other} off; if no device can, ask you to confirm that it is off"
-        self._other = other
+        self.title = f"power off {peer}; if no device can, ask you to confirm that it is off"
+        self._peer = peer
         self._confirm = confirm
 
     def done(self) -> bool:
-        """Return whether Pacemaker knows that the node is off."""
-        return pacemaker.node_states(self._machine, QUESTION).get(self._other.lower()) \
-            == pacemaker.OFF and self._other not in self._status().lost
+        """Return True if Pacemaker knows that the node is off."""
+        return pacemaker.node_states(self._machine, QUESTION).get(self._peer.lower()) \
+            == pacemaker.OFF and self._peer not in self._status().lost
 
     def apply(self) -> str:
         """Fence the node, or confirm that it is off."""
-        other, remark = shlex.quote(self._other), f"{self._other} is switched off."
+        peer, remark = shlex.quote(self._peer), f"{self._peer} is powered off."
         try:
-            self.node.run(f"stonith_admin --fence {other} --timeout {FENCING}",
+            self.node.run(f"stonith_admin --fence {peer} --timeout {FENCING}",
                           timeout=4 * FENCING)
         except CommandFailed:
             self._confirm()
-            self.node.run(f"stonith_admin --confirm {other}")
-            remark = f"{self._other} counts as off."
+            self.node.run(f"stonith_admin --confirm {peer}")
+            remark = f"{self._peer} is treated as off."
         if not in_time(cluster.SIMULATION, self.done):
-            raise errors.Failed(f"Pacemaker still treats {self._other} as lost",
-                                remedy="call 'mailha takeover' again")
+            raise errors.Failed(f"Pacemaker still treats {self._peer} as lost",
+                                remedy="run 'mailha takeover' again")
         return remark
 
 
 class RaiseEpoch(ClusterStep):
-    """Make this node's CIB the one that counts. The other node may have a newer one."""
+    """Give this node's CIB precedence. The other node may have a newer one."""
 
-    title = "let the cluster's configuration of this node win when the other one returns"
+    title = "give this node's cluster configuration precedence when the other node returns"
 
     def done(self) -> bool:
         """Return False: a second increment does no harm."""
@@ -71,17 +72,17 @@ class UseOwnCopy(ClusterStep):
 
     def __init__(self, machine: Machine, resource: str, here: str) -> None:
         super().__init__(machine)
-        self.title = f"make this node's copy of DRBD's '{resource}' the current one"
+        self.title = f"make this node's copy of the DRBD resource '{resource}' the current one"
         self._resource = resource
         self._here = here
 
     def done(self) -> bool:
-        """Return whether DRBD and the cluster would promote it."""
+        """Return True if DRBD and the cluster would promote this copy."""
         mirror = drbd.status(self._machine, QUESTION).get(self._resource)
         return mirror is not None and mirror.is_up_to_date and self._newest() in ("", self._here)
 
     def apply(self) -> None:
-        """Promote it once by force. The handler then keeps the other copy from being promoted."""
+        """Force a promotion. The handler then keeps the other copy from being promoted."""
         name, configuration = shlex.quote(self._resource), cib.read(self._machine, QUESTION)
         if self._newest() not in ("", self._here):
             self.node.run("cibadmin --delete --xml-text " + shlex.quote(
@@ -104,7 +105,7 @@ class GoOnAlone(ClusterStep):
     title = "stop waiting for the other node"
 
     def done(self) -> bool:
-        """Return whether this node has the quorum."""
+        """Return True if this node has the quorum."""
         return self._status().quorate
 
     def apply(self) -> None:
@@ -116,19 +117,19 @@ class GoOnAlone(ClusterStep):
 
 
 class WaitForMail(ClusterStep):
-    """Wait until Pacemaker has started the mail."""
+    """Wait until Pacemaker has started the mail services."""
 
-    title = "wait until the mail runs"
+    title = "wait until the mail services run"
 
     def __init__(self, machine: Machine, service: MailService) -> None:
         super().__init__(machine)
         self._service = service
 
     def done(self) -> bool:
-        """Return whether the mail server runs, and nothing of it is still starting."""
+        """Return True if the mail server runs, and none of its resources is still starting."""
         status = self._status()
         return self._service.node(status) is not None and not self._service.is_changing(status)
 
     def apply(self) -> None:
-        """Wait for Pacemaker. The status at the end says why the mail does not run."""
+        """Wait for Pacemaker. If the start fails, the final status shows why."""
         cluster.settle(self.node)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The list of what moves, the guards of its units, and the stop of what runs outside a cluster."""
+"""Write the site list and the guards, and stop or start units outside the cluster."""
 
 from __future__ import annotations
 
@@ -39,14 +39,14 @@ def guard(node: SiteNode, listed: Contents) -> None:
 
 
 def unguard(node: SiteNode, names: Collection[str]) -> None:
-    """Remove the guards of some units. Raises errors.Failed."""
+    """Remove the guards of these units. Raises errors.Failed."""
     node.run("\n".join([*(f"rm -f {path}; rmdir $(dirname {path}) 2>/dev/null || :"
                           for name in names for path in [shlex.quote(guards.path_of(name))]),
                         "systemctl daemon-reload"]), timeout=RELOAD)
 
 
 def running(node: SiteNode, names: Collection[str]) -> list[str]:
-    """Return those of some units that are active; a template stands for its instances."""
+    """Return the named units that are active. A template stands for its instances."""
     patterns = shlex.join(map(unit_guards.pattern, names))
     return node.run("systemctl list-units --plain --no-legend --full "
                     f"--state=active,activating,reloading,deactivating -- {patterns} "
@@ -54,13 +54,13 @@ def running(node: SiteNode, names: Collection[str]) -> list[str]:
 
 
 def stop(node: SiteNode, names: Collection[str]) -> None:
-    """Stop those of some units that are active. Raises errors.Failed."""
+    """Stop the named units that are active. Raises errors.Failed."""
     if active := running(node, names):
         node.run(f"systemctl stop -- {shlex.join(active)}", timeout=STOP)
 
 
 def start(node: SiteNode, names: Sequence[str]) -> list[str]:
-    """Start some units; return those that failed to."""
+    """Start the units, and return those that failed."""
     if not names or node.test(f"systemctl start -- {shlex.join(names)}", timeout=STOP):
         return []
     active = running(node, names)
@@ -68,7 +68,7 @@ def start(node: SiteNode, names: Sequence[str]) -> list[str]:
 
 
 class DistributeContents(Uncommitted):
-    """Give both nodes the list for the rehearsal, with the listeners that were seen last."""
+    """Write the site list for the rehearsal to both nodes, with the latest listeners."""
 
     title = "give both nodes the list of what moves with the mail"
 
@@ -79,12 +79,12 @@ class DistributeContents(Uncommitted):
 
 
 class GuardStandby(Step):
-    """Stop the units of the site on the standby, and let only the cluster start them.
+    """Stop the site's units on the standby, and allow only the cluster to start them.
 
-    conflicts: the standby's own units that listen on a port of the site.
+    conflicts: other units of the standby that listen on a port of the site.
     """
 
-    title = "stop the site's services, and let only the cluster start them"
+    title = "stop the site's services, and allow only the cluster to start them"
 
     def __init__(self, pair: Pair, conflicts: Sequence[str] = ()) -> None:
         super().__init__(pair.standby)
@@ -92,12 +92,12 @@ class GuardStandby(Step):
         self._conflicts = conflicts
 
     def done(self) -> bool:
-        """Return whether each unit has its guard and is stopped."""
+        """Return True if each unit has its guard and is stopped."""
         return not self.node.call(_lacks_guard, listed=self._listed.to_json()) \
             and not running(self.node, [*self._listed.guarded, *self._conflicts])
 
     def apply(self) -> None:
-        """Write the guards, and stop what runs."""
+        """Write the guards, and stop the running units."""
         guard(self.node, self._listed)
         if self._conflicts:
             self.node.run(f"systemctl mask --quiet -- {shlex.join(self._conflicts)}")
@@ -106,27 +106,27 @@ class GuardStandby(Step):
 
 
 class StartOnBoth(Uncommitted):
-    """Start on the standby what runs on both nodes, with the configuration that it has got."""
+    """Start the services that run on both nodes on the standby, with the copied configuration."""
 
     title = "start the services that run on both nodes"
 
     def done(self) -> bool:
-        """Return whether there are none, or the move is committed."""
+        """Return True if there are no such services, or the move is committed."""
         return not self.site.contents.both or super().done()
 
     def apply(self) -> None:
         """Enable and restart the units."""
         names = shlex.join(self.site.contents.both)
-        # An init script gets its links only where a service has nothing else.
+        # Enable an init script only if the service has no native unit.
         self.node.run(f"SYSTEMCTL_SKIP_SYSV=1 systemctl enable --quiet -- {names} || "
                       f"systemctl enable --quiet -- {names} || :\nsystemctl restart -- {names}",
                       timeout=STOP)
 
 
 def note_running(node: SiteNode, listed: Contents, path: str = STOPPED) -> list[str]:
-    """Write the units to start again into a file, and return them.
+    """Record the running units in a file for a later restart, and return them.
 
-    A job that runs now is left out, but not its timer.
+    A running job is left out, but its timer is included.
     """
     active = running(node, [unit.name for unit in listed.units])
     node.write(path, "".join(f"{name}\n" for name in active))
@@ -135,10 +135,10 @@ def note_running(node: SiteNode, listed: Contents, path: str = STOPPED) -> list[
 
 @contextlib.contextmanager
 def paused(node: SiteNode, listed: Contents) -> Iterator[None]:
-    """Have the single server stopped while its power is cut on purpose.
+    """Keep the single server stopped while its power is cut on purpose.
 
-    Redis, for one, keeps its latest changes in memory. If the caller dies and the node does not
-    restart, a timer starts the units again.
+    Some services, such as Redis, keep their latest changes in memory. If the caller dies and the
+    node does not restart, a timer starts the units again.
     """
     active = note_running(node, listed, PAUSED)
     node.ask(f"systemd-run --quiet --collect --unit=mailha-resume --on-active={STOP:.0f} "
@@ -152,7 +152,7 @@ def paused(node: SiteNode, listed: Contents) -> Iterator[None]:
 
 
 def resume(node: SiteNode) -> None:
-    """Start what paused() has stopped. A boot does not start a unit that is not enabled."""
+    """Start the units that paused() has stopped. A boot starts only the enabled ones."""
     if node.exists(PAUSED):
         start(node, node.run(f"cat {PAUSED}").split())
         node.run(f"rm {PAUSED}; systemctl stop mailha-resume.timer 2>/dev/null || :")
@@ -164,7 +164,7 @@ class StopSingleServer(Uncommitted):
     title = "stop the site; clients are locked out from now on"
 
     def apply(self) -> None:
-        """Stop first what starts jobs, then what accepts mail."""
+        """Stop the schedulers of jobs first, then the MTA, then the mail server and the rest."""
         listed = self.site.contents
         active = running(self.node, listed.guarded)
         guard(self.node, listed)

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The steps of an update around apt: config-sync, the standby's leave, and its reboot.
+"""The steps of an update other than apt: pause config-sync, take the standby out, and reboot.
 
-What an update has changed for a while carries its name. So a second call can tell it from the
-administrator's own maintenance or pause, and needs no record.
+An update marks its temporary changes with its name. So a second run can distinguish them from the
+administrator's maintenance or pause, and needs no record.
 """
 
 from __future__ import annotations
@@ -38,43 +38,44 @@ def _mark(node: str) -> str:
 
 
 def is_taken_out(configuration: Cib, node: str) -> bool:
-    """Return whether an update has taken a node out of service."""
+    """Return True if an update has taken a node out of service."""
     pair = configuration.by_id(_mark(node))
     return pair is not None and pair.get("value") == "on"
 
 
 def is_sync_paused(node: SiteNode, resource: str) -> bool:
-    """Return whether an update has paused config-sync on a node."""
+    """Return True if an update has paused config-sync on a node."""
     return node.test(f"grep -qsF '{REASON}' {shlex.quote(Places(resource).state_directory)}/paused")
 
 
 class PauseSync(Step):
-    """Keep config-sync from undoing what packages change on the standby, or end that pause.
+    """Pause config-sync, so that it does not undo package changes on the standby, or resume it.
 
-    By itself it pauses only for the packages that setup has found, not for /etc/logrotate.conf.
+    config-sync pauses automatically only for the packages that setup has found, not for a file such
+    as /etc/logrotate.conf.
     """
 
     def __init__(self, node: SiteNode, resource: str, *, paused: bool) -> None:
         super().__init__(node)
-        self.title = "pause config-sync" if paused else "let config-sync go on"
+        self.title = "pause config-sync" if paused else "resume config-sync"
         self._resource = resource
         self._paused = paused
 
     def done(self) -> bool:
-        """Return whether it is so. A pause of the administrator is neither replaced nor ended."""
+        """Return True if config-sync is in that state. The administrator's pause is kept."""
         if self._paused:
             return self.node.exists(f"{Places(self._resource).state_directory}/paused")
         return not is_sync_paused(self.node, self._resource)
 
     def apply(self) -> None:
-        """Give the order."""
+        """Pause or resume config-sync."""
         name = shlex.quote(self._resource)
         self.node.run(f"mailha sync pause --reason '{REASON}' {name}" if self._paused else
                       f"mailha sync resume {name}")
 
 
 class WaitForSync(ClusterStep):
-    """Wait for config-sync's next monitor, so that the status no longer shows a past complaint."""
+    """Wait for config-sync's next monitor, so that the status no longer shows an old warning."""
 
     title = "wait for the monitor of config-sync"
 
@@ -83,7 +84,7 @@ class WaitForSync(ClusterStep):
         self._resource = resource
 
     def done(self) -> bool:
-        """Return whether Pacemaker shows config-sync without a complaint."""
+        """Return True if Pacemaker does not show config-sync as degraded."""
         return not any(failure.resource == self._resource and failure.code in pacemaker.DEGRADED
                        for failure in self._status().failures)
 
@@ -93,7 +94,7 @@ class WaitForSync(ClusterStep):
 
 
 class TakeOut(SetService):
-    """Take the standby out of service, so that the mail never starts on half of an update."""
+    """Take the standby out of service, so that the site never starts on a half-updated node."""
 
     def __init__(self, machine: Machine, service: MailService, name: str) -> None:
         super().__init__(machine, name, in_service=False)
@@ -110,8 +111,8 @@ class TakeOut(SetService):
 
 def _require_mail_elsewhere(machine: Machine, service: MailService, name: str) -> None:
     if service.node(pacemaker.status(machine, QUESTION)) in (None, name):
-        raise errors.Failed(f"{name} must stay in service, because the mail no longer runs on the "
-                            "other node", remedy="'mailha why' shows the cause")
+        raise errors.Failed(f"{name} must stay in service, because the other node is no longer "
+                            "active", remedy="'mailha why' shows the cause")
 
 
 def require_spare_vote(node: SiteNode) -> None:
@@ -119,7 +120,7 @@ def require_spare_vote(node: SiteNode) -> None:
     votes = dict(re.findall(r"(?m)^(Total votes|Quorum): +(\d+)",
                             node.run("corosync-quorumtool -s || :")))
     if int(votes.get("Total votes", 0)) <= int(votes.get("Quorum", 0)):
-        raise errors.Failed("the reboot of a node would take the quorum, and stop the mail",
+        raise errors.Failed("the reboot of a node would lose the quorum, and stop the mail server",
                             remedy="'corosync-quorumtool -s' shows the votes")
 
 
@@ -129,17 +130,17 @@ class RequireMail(ClusterStep):
     title = "probe the mail"
 
     def done(self) -> bool:
-        """Return False: only a probe shows it."""
+        """Return False: the probe always runs."""
         return False
 
     def apply(self) -> None:
         """Probe for up to two minutes. Raises errors.Failed."""
         if remote.when_mail_flows(self._machine).is_mail_down:
-            raise errors.Failed("mail does not flow", remedy="'mailha status' has the cause")
+            raise errors.Failed("mail does not flow", remedy="'mailha status' shows the cause")
 
 
 class Reboot(Step):
-    """Reboot the other node, and wait until it is back in the cluster. name: its name there."""
+    """Reboot the other node, and wait until it rejoins. name: its name in the cluster."""
 
     title = "reboot"
 
@@ -150,11 +151,11 @@ class Reboot(Step):
         self._name = name
 
     def done(self) -> bool:
-        """Return whether nothing asks for a reboot."""
+        """Return True if no reboot is required."""
         return not self.node.exists(REBOOT_FLAG)
 
     def _boot(self) -> str:
-        """Return what differs after each boot, "" while the node does not answer."""
+        """Return an id of the current boot, or "" while the node does not respond."""
         try:
             return self.node.ask("cat /proc/sys/kernel/random/boot_id; "
                                  "systemctl show --property=UserspaceTimestampMonotonic")
@@ -162,7 +163,7 @@ class Reboot(Step):
             return ""
 
     def apply(self) -> None:
-        """Reboot it. Raises errors.Failed if this node could not serve alone, or after BOOT."""
+        """Reboot the node. Raises errors.Failed if this node cannot serve alone, or after BOOT."""
         node = self.node
         _require_mail_elsewhere(self._machine, self._service, self._name)
         require_spare_vote(local(self._machine))        # only this node's votes count afterwards
@@ -171,8 +172,8 @@ class Reboot(Step):
             node.run("systemctl reboot")
         if not in_time(BOOT, lambda: self._boot() not in ("", before)):
             raise errors.Failed(f"{node.name} is not back {BOOT / 60:.0f} minutes after its reboot",
-                                remedy="look at its console")
-        # In some clusters the administrator starts it after each boot.
+                                remedy="check its console")
+        # In some clusters Pacemaker is not enabled, and the administrator starts it after a boot.
         node.ask("systemctl start --no-block corosync pacemaker")
         if not in_time(BOOT, lambda: self._name in pacemaker.status(self._machine,
                                                                     QUESTION).online):

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What apt offers to a node, and how it is installed there.
+"""List the upgrades that apt offers to a node, and install them.
 
-All of it is plain shell. mailha itself may be among the packages, so the nodes may have different
-releases, and SiteNode.call() needs the same one.
+This module uses only shell commands. mailha itself may be upgraded, so the nodes may have different
+releases, and SiteNode.call() needs the same release on both.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ LOG = "/var/lib/mailha/update.log"
 REBOOT_FLAG = "/run/reboot-required"
 
 UNCHECKED, READY = 1800, 60
-"""Promise: the monitors pause for these seconds at most while apt works on the active node, and
-for these after its end, until the services are ready."""
+"""Promise: the monitors pause for at most UNCHECKED seconds while apt runs on the active node, and
+for at most READY seconds afterwards, until the services are ready."""
 
 QUESTION = 600.0
 
@@ -43,8 +43,8 @@ _ONLY_RESTARTS = """\
 case $1 in corosync*|pacemaker*|drbd*|sbd*|dlm*) exit 101; esac
 case $2 in *restart|*reload) ! systemctl --quiet is-active "$1" || exit 0; esac
 case "$1 $2 $(systemctl is-enabled "$1" 2>&1)" in *".target restart static") exit 0; esac"""
-"""For policy-rc.d on the standby: a service that runs there may be restarted. sshd's package asks
-for a static target along with it, which deb-systemd-invoke then skips."""
+"""For policy-rc.d on the standby: a running service may be restarted. sshd's package also restarts
+a static target, which deb-systemd-invoke then skips."""
 
 _ON_STANDBY = f"""\
 finish() {{
@@ -77,7 +77,7 @@ touch -d '{UNCHECKED} seconds' {ANNOUNCEMENT} || exit"""
 
 
 class InstalledVersion(NamedTuple):
-    """A package on a node. is_complete: False if its installation has failed or was cut short."""
+    """A package on a node. is_complete: False if its installation failed or was interrupted."""
 
     source: str
     version: str
@@ -99,7 +99,7 @@ class Offer:
     asks_for_reboot: bool = False
 
     def source(self, name: str) -> str:
-        """Return the source of a package; of a new one its name."""
+        """Return the source package of a package, or its name if it is new."""
         return self.installed[name].source if name in self.installed else name
 
     def final(self, name: str) -> str:
@@ -114,7 +114,7 @@ def refresh(node: SiteNode) -> None:
 
 
 def is_installing(node: SiteNode) -> bool:
-    """Return whether the installation of an interrupted call is still under way."""
+    """Return True if the installation of an interrupted run is still in progress."""
     return node.test(f"systemctl --quiet is-active {UNIT}")
 
 
@@ -144,7 +144,7 @@ def offer(node: SiteNode) -> Offer:
 
 
 def with_dependencies(node: SiteNode, versions: Mapping[str, str]) -> dict[str, str]:
-    """Return some upgrades with all others that they need. Raises errors.Failed."""
+    """Return these upgrades together with their dependencies. Raises errors.Failed."""
     if not versions:
         return {}
     return {**versions, **_changes(_apt(node, "plan the update",
@@ -156,7 +156,7 @@ def _changes(simulation: str) -> dict[str, str]:
 
 
 def _command(versions: Mapping[str, str]) -> str:
-    """Return the call of apt. It adds new packages only as dependencies, marked as automatic."""
+    """Return the apt command. It adds new packages only as dependencies, marked as automatic."""
     return f"{_APT} --no-remove --only-upgrade install " + shlex.join(
         f"{name}={version}" for name, version in sorted(versions.items()))
 
@@ -182,33 +182,33 @@ class Download(Step):
         self._versions = versions
 
     def done(self) -> bool:
-        """Return False: apt knows what it has."""
+        """Return False: apt skips the packages that it has already downloaded."""
         return False
 
     def apply(self) -> None:
-        """Download. The lock of dpkg would refuse that after an interrupted installation."""
+        """Download without dpkg's lock, which would fail after an interrupted installation."""
         _apt(self.node, "download the packages", f"{_command(self._versions)} --download-only "
              "-o Debug::NoLocking=true", apt.TIMEOUT)
 
 
 class Install(Step):
-    """Install packages in certain versions, and finish an installation that was cut short.
+    """Install packages in specific versions, and finish an interrupted installation.
 
-    in_place: on the active node, where the scripts of the packages restart the site's services.
-    needs_reboot: whether to ask for a reboot, as a package would.
+    in_place: True on the active node, where the package scripts restart the site's services.
+    needs_reboot: True to request a reboot, as a package would.
     """
 
     def __init__(self, node: SiteNode, versions: Mapping[str, str], *, in_place: bool,
                  needs_reboot: bool) -> None:
         super().__init__(node)
         self.title = f"install {_counted(versions)}" + (
-            " while the mail runs here" if in_place else "; no service of the site starts")
+            " on the active node" if in_place else "; no service of the site starts")
         self._versions = versions
         self._in_place = in_place
         self._needs_reboot = needs_reboot
 
     def done(self) -> bool:
-        """Return whether each package is complete in its version. apt decides about new ones."""
+        """Return True if each package is fully installed in its version. New ones are ignored."""
         return not self._missing()
 
     def _missing(self) -> list[str]:
@@ -217,7 +217,7 @@ class Install(Step):
                 and not (packages[name].is_complete and packages[name].version == version)]
 
     def script(self) -> str:
-        """Return what the unit runs."""
+        """Return the script that the unit runs."""
         return "\n".join([
             f"exec >{LOG} 2>&1 </dev/null",
             f"export {shlex.join(f'{name}={value}' for name, value in apt.UNATTENDED.items())}",
@@ -229,12 +229,12 @@ class Install(Step):
             *[f"touch {REBOOT_FLAG}"] * self._needs_reboot,
             "dpkg --force-confold --configure --pending >/dev/null 2>&1",
             f"{_command(self._versions)} || exit",
-            # The sender of config-sync would go on with the old release.
+            # Otherwise the sender of config-sync would keep running the old release.
             *["systemctl try-restart 'mailha-sync@*.service'"] * ("mailha" in self._versions),
             "exit 0\n"])
 
     def apply(self) -> None:
-        """Run apt in its unit. Raises errors.Failed with the complaint of the package."""
+        """Run apt in its unit. Raises errors.Failed with the package's error."""
         node = self.node
         node.write(f"{DIRECTORY}/policy", apt.policy([_ONLY_RESTARTS]))
         node.write(f"{DIRECTORY}/install", self.script())
@@ -247,4 +247,4 @@ class Install(Step):
             raise errors.Failed(
                 f"apt has failed on {node.name}"
                 f"{f' at {errors.listed(missing)}' if missing else ''}: {cause}",
-                remedy=f"{LOG} there has its output")
+                remedy=f"see {LOG} on that node")

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Give the standby the users and groups of the source, with the same uids and gids.
 
-The shared disk stores numbers, not names. The source is never changed.
+The shared disk stores uids and gids, not names. The source is never changed.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ _is_os_account = matcher("""
 
 FIRST_HUMAN = 1000
 RESERVED = (0, 65534)
-"""The ids of root and nobody, which never change."""
+"""The ids of the users "root" and "nobody", which never change."""
 SPARE_SYSTEM, SPARE_HUMAN = 500, 50000
 """Where the search for a free id starts: far from the ids that the source will assign next."""
 TIMEOUT = 3600.0
 
 
 def is_os_account(name: str) -> bool:
-    """Return whether a user or group belongs to the operating system, so its id may differ."""
+    """Return True if a user or group belongs to the operating system, so its id may differ."""
     return bool(_is_os_account(name))
 
 
@@ -89,14 +89,14 @@ class UserPlan:
 
 def _new_ids(source: dict[str, int], standby: dict[str, int]) -> dict[str, int]:
     """Return the new id of each user, or of each group, that must change on the standby."""
-    wanted = {name: number for name, number in source.items() if not is_os_account(name)}
-    claimed = set(wanted.values()).difference(RESERVED)
+    source_ids = {name: number for name, number in source.items() if not is_os_account(name)}
+    claimed = set(source_ids.values()).difference(RESERVED)
     used = {*source.values(), *standby.values()}
     changes = {}
     for name, number in standby.items():
-        if name in wanted:
-            if wanted[name] != number:
-                changes[name] = wanted[name]
+        if name in source_ids:
+            if source_ids[name] != number:
+                changes[name] = source_ids[name]
         elif number in claimed and source.get(name) != number:
             start = SPARE_SYSTEM if number < FIRST_HUMAN else SPARE_HUMAN
             changes[name] = next(spare for spare in itertools.count(start) if spare not in used)
@@ -160,7 +160,7 @@ class CreateUsers(Step):
         self._source = source
 
     def done(self) -> bool:
-        """Return whether all accounts match and no renumbering is unfinished."""
+        """Return True if all accounts match and no renumbering is unfinished."""
         changes = compare(_read(self._source), _read(self.node))
         return not (changes.renumber or changes.commands or self.node.exists(renumbering.JOURNAL))
 

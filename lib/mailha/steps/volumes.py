@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The steps that prepare the mail disks. The administrator has agreed to lose what is on them."""
+"""The steps that prepare the mail disks. The administrator has agreed to erase them."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class CreateMirror(Step):
     resource: returns the text of the DRBD resource.
     """
 
-    title = "erase the disk for the mirror, and write the metadata of DRBD"
+    title = "erase the disk for the mirror, and write the DRBD metadata"
 
     def __init__(self, node: SiteNode, pair: Pair, resource: Callable[[], str]) -> None:
         super().__init__(node)
@@ -27,26 +27,26 @@ class CreateMirror(Step):
         self._resource = resource
 
     def done(self) -> bool:
-        """Return whether the disks have the metadata."""
+        """Return True if the disks have the metadata."""
         return drbd.is_made(self.node, self._disks(self.node))
 
     def apply(self) -> None:
         """Create the logical volumes, erase the disks, and write the metadata."""
         backing, nodes = self._pair.site.backing, self._pair.nodes
-        other = next(node for node in nodes if node is not self.node)
-        is_first = not drbd.is_made(other, self._disks(other))
+        peer = next(node for node in nodes if node is not self.node)
+        is_first = not drbd.is_made(peer, self._disks(peer))
         self.node.ask(f"drbdadm down {drbd.NAME}")
         for number, answer in enumerate(backing[self.node.name]):
-            names = [self._disks(node)[number] for node in (self.node, other)]
+            names = [self._disks(node)[number] for node in (self.node, peer)]
             if not answer.startswith("/"):
                 disk.make_volume(self.node, answer, min(disk.room(node, backing[node.name][number])
                                                         for node in nodes))
             disk.require_free([self.node], names[0])
-            # An empty file system, too, would be found again on the mirrored disk.
+            # Erase an empty file system, too, or it would reappear on the mirrored disk.
             disk.erase(self.node, names[0])
-            if is_first and disk.exists(other, names[1]) and disk.is_one([self.node, other], names):
-                raise errors.Failed(f"{names[0]} is one disk, which both machines see",
-                                    remedy="it needs no DRBD: answer its name as the mail disk")
+            if is_first and disk.exists(peer, names[1]) and disk.is_one([self.node, peer], names):
+                raise errors.Failed(f"{names[0]} is a shared disk that both machines see",
+                                    remedy="it needs no DRBD: enter its name as the mail disk")
         drbd.make(self.node, self._resource())
 
     def _disks(self, node: SiteNode) -> list[str]:
@@ -60,21 +60,22 @@ class StartMirror(Step):
 
     def __init__(self, pair: Pair) -> None:
         super().__init__(pair.active)
-        self._other = pair.standby
+        self._peer = pair.standby
 
     def done(self) -> bool:
-        """Return whether the node is the primary."""
+        """Return True if the node is the primary."""
         return self.node.ask(f"drbdadm role {drbd.NAME}").startswith("Primary")
 
     def apply(self) -> None:
         """Start DRBD on both nodes."""
-        drbd.make_primary(self.node, self._other)
+        drbd.make_primary(self.node, self._peer)
 
 
 class FormatDisk(Step):
     """Create the file system of a mail disk.
 
-    mark: what tells this setup from earlier ones. journal_data: see disk.make_file_system().
+    mark: the id that distinguishes this setup from earlier ones. journal_data: see
+    disk.make_file_system().
     """
 
     def __init__(self, pair: Pair, volume: Volume, mark: str, *, journal_data: bool) -> None:
@@ -86,7 +87,7 @@ class FormatDisk(Step):
         self.title = f"format {volume.device}"
 
     def done(self) -> bool:
-        """Return whether the disk has the file system of this setup."""
+        """Return True if the disk has the file system of this setup."""
         return disk.exists(self.node, self._device) \
             and disk.content(self.node, self._device, self._mark) == disk.LABEL
 
@@ -96,6 +97,6 @@ class FormatDisk(Step):
         disk.erase(self.node, self._device)
         if not disk.is_one(self._nodes, [self._device] * len(self._nodes)):
             raise errors.Failed(f"{self._device} is not the same disk on both machines",
-                                remedy="name one of the SAN; or answer 'drbd', and DRBD mirrors a "
-                                       "disk of each")
+                                remedy="name a disk of the SAN; or answer 'drbd' to mirror a "
+                                       "local disk of each machine")
         disk.make_file_system(self.node, self._device, journal_data=self._journal_data)

@@ -38,20 +38,20 @@ def read(nodes: Sequence[SiteNode], *, strict: bool = False) -> WatchSettings:
 
 
 class WriteSettings(Step):
-    """Write the answers into the file of a node, and keep its other settings.
+    """Write the answers into the settings file of a node, and keep its other settings.
 
-    other: its file is copied if this node has none. answers: by the members of WatchSettings.
+    peer: its file is copied if this node has none. answers: by the field names of WatchSettings.
     """
 
     title = f"write the settings for alerts and the test mailbox to {FILE}"
 
-    def __init__(self, node: SiteNode, other: SiteNode, answers: Mapping[str, str]) -> None:
+    def __init__(self, node: SiteNode, peer: SiteNode, answers: Mapping[str, str]) -> None:
         super().__init__(node)
-        self._nodes = [node, other]
+        self._nodes = [node, peer]
         self._answers = answers
 
     def done(self) -> bool:
-        """Return whether the file has these settings."""
+        """Return True if the file has these settings."""
         return read([self.node]) == replace(read(self._nodes), **self._answers)
 
     def apply(self) -> None:
@@ -73,11 +73,11 @@ class StartTimer(Step):
         self._wait = wait
 
     def done(self) -> bool:
-        """Return whether the timer is enabled and active."""
+        """Return True if the timer is enabled and active."""
         return self.node.test(f"[ -e {LINK} ]; systemctl is-active --quiet {TIMER}")
 
     def apply(self) -> None:
-        """Start the timer. A failed probe is no failure of the step: `mailha status` reports it."""
+        """Start the timer. A failed probe does not fail the step: `mailha status` reports it."""
         self.node.run(f"systemctl enable --quiet --now {TIMER}; sync {os.path.dirname(LINK)}")
         if self._wait:
             self.node.ask(f"timeout {FIRST_RUN:.0f} systemctl start {SERVICE}",
@@ -99,10 +99,10 @@ def timers(pair: Pair) -> list[Step]:
 
 @remote
 def try_login(machine: Machine, address: str, user: str, password: str) -> str:
-    """Log in to the IMAP server of this machine; return why that failed, "" if it did not.
+    """Log in to the IMAP server of this machine. Return the error, or "" on success.
 
     address: the floating address, which a single server does not have yet. The password is sent
-    only once: fail2ban counts each refusal.
+    only once, because fail2ban counts each failed login.
     """
     server = address if address in machine.sockets.local_addresses() else "127.0.0.1"
     try:

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A node gets sbd, proves that its watchdog resets it, and gives sbd up again.
+"""Set up sbd on a node, verify that its watchdog resets it, and remove sbd again.
 
-No step stops anything on a node with the mail. What stops Pacemaker runs as a unit of its own,
-which also starts it again, so the end of a task never leaves a node without its cluster.
+No step stops anything on the active node. A script that stops Pacemaker runs as a separate unit,
+and also starts Pacemaker again. So an interrupted task never leaves a node without its cluster.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ PRESET = "/etc/systemd/system-preset/00-mailha-sbd.preset"
 MODULES = "/etc/modules-load.d/mailha-softdog.conf"
 
 TRIAL = "/var/lib/mailha/watchdog-test"
-"""The uptime, some times a second from the start of the test until the reset."""
+"""The uptime, recorded several times a second from the start of the test until the reset."""
 
 ARMED = "/run/mailha-watchdog-test"
 """The script of the test. It is gone after a boot."""
@@ -39,7 +39,7 @@ ARMED = "/run/mailha-watchdog-test"
 TRIAL_UNIT, RESTART_UNIT = "mailha-watchdog-test", "mailha-restart-pacemaker"
 
 EARLIEST, LATEST = watchdog.TIMEOUT / 2, watchdog.TIMEOUT + 2
-"""Promise: a watchdog counts if it has reset its node between these seconds after the last feed."""
+"""Promise: a watchdog passes if it resets its node between these seconds after it was last fed."""
 
 READY = 900.0
 """Seconds for a node that has joined until it can take over."""
@@ -47,7 +47,7 @@ READY = 900.0
 ENABLE = "SYSTEMCTL_SKIP_SYSV=1 systemctl enable --quiet sbd; sync"
 DISABLE = "SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet sbd 2>/dev/null || :; sync"
 
-# The node records its own last moment, so the result does not depend on who watches.
+# The node records the time of its reset itself, so the result does not depend on an observer.
 _TRIAL = f"""\
 survive() {{
     [ ! -e {DEVICE} ] || printf V >{DEVICE}
@@ -83,8 +83,8 @@ Guard = Callable[[SiteNode], None]
 
 def file_of(node: SiteNode) -> str:
     """Return the file with the settings of sbd."""
-    debian, others = watchdog.FILES
-    return others if node.exists(others) or not node.exists("/etc/debian_version") else debian
+    debian, sysconfig = watchdog.FILES
+    return sysconfig if node.exists(sysconfig) or not node.exists("/etc/debian_version") else debian
 
 
 def settings(node: SiteNode) -> SbdSettings | None:
@@ -94,7 +94,7 @@ def settings(node: SiteNode) -> SbdSettings | None:
 
 
 def is_running(node: SiteNode) -> bool:
-    """Return whether sbd runs on a node."""
+    """Return True if sbd runs on a node."""
     return node.test("systemctl is-active --quiet sbd")
 
 
@@ -106,7 +106,7 @@ def holders(node: SiteNode) -> list[str]:
 
 
 def needs_softdog(node: SiteNode) -> bool:
-    """Return whether a node has no watchdog but the timer of its own kernel. It opens no device."""
+    """Return True if a node has no hardware watchdog. No device is opened."""
     first = "/sys/class/watchdog/watchdog0"
     return node.test(f"[ ! -e {DEVICE} ] || grep -qsx 'Software Watchdog' {first}/identity || "
                      f"{{ [ -d /sys/module/softdog ] && [ ! -e {first}/device ]; }}")
@@ -122,26 +122,26 @@ def require_usable(node: SiteNode) -> None:
         raise errors.Failed(
             f"{errors.listed(others)} holds the watchdog of {node.name}, and would keep feeding it",
             remedy="disable that program; for systemd set RuntimeWatchdogSec=0 in "
-                   "/etc/systemd/system.conf, and call 'systemctl daemon-reexec'")
+                   "/etc/systemd/system.conf, and run 'systemctl daemon-reexec'")
 
 
 def trial_trouble(record: str) -> str:
-    """Return why the record of a test that has ended does not prove a watchdog; "" if it does."""
+    """Return why the record of a finished test shows a failure, or "" if the test passed."""
     # A reset can leave zero bytes at the end of a file, or half a line.
     lines = record.replace("\0", "").splitlines()
     times = [float(line) for line in lines if line.replace(".", "", 1).isdecimal()]
     if "survived" in lines or not times:
-        return "has not reset it"
-    silence = max(times) - times[0]
-    return "" if EARLIEST <= silence <= LATEST else \
-        f"has reset it after {silence:.0f} s instead of {watchdog.TIMEOUT} s"
+        return "did not reset the node"
+    elapsed = max(times) - times[0]
+    return "" if EARLIEST <= elapsed <= LATEST else \
+        f"reset the node after {elapsed:.0f} s instead of {watchdog.TIMEOUT} s"
 
 
 class InstallSbd(Step):
     """Install the packages, and leave sbd disabled.
 
-    Debian's package would enable it. In a pair without a witness it would then reset the survivor
-    of a failover.
+    Debian's package would enable sbd. In a pair without a witness, sbd would then reset the
+    surviving node after a failover.
     """
 
     def __init__(self, node: SiteNode, names: Sequence[str]) -> None:
@@ -153,12 +153,12 @@ class InstallSbd(Step):
         return self.node.test("\n".join(f"command -v {name}" for name in self._names))
 
     def done(self) -> bool:
-        """Return whether they are installed, and only setup has enabled sbd."""
+        """Return True if the packages are installed, and sbd is disabled or set up by setup."""
         return self._is_installed() and not self.node.exists(PRESET) and (
             settings(self.node) is not None or not self.node.exists(watchdog.LINK))
 
     def apply(self) -> None:
-        """Install them. The preset also holds if this is interrupted."""
+        """Install the packages. The preset keeps sbd disabled even after an interruption."""
         if not self._is_installed() or self.node.exists(PRESET):
             self.node.write(PRESET, "disable sbd.service\ndisable sbd_remote.service\n")
             self.node.call(packages.install_named, names=self._names, timeout=packages.TIMEOUT)
@@ -173,17 +173,17 @@ class LoadSoftdog(Step):
     title = "load softdog, now and at each boot"
 
     def done(self) -> bool:
-        """Return whether it is listed, and there is a watchdog."""
+        """Return True if the module is loaded at boot, and the watchdog device exists."""
         return self.node.exists(MODULES) and self.node.exists(DEVICE)
 
     def apply(self) -> None:
-        """Load it as a boot does, which obeys a blacklist. Raises errors.Failed."""
+        """Load the module as a boot does, respecting blacklists. Raises errors.Failed."""
         self.node.write(MODULES, f"{OURS}.\nsoftdog\n")
         self.node.ask("systemctl restart systemd-modules-load")
         if not in_time(10, self.done):
-            raise errors.Failed(f"{self.node.name} does not load softdog", remedy="see 'journalctl "
-                                "-u systemd-modules-load'; Ubuntu has the module on a blacklist in "
-                                "/lib/modprobe.d")
+            raise errors.Failed(f"cannot load softdog on {self.node.name}",
+                                remedy="see 'journalctl -u systemd-modules-load'; Ubuntu "
+                                       "blacklists the module in /lib/modprobe.d")
 
 
 class CreateDisk(Step):
@@ -191,50 +191,51 @@ class CreateDisk(Step):
 
     def __init__(self, nodes: Sequence[SiteNode], device: str) -> None:
         super().__init__(nodes[0])
-        self.title = f"erase {device}, and write the header of sbd"
+        self.title = f"erase {device}, and write the sbd header"
         self._nodes = nodes
         self._device = device
 
     def done(self) -> bool:
-        """Return whether a node has the disk in its settings, which come next."""
-        return any((known := settings(node)) and known.disks == (self._device,)
+        """Return True if a node has the disk in its settings, which the next step writes."""
+        return any((sbd := settings(node)) and sbd.disks == (self._device,)
                    for node in self._nodes)
 
     def apply(self) -> None:
-        """Create it. Raises errors.Failed unless both nodes see the same disk."""
+        """Write the header. Raises errors.Failed unless both nodes see the same disk."""
         disk.require_free(self._nodes, self._device)
         disk.erase(self.node, self._device)
         if not disk.is_one(self._nodes, [self._device] * 2):
             raise errors.Failed(f"{self._device} is not the same disk on both nodes",
-                                remedy="name one that both see, as in /dev/disk/by-id")
+                                remedy="name a disk that both nodes see, such as one in "
+                                       "/dev/disk/by-id")
         self.node.run(f"sbd -d {shlex.quote(self._device)} -1 {watchdog.TIMEOUT} "
                       f"-4 {watchdog.MESSAGE_WAIT} create >&2")
 
 
 class WriteSettings(Step):
-    """Write the settings of sbd. name: of the node in the cluster. device: the disk, or ""."""
+    """Write the settings of sbd. name: the node's name in the cluster. device: the disk, or ""."""
 
     title = "write the settings of sbd"
 
     def __init__(self, node: SiteNode, name: str, device: str) -> None:
         super().__init__(node)
         self._name = name
-        self._wanted = SbdSettings(timeout=watchdog.TIMEOUT, disks=(device,) if device else ())
+        self._settings = SbdSettings(timeout=watchdog.TIMEOUT, disks=(device,) if device else ())
 
     def done(self) -> bool:
-        """Return whether the node has them."""
-        return settings(self.node) == self._wanted
+        """Return True if the node has these settings."""
+        return settings(self.node) == self._settings
 
     def apply(self) -> None:
-        """Write them. With its host name, sbd might never find its node in the cluster."""
+        """Write the file. It names the node, because the cluster may not use its host name."""
         path = file_of(self.node)
         if settings(self.node) is None:
             self.node.keep(path)
-        self.node.write(path, f'{self._wanted.to_text()}SBD_OPTS="-n {self._name}"\n')
+        self.node.write(path, f'{self._settings.to_text()}SBD_OPTS="-n {self._name}"\n')
 
 
 class TryWatchdog(Step):
-    """Let the watchdog reset its node. listed: the site if it runs there without the cluster."""
+    """Test the watchdog by a reset. listed: the site list if the site runs there unclustered."""
 
     title = "stop the cluster here, and let the watchdog reset this node as a test"
 
@@ -248,7 +249,7 @@ class TryWatchdog(Step):
         return self.node.ask(f"[ ! -e {ARMED} ] || exit; cat {TRIAL}")
 
     def done(self) -> bool:
-        """Return whether the node has booted after a reset at the right time."""
+        """Return True if the node has booted after a reset at the right time."""
         return not trial_trouble(self._record())
 
     def _has_ended(self) -> bool:
@@ -258,7 +259,7 @@ class TryWatchdog(Step):
         return False
 
     def apply(self) -> str:
-        """Begin the test unless one has begun, and judge it. Raises errors.Failed."""
+        """Start the test unless it has started, and evaluate it. Raises errors.Failed."""
         node = self.node
         with contextlib.ExitStack() as stack:
             if not node.exists(TRIAL):
@@ -271,21 +272,21 @@ class TryWatchdog(Step):
                          f"systemd-run --quiet --collect --unit={TRIAL_UNIT} sh {ARMED}")
             if not in_time(corosync.STOP + fencing.RESTART, self._has_ended):
                 raise errors.Failed(f"{node.name} is not back after the test of its watchdog",
-                                    remedy="look at its console, and call 'mailha setup' again")
+                                    remedy="check its console, and run 'mailha setup' again")
         record = self._record()
-        if trouble := trial_trouble(record):
+        if error := trial_trouble(record):
             node.run(f"rm -f {TRIAL} {ARMED}")
             raise errors.Failed(
-                f"the watchdog of {node.name} {trouble}, so it does not count",
+                f"the watchdog of {node.name} {error}, so it cannot be used",
                 remedy=f"see 'journalctl -u {TRIAL_UNIT}' there and the firmware's settings, and "
-                       "call this command again; 'watchdog: none' takes back what is done")
-        # In some clusters the administrator starts it after each boot.
+                       "run this command again; 'watchdog: none' undoes the changes so far")
+        # In some clusters Pacemaker is not enabled, and the administrator starts it after a boot.
         node.ask("systemctl start --no-block corosync pacemaker")
         return f"The watchdog has reset {node.name} in time."
 
 
 class _RestartPacemaker(Step):
-    """Restart Pacemaker on a node without the mail. Corosync keeps its vote meanwhile."""
+    """Restart Pacemaker on the standby. Corosync keeps its vote meanwhile."""
 
     script = ""
 
@@ -294,7 +295,7 @@ class _RestartPacemaker(Step):
         self._guard = guard
 
     def apply(self) -> None:
-        """Run the script, after that of an earlier call has ended. Raises errors.Failed."""
+        """Wait for the script of an earlier run, then run this one. Raises errors.Failed."""
         node = self.node
         in_time(2 * corosync.STOP,
                 lambda: not node.test(f"systemctl is-active --quiet {RESTART_UNIT}"))
@@ -310,43 +311,43 @@ class _RestartPacemaker(Step):
 
 
 def is_armed(node: SiteNode) -> bool:
-    """Return whether sbd holds the watchdog, and will after a boot."""
+    """Return True if sbd holds the watchdog, and will after a boot."""
     return node.exists(watchdog.LINK) and is_running(node) and holders(node) == ["sbd"]
 
 
 class StartSbd(_RestartPacemaker):
-    """Let sbd feed the watchdog. Pacemaker does not rely on that yet."""
+    """Start sbd, which feeds the watchdog. Pacemaker does not rely on it yet."""
 
     title = "restart Pacemaker with sbd"
     script = _START
 
     def done(self) -> bool:
-        """Return whether sbd holds the watchdog."""
+        """Return True if sbd holds the watchdog."""
         return is_armed(self.node)
 
 
 class StopSbd(_RestartPacemaker):
-    """End sbd. Only a restart also makes Pacemaker forget no-quorum-policy=suicide."""
+    """Stop sbd. Pacemaker must restart, or it would keep no-quorum-policy=suicide."""
 
     title = "restart Pacemaker without sbd"
     script = _STOP
 
     def done(self) -> bool:
-        """Return whether sbd neither runs nor is enabled."""
+        """Return True if sbd neither runs nor is enabled."""
         return not self.node.exists(watchdog.LINK) and not is_running(self.node)
 
 
 class EnableSbd(Step):
-    """Let sbd start with the cluster on a machine that has not joined yet."""
+    """Enable sbd on a machine that has not joined the cluster yet."""
 
     title = "enable sbd"
 
     def done(self) -> bool:
-        """Return whether it is enabled."""
+        """Return True if sbd is enabled."""
         return self.node.exists(watchdog.LINK)
 
     def apply(self) -> None:
-        """Enable it."""
+        """Enable the unit."""
         self.node.run(ENABLE)
 
 
@@ -360,7 +361,7 @@ class WaitForBoth(Step):
         self._mirror = mirror
 
     def done(self) -> bool:
-        """Return False: Pacemaker may still be at work."""
+        """Return False: Pacemaker may still be busy."""
         return False
 
     def _has_copy(self) -> bool:
@@ -374,7 +375,8 @@ class WaitForBoth(Step):
         cluster.settle(self.node)
         if self._mirror and not in_time(READY, self._has_copy):
             raise errors.Failed("the mirrored disk is not up to date",
-                                remedy="call 'mailha setup' again when 'mailha status' says it is")
+                                remedy="run 'mailha setup' again when 'mailha status' shows that "
+                                       "it is synchronised")
 
 
 def require_armed(nodes: Sequence[SiteNode], *, with_witness: bool) -> None:
@@ -383,13 +385,13 @@ def require_armed(nodes: Sequence[SiteNode], *, with_witness: bool) -> None:
         if not is_armed(node) or with_witness and not in_time(
                 witness.VOTE, lambda: witness.has_vote(node)):
             raise errors.Failed(f"{node.name} has lost sbd or the vote of the witness, so its "
-                                "watchdog cannot count", remedy="call 'mailha setup' again")
+                                "watchdog cannot be used", remedy="run 'mailha setup' again")
 
 
 class RelyOnWatchdog(Step):
-    """Let Pacemaker count a lost node as off when its time has run out. site: as it is to be."""
+    """Make Pacemaker treat a lost node as off after the watchdog timeout. site: the new state."""
 
-    title = "let Pacemaker fence by the watchdog when nothing else can"
+    title = "enable watchdog fencing in Pacemaker, as the last resort"
 
     def __init__(self, nodes: Sequence[SiteNode], site: Site) -> None:
         super().__init__(nodes[0])
@@ -397,7 +399,7 @@ class RelyOnWatchdog(Step):
         self._site = site
 
     def done(self) -> bool:
-        """Return whether the cluster has it."""
+        """Return True if the cluster has this kind of watchdog fencing."""
         return model.watchdog_of(model.configuration(self.node))[0] == self._site.watchdog
 
     def simulate(self) -> render.Patch:
@@ -415,12 +417,12 @@ class RelyOnWatchdog(Step):
 
 
 class ForgetWatchdog(Step):
-    """Let Pacemaker no longer rely on the watchdog. This comes before any sbd ends."""
+    """Disable watchdog fencing in Pacemaker. This step comes before sbd stops on any node."""
 
-    title = "let Pacemaker fence only by the fencing devices"
+    title = "disable watchdog fencing in Pacemaker; the fencing devices stay"
 
     def done(self) -> bool:
-        """Return whether the cluster has no watchdog."""
+        """Return True if the cluster has no watchdog."""
         return not model.watchdog_of(model.configuration(self.node))[0]
 
     def apply(self) -> None:
@@ -430,7 +432,7 @@ class ForgetWatchdog(Step):
 
 
 def removal(running: Cib) -> str:
-    """Return the command that deletes from the cluster all that belongs to the watchdog."""
+    """Return the command that deletes all watchdog settings from the CIB."""
     first = [level.get("devices", "") for level in running.section("fencing-topology")
              if level.get("id", "").startswith(render.FIRST_LEVEL)]
     paths = [*(f"//crm_config//nvpair[@name='{name}']" for name in watchdog.PROPERTIES),
@@ -442,17 +444,17 @@ def removal(running: Cib) -> str:
 
 
 class RemoveSettings(Step):
-    """Remove the files of setup. The packages stay, and sbd is disabled."""
+    """Remove the files that setup wrote for sbd. The packages stay, and sbd is disabled."""
 
     title = "remove the settings of sbd, and the result of the test"
 
     def done(self) -> bool:
-        """Return whether they are gone."""
+        """Return True if the files are gone."""
         return settings(self.node) is None and not self.node.test(
             f"[ -e {MODULES} ] || [ -e {TRIAL} ] || [ -e {witness.SIGNED_BY} ]")
 
     def apply(self) -> None:
-        """Remove them."""
+        """Remove the files, and restore the original settings."""
         path = file_of(self.node)
         self.node.run(f"""[ ! -e {witness.SIGNED_BY} ] || rm -rf {witness.DATABASE}
 rm -f {MODULES} {TRIAL} {ARMED} {witness.SIGNED_BY}
@@ -462,7 +464,7 @@ fi; sync""")
 
 
 def remove(node: SiteNode) -> None:
-    """Stop the cluster on a node that has our sbd, and remove that. No resource may run there."""
+    """Stop the cluster and remove sbd, if setup configured it. The node must run no resource."""
     if settings(node):
         node.run(f"systemctl stop pacemaker corosync\n{DISABLE}\n{witness.DISABLE}",
                  timeout=corosync.STOP)
@@ -470,16 +472,16 @@ def remove(node: SiteNode) -> None:
 
 
 class StopPacemaker(Step):
-    """Stop Pacemaker on the standby for good. Its Corosync keeps the quorum of the active node."""
+    """Stop and disable Pacemaker on the standby. Its Corosync keeps the active node quorate."""
 
     title = "stop and disable Pacemaker and sbd; Corosync still votes"
 
     def done(self) -> bool:
-        """Return whether Pacemaker is off, and stays so."""
+        """Return True if Pacemaker is stopped and sbd is disabled."""
         return not self.node.exists(watchdog.LINK) and not self.node.test(
             "systemctl is-active --quiet pacemaker")
 
     def apply(self) -> None:
-        """Stop it."""
+        """Stop and disable both."""
         self.node.run("SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet pacemaker\n"
                       f"systemctl stop pacemaker; {DISABLE}", timeout=corosync.STOP)

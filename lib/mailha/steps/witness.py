@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A pair gets the vote of a witness, or goes back to two votes. Corosync keeps running.
+"""Add the vote of a witness to a pair, or return to two votes. Corosync keeps running.
 
-Two nodes that see each other have a quorum without the witness. So these steps need both online.
+These steps need both nodes online, because two nodes that see each other have a quorum without the
+witness.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ PORT = 5403
 DATABASE = "/etc/corosync/qdevice/net/nssdb"
 
 SIGNED_BY = "/etc/corosync/qdevice/net/mailha-ca"
-"""Has the hash of the witness's CA, as soon as DATABASE is complete."""
+"""Contains the hash of the witness's CA. It is written when DATABASE is complete."""
 
 AUTHORITY, SIGN = "ca", "sign"
 """The requests that a witness answers."""
@@ -52,7 +53,7 @@ def address(node: SiteNode) -> str:
 
 
 def has_vote(node: SiteNode) -> bool:
-    """Return whether a witness votes for a node."""
+    """Return True if a witness votes for a node."""
     return watchdog.witness_votes(node.ask(f"{shlex.join(watchdog.VOTES)} || :"))
 
 
@@ -67,9 +68,9 @@ def command(machine: Machine, node: SiteNode) -> str:
 
 
 def request(machine: Machine, host: str, verb: str, body: str = "") -> str:
-    """Return the answer of the witness. Raises errors.Failed.
+    """Send a request to the witness, and return its reply. Raises errors.Failed.
 
-    Only the key of setup is offered: with another key of root, the verb would run as a command.
+    Only setup's key is offered. With another key of root, the verb would run as a shell command.
     """
     try:
         return machine.children.run(
@@ -79,8 +80,9 @@ def request(machine: Machine, host: str, verb: str, body: str = "") -> str:
             timeout=2 * TIMEOUT, stdin=body.encode()).stdout.decode("utf-8", "replace")
     except ChildFailed as error:
         lines = error.stderr.decode("utf-8", "replace").strip().splitlines() or [error.reason]
-        raise errors.Failed(f"the witness {host} refuses: {lines[-1].removeprefix('mailha: ')}",
-                            remedy="call 'mailha setup' again") from None
+        raise errors.Failed(f"the request to the witness {host} failed: "
+                            f"{lines[-1].removeprefix('mailha: ')}",
+                            remedy="run 'mailha setup' again") from None
 
 
 @remote
@@ -100,9 +102,9 @@ def with_quorum(text: str, section: str) -> str:
 
 
 def _disconnect(nodes: Sequence[SiteNode]) -> None:
-    """End corosync-qdevice on both nodes for good. Raises errors.Failed unless both are online.
+    """Stop and disable corosync-qdevice on both nodes. Raises errors.Failed unless both are up.
 
-    If only one node changed its witness, each half of a split would get a vote.
+    If only one node changed its witness, each side of a network split would get a vote.
     """
     corosync.require_both(nodes)
     for node in nodes:
@@ -110,13 +112,13 @@ def _disconnect(nodes: Sequence[SiteNode]) -> None:
 
 
 def _reload(nodes: Sequence[SiteNode], section: str) -> None:
-    """Give both nodes a section "quorum", without corosync-qdevice."""
+    """Disable corosync-qdevice, and write the section "quorum" on both nodes."""
     _disconnect(nodes)
     corosync.edit(nodes, lambda text: with_quorum(text, section))
 
 
 class GetCertificate(Step):
-    """Let the witness sign a certificate, and give it to both nodes. authority: its CA as text."""
+    """Get a certificate from the witness, and install it on both nodes. authority: the CA."""
 
     def __init__(self, machine: Machine, nodes: Sequence[SiteNode], host: str, authority: str
                  ) -> None:
@@ -129,21 +131,21 @@ class GetCertificate(Step):
         self._digest = hashlib.sha256(authority.encode()).hexdigest()
 
     def done(self) -> bool:
-        """Return whether both nodes have a certificate of this CA."""
+        """Return True if both nodes have a certificate of this CA."""
         return all(node.ask(f"cat {SIGNED_BY}") == self._digest for node in self._nodes)
 
     def apply(self) -> None:
-        """Make a new database, have its request signed, and copy it."""
+        """Create a new database, have its request signed, and copy it to the other node."""
         first, second = self._nodes
         _disconnect(self._nodes)
         for node in self._nodes:
             node.run(f"rm -rf {SIGNED_BY} {DATABASE}")
         name = shlex.quote(corosync.settings(first).get("totem.cluster_name", ""))
-        given = "file=$(mktemp); trap 'rm -f $file' EXIT\n"
-        signing = first.run(f"""{given}cat >$file; mkdir -p {DATABASE}; chmod 770 {DATABASE}
+        mktemp = "file=$(mktemp); trap 'rm -f $file' EXIT\n"
+        signing = first.run(f"""{mktemp}cat >$file; mkdir -p {DATABASE}; chmod 770 {DATABASE}
 corosync-qdevice-net-certutil -i -c $file >&2; corosync-qdevice-net-certutil -r -n {name} >&2
 base64 {DATABASE}/qdevice-net-node.crq""", stdin=self._authority, timeout=5 * TIMEOUT)
-        first.run(f"{given}base64 -d >$file; corosync-qdevice-net-certutil -M -c $file >&2; sync",
+        first.run(f"{mktemp}base64 -d >$file; corosync-qdevice-net-certutil -M -c $file >&2; sync",
                   stdin=request(self._machine, self._host, SIGN, signing))
         first.write(SIGNED_BY, f"{self._digest}\n")
         copy_certificate(first, second)
@@ -158,25 +160,25 @@ def copy_certificate(source: SiteNode, target: SiteNode) -> None:
 
 
 class AddVote(Step):
-    """Let the witness vote. directory: where the mail disk is mounted.
+    """Add the vote of the witness. directory: the mount point of the mail disk.
 
-    This comes before sbd, which resets its node if a quorum device is added below it.
+    This step comes before sbd starts, because sbd resets its node if a quorum device is added while
+    it runs.
     """
 
     def __init__(self, nodes: Sequence[SiteNode], host: str, directory: str) -> None:
         super().__init__(nodes[0])
-        self.title = f"let the witness {host} vote"
+        self.title = f"add the vote of the witness {host}"
         self._nodes = nodes
         self._host = host
         self._section = watchdog.quorum_section(host, directory)
 
     def done(self) -> bool:
-        """Return whether both nodes have this witness, and its vote."""
+        """Return True if both nodes have this witness, and its vote."""
         return all(address(node) == self._host and has_vote(node) for node in self._nodes)
 
     def apply(self) -> None:
-        """Reload Corosync. Raises errors.Failed without the vote, and takes a first witness back.
-        """
+        """Reload Corosync. Without a vote, remove a first witness and raise errors.Failed."""
         _reload(self._nodes, self._section)
         for node in self._nodes:
             node.ask(f"{ENABLE}\nsystemctl start {UNIT}")
@@ -185,25 +187,26 @@ class AddVote(Step):
         if not any(node.test("systemctl is-active --quiet sbd") for node in self._nodes):
             _reload(self._nodes, corosync.TWO_NODES)
         raise errors.Failed(
-            f"the witness {self._host} gives no vote within {VOTE:.0f} s",
+            f"the witness {self._host} does not vote within {VOTE:.0f} s",
             remedy=f"see 'journalctl -u {UNIT}' on the nodes, and 'journalctl -u corosync-qnetd' "
                    "on the witness")
 
 
 class RemoveVote(Step):
-    """Let the survivor of two go on without a witness.
+    """Remove the witness, and return to two_node.
 
-    This comes after sbd has ended on both nodes: with two_node it would reset the survivor.
+    This step comes after sbd has stopped on both nodes, because with two_node sbd would reset the
+    surviving node.
     """
 
-    title = "let the nodes vote without a witness"
+    title = "remove the vote of the witness"
 
     def __init__(self, nodes: Sequence[SiteNode]) -> None:
         super().__init__(nodes[0])
         self._nodes = nodes
 
     def done(self) -> bool:
-        """Return whether no node has the witness, in its file or in the running Corosync."""
+        """Return True if no node has the witness, in its file or in the running Corosync."""
         return not any(address(node) or watchdog.HEURISTIC in node.ask(
             "corosync-cmapctl quorum.device.heuristics") for node in self._nodes)
 
@@ -213,7 +216,7 @@ class RemoveVote(Step):
 
 
 class JoinWitness(Step):
-    """Give a new machine the certificate, and let it ask for the vote when Corosync starts."""
+    """Copy the certificate to a new machine, and start corosync-qdevice with Corosync."""
 
     title = "copy the certificate for the witness"
 
@@ -222,10 +225,10 @@ class JoinWitness(Step):
         self._source = source
 
     def done(self) -> bool:
-        """Return whether corosync-qdevice starts with Corosync."""
+        """Return True if corosync-qdevice starts with Corosync."""
         return self.node.exists(f"/etc/systemd/system/corosync.service.wants/{UNIT}.service")
 
     def apply(self) -> None:
-        """Copy it, and enable the unit."""
+        """Copy the certificate, and enable the unit."""
         copy_certificate(self._source, self.node)
         self.node.run(ENABLE)
