@@ -54,6 +54,7 @@ done
             for part in ("maildrop", "incoming", "active", "deferred", "hold")])
 
 STANDBY_POSTFIX, STANDBY_EXIM = "/etc/mailha/postfix", "/etc/mailha/exim.conf"
+STANDBY_POSTFIX_FILE = f"{STANDBY_POSTFIX}/main.cf"
 TRUSTED = "/etc/postfix/mailha-nodes.cidr"
 
 READ_ORIGIN = """\
@@ -286,6 +287,59 @@ OTHER_MTAS = Program(
 
 TABLE = (POSTFIX_NAME, POSTFIX, DOVECOT, KOPANO, CYRUS, EXIM, REDIS, POSTGRESQL, FAIL2BAN,
          OTHER_MTAS)
+
+
+# Scripts with which the steps query and control the MTA, and the standby's relay for local mail
+
+READ_RELAYHOST = "postconf -xh relayhost"
+
+IS_LOCAL_DOMAIN = """\
+set -f
+if command -v postconf >/dev/null; then
+    for entry in $(postconf -xh mydestination virtual_mailbox_domains virtual_alias_domains |
+            tr , ' '); do
+        case $entry in
+            /*) grep -qixF -- "$domain" "$entry" ;;
+            *:*) timeout 10 postmap -q "$domain" "$entry" ;;
+            *) echo "$entry" | grep -qixF -- "$domain" ;;
+        esac && exit 0
+    done
+    exit 1
+fi
+exim=$(command -v exim4 || command -v exim)
+[ "$($exim -be "\\${if match_domain{$domain}{+local_domains}}")" = true ]"""
+"""Succeeds if the MTA delivers the mail of $domain locally."""
+
+IS_RELAY_ENABLED = ("systemctl is-enabled --quiet mailha-postfix || "
+                    "systemctl is-enabled --quiet mailha-exim")
+
+READ_RELAY_ORIGIN = f"postconf -c {STANDBY_POSTFIX} -nh myorigin"
+CHANGE_RELAY_ORIGIN = f"{SET_ORIGIN}systemctl try-restart mailha-postfix"
+
+RESTART_RELAY = """\
+systemctl is-active --quiet mailha-postfix || exit 0
+systemctl restart mailha-postfix
+postqueue -c /etc/mailha/postfix -f || :
+"""
+
+REMOVE_RELAY = ("systemctl disable --quiet --now mailha-postfix mailha-exim\n"
+                f"rm -rf {STANDBY_POSTFIX} {STANDBY_EXIM}")
+
+
+def reload_mta(marker: str) -> str:
+    """Return a script that reloads the MTA. marker: a file written when its settings changed."""
+    return f"""\
+if command -v postconf >/dev/null; then
+    for directory in $(postconf -h config_directory multi_instance_directories | tr , ' '); do
+        pid=$(postconf -c $directory -h queue_directory)/pid/master.pid
+        # A reload cuts deliveries short, so an instance that has just started is left alone.
+        [ $pid -nt {marker} ] || ! postfix -c $directory status 2>/dev/null ||
+            postfix -c $directory reload
+    done
+fi
+! command -v update-exim4.conf >/dev/null || update-exim4.conf
+for unit in exim4 exim; do ! systemctl is-active --quiet $unit || systemctl reload $unit; done
+"""
 
 
 class Dump(NamedTuple):

@@ -14,6 +14,7 @@ from mailha.cluster.constraints import on_same_node
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
+from mailha.products import programs
 from mailha.products.catalog import of_resource
 from mailha.products.product import Primitive
 from mailha.site import addresses, model, render, survey
@@ -27,25 +28,6 @@ CHANGED = f"{DIRECTORY}/addresses-changed"
 """Exists from a change of the files on this node until the MTA has reloaded them."""
 
 MAIL_PORTS = (25, 110, 143, 465, 587, 993, 995, 4190)
-
-RELOAD = f"""\
-if command -v postconf >/dev/null; then
-    for directory in $(postconf -h config_directory multi_instance_directories | tr , ' '); do
-        pid=$(postconf -c $directory -h queue_directory)/pid/master.pid
-        # A reload cuts deliveries short, so an instance that has just started is left alone.
-        [ $pid -nt {CHANGED} ] || ! postfix -c $directory status 2>/dev/null ||
-            postfix -c $directory reload
-    done
-fi
-! command -v update-exim4.conf >/dev/null || update-exim4.conf
-for unit in exim4 exim; do ! systemctl is-active --quiet $unit || systemctl reload $unit; done
-"""
-
-RESTART_RELAY = """\
-systemctl is-active --quiet mailha-postfix || exit 0
-systemctl restart mailha-postfix
-postqueue -c /etc/mailha/postfix -f || :
-"""
 
 
 class Place(NamedTuple):
@@ -199,7 +181,8 @@ class ReloadMta(Step):
 
     def apply(self) -> None:
         """Reload the MTA, and remove the marker."""
-        self.node.run(RELOAD if self._is_active else RESTART_RELAY, timeout=units.RELOAD)
+        self.node.run(programs.reload_mta(CHANGED) if self._is_active else programs.RESTART_RELAY,
+                      timeout=units.RELOAD)
         self.node.run(f"rm -f {CHANGED}")
 
 

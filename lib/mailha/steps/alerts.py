@@ -9,6 +9,7 @@ from xml.etree.ElementTree import Element
 
 from mailha.alerts import events as alert
 from mailha.common import errors
+from mailha.products import programs
 from mailha.site import model, render
 from mailha.site.model import ALERT_PROGRAM, Pair, Site
 from mailha.site.node import SiteNode
@@ -23,22 +24,6 @@ NOBODY = "nobody"
 
 TEST = 120.0
 """Seconds for a test alert by all paths."""
-
-_IS_LOCAL = """\
-set -f
-if command -v postconf >/dev/null; then
-    for entry in $(postconf -xh mydestination virtual_mailbox_domains virtual_alias_domains |
-            tr , ' '); do
-        case $entry in
-            /*) grep -qixF -- "$domain" "$entry" ;;
-            *:*) timeout 10 postmap -q "$domain" "$entry" ;;
-            *) echo "$entry" | grep -qixF -- "$domain" ;;
-        esac && exit 0
-    done
-    exit 1
-fi
-exim=$(command -v exim4 || command -v exim)
-[ "$($exim -be "\\${if match_domain{$domain}{+local_domains}}")" = true ]"""
 
 
 def trouble_with_address(answer: str) -> str:
@@ -57,7 +42,7 @@ def trouble(source: SiteNode, answer: str) -> str:
 
 def relayhost(node: SiteNode) -> str:
     """Return the relayhost of a node's Postfix as HOST:PORT, or "" if it has none."""
-    match = re.match(r"(\[[^]]+\]|[^:,\s]+)(?::(\w+))?", node.ask("postconf -xh relayhost"))
+    match = re.match(r"(\[[^]]+\]|[^:,\s]+)(?::(\w+))?", node.ask(programs.READ_RELAYHOST))
     if match is None:
         return ""
     port = match[2] or "smtp"
@@ -79,7 +64,7 @@ def is_own_host(pair: Pair, host: str) -> bool:
 def is_local_domain(node: SiteNode, domain: str) -> bool:
     """Return True if Postfix or Exim on a node delivers the mail of a domain locally."""
     return bool(re.fullmatch(r"[\w.-]+", domain)) \
-        and node.test(f"domain={domain.lower()}\n{_IS_LOCAL}")
+        and node.test(f"domain={domain.lower()}\n{programs.IS_LOCAL_DOMAIN}")
 
 
 def test_path(node: SiteNode) -> str:

@@ -17,6 +17,7 @@ from typing import Iterator, Sequence
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.products import programs
+from mailha.products.postfix.agent import USUAL_QUEUE
 from mailha.products.programs import Program
 from mailha.services import contents
 from mailha.services.contents import Contents
@@ -40,7 +41,7 @@ SENDER = 20.0
 SCAN = 600.0
 LARGEST = 1 << 20
 
-_SKELETONS = ("/var/log", "/var/cache", "/var/spool/postfix")
+_SKELETONS = ("/var/log", "/var/cache", USUAL_QUEUE)
 """These directories do not move, but a service may need a subdirectory that was created by hand."""
 
 _COMMENT = re.compile(rb"(^|\s)#.*$|^\s*(;|//).*$", re.MULTILINE)
@@ -322,8 +323,7 @@ class RelayOwnMail(Step):
 
     def done(self) -> bool:
         """Return True if the site has no MTA that can relay, or the relay's unit is enabled."""
-        return not self._rows or self.node.test("systemctl is-enabled --quiet mailha-postfix || "
-                                                "systemctl is-enabled --quiet mailha-exim")
+        return not self._rows or self.node.test(programs.IS_RELAY_ENABLED)
 
     def apply(self) -> None:
         """Configure and enable the null client."""
@@ -346,13 +346,12 @@ class AddressOwnMail(Step):
 
     def done(self) -> bool:
         """Return True if the node has no relay for local mail, or the relay has this myorigin."""
-        return not self.node.exists(f"{programs.STANDBY_POSTFIX}/main.cf") or self.node.ask(
-            f"postconf -c {programs.STANDBY_POSTFIX} -nh myorigin") == _origin(self._active)
+        return not self.node.exists(programs.STANDBY_POSTFIX_FILE) \
+            or self.node.ask(programs.READ_RELAY_ORIGIN) == _origin(self._active)
 
     def apply(self) -> None:
         """Change the settings. The unit does not run on the active node."""
-        self.node.run(programs.script(f"{programs.SET_ORIGIN}systemctl try-restart mailha-postfix",
-                                      "", [], _origin(self._active)))
+        self.node.run(programs.script(programs.CHANGE_RELAY_ORIGIN, "", [], _origin(self._active)))
 
 
 def _origin(active: SiteNode) -> str:

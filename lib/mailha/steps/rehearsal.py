@@ -125,9 +125,9 @@ class Baseline(Uncommitted):
                            "were tried.")
         if not findings.single.get("the banner on port 25", "220").startswith("220"):
             remarks.append("warning: port 25 sends no 220 banner, as with the PROXY protocol. Mail "
-                           "from the standby's own programs will wait: on both nodes, give the "
-                           "relay in /etc/mailha/postfix/main.cf or /etc/mailha/exim.conf another "
-                           "port.")
+                           "from the standby's local programs will wait: on both nodes, give the "
+                           f"relay in {programs.STANDBY_POSTFIX_FILE} or {programs.STANDBY_EXIM} "
+                           "another port.")
         return "\n".join(remarks) or None
 
 

@@ -178,8 +178,7 @@ class LeaveCluster(Step):
         """Stop the cluster and remove its files. Raises errors.Failed if a disk stays mounted."""
         if self._is_active:
             # The stop of the MTA's resource would start the relay, which has another queue.
-            self.node.run("systemctl disable --quiet --now mailha-postfix mailha-exim\n"
-                          f"rm -rf {programs.STANDBY_POSTFIX} {programs.STANDBY_EXIM}")
+            self.node.run(programs.REMOVE_RELAY)
         self.node.run("systemctl stop pacemaker corosync", timeout=2 * units.STOP)
         for place in self._single.places:
             if not self._is_active and self.node.test(f"mountpoint -q {shlex.quote(place)}"):
