@@ -60,7 +60,7 @@ def test_the_reason_of_a_mount_that_fails_is_shown():
 
 def test_only_the_key_of_a_setup_is_let_in():
     for key in ("", "ssh-ed25519 AAAA somebody", "ssh-ed25519 AAAA mailha-setup\nssh-rsa BBBB x"):
-        with pytest.raises(errors.Failed, match="not the key of a setup"):
+        with pytest.raises(errors.Failed, match="not a key from 'mailha setup'"):
             node.admit(FakeMachine(), key)
 
 

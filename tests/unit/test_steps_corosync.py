@@ -89,7 +89,7 @@ def test_the_example_has_the_timeouts_of_setup():
     ("transport: knet", "interface {\nlinknumber: 0\nknet_pong_count: 5\n}"),
     ("nodelist {", "nodelist {\nnode {\nring0_addr: 192.0.2.13\n}")])
 def test_a_short_consensus_is_refused_where_it_was_not_measured(old, new):
-    with pytest.raises(errors.Failed, match="change 'token' in it yourself"):
+    with pytest.raises(errors.Failed, match="change 'token' by hand"):
         node_timeout.with_timeout(two_links().replace(old, new), 3)
 
 

@@ -71,8 +71,8 @@ def test_nothing_is_done_when_anything_else_would_move():
 
 
 @pytest.mark.parametrize("says, why", [
-    ({"command -v postconf": errors.Failed("")}, "alice has no Postfix"),
-    ({"mountpoint": "yes"}, "/var/spool/postfix on alice is a disk of its own")])
+    ({"command -v postconf": errors.Failed("")}, "Postfix is not installed on alice"),
+    ({"mountpoint": "yes"}, "/var/spool/postfix on alice is a separate file system")])
 def test_a_node_that_cannot_run_postfix_is_named_first(says, why):
     pair = running()
     pair.standby.says.update(says)
@@ -119,7 +119,7 @@ def test_a_postfix_that_does_not_start_again_is_reported_as_off():
     pair = running()
     pair.active.says.update(dict.fromkeys(["postfix start", "postfix status"],
                                           errors.Failed("no room")))
-    with pytest.raises(errors.Failed, match="no room.*Postfix is off on bob.*systemctl start"):
+    with pytest.raises(errors.Failed, match="no room.*Postfix is stopped on bob.*systemctl start"):
         add(pair)
 
 
@@ -141,7 +141,7 @@ def test_postfix_moves_with_the_mail_only_after_a_yes(monkeypatch, typed, given,
     running_pair.update(Terminal(out, out), questions.Questions(FakeMachine(), given), pair,
                         dry_run=False)
     assert is_loaded(pair) == moves
-    assert ("The MX record must lead to 192.0.2.50" if moves else "/etc/mailha/one-node") \
+    assert ("The MX record must point to 192.0.2.50" if moves else "/etc/mailha/one-node") \
         in " ".join(out.getvalue().split())
 
 

@@ -28,7 +28,7 @@ UNIT = "mailha-backup"
 """The name of the transient service that exists during a backup, and of its constraint."""
 
 DIRECTORY = "/var/backups/mailha/dumps"
-"""It is on the node's local disk, so that a dump takes no space from the mail."""
+"""The dumps are on the node's local disk, so that they take no space on the mail disk."""
 
 CONFIGURATION = ("/etc", "/usr/local")
 

@@ -170,19 +170,19 @@ def parse(metadata: str, offer: SetupOffer) -> AgentNeeds:
         raise errors.Failed(f"{offer.agent} shows its password to every user of the machine, in "
                             "the command line of snmpget",
                             remedy="name an agent for SSH or HTTPS, if the device has one")
-    given = {name: value for name, value in (*_ENCRYPTED, *offer.given) if name in declared}
+    preset = {name: value for name, value in (*_ENCRYPTED, *offer.given) if name in declared}
     if offer.agent == "fence_pve":
         # Pacemaker passes the node in "nodename", which the agent otherwise treats as the host.
         if "pve_node_auto" not in declared:
             raise errors.Failed("this fence_pve looks for a Proxmox host with the name of the "
                                 "cluster node, and so finds no virtual machine",
                                 remedy="install fence-agents 4.11 or later on both machines")
-        given["pve_node_auto"] = "1"
-    if "password_script" in declared and "identity_file" not in given:
-        given["password_script"] = PASSWORD
-    result = AgentNeeds({}, given, [], [])
+        preset["pve_node_auto"] = "1"
+    if "password_script" in declared and "identity_file" not in preset:
+        preset["password_script"] = PASSWORD
+    result = AgentNeeds({}, preset, [], [])
     for name, parameter in declared.items():
-        if name in (*_BY_PACEMAKER, *given):
+        if name in (*_BY_PACEMAKER, *preset):
             continue
         is_required = parameter.get("required") == "1" or name == "ip"
         content = parameter.find("content")

@@ -59,7 +59,7 @@ class DrbdVolume(NamedTuple):
 
 
 class FileSystem(NamedTuple):
-    """A mounted file system. size: bytes with its metadata, 0 for a kind that is not known."""
+    """A mounted file system. size: in bytes including metadata, 0 for an unknown type."""
 
     source: str
     kind: str

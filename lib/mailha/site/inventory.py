@@ -25,7 +25,7 @@ from mailha.sync import accounts
 
 _NO_DATA = ("/dev", "/proc", "/sys", "/run", "/tmp", "/etc", "/root", "/var/tmp", "/var/log",
             "/var/cache", "/var/spool/postfix", "/var/lib/postfix", "/var/lib/mailha")
-"""A file that a service writes to in one of these places is no reason to move a directory."""
+"""These directories do not move, even if a service writes to a file in them."""
 
 _JOBS = ("/etc/crontab", "/etc/cron.*/*", "/var/spool/cron/root", "/var/spool/cron/*/root",
          "/etc/systemd/system/*.service", "/etc/aliases")

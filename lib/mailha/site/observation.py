@@ -102,7 +102,10 @@ def _reply(stream: BufferedIOBase, protocol: str) -> str:
 
 
 def _normalize(banner: str, protocol: str, nodes: Sequence[str]) -> str:
-    """Return a banner without its variable parts. An MTA's host name stays: it must be equal."""
+    """Return a banner without its variable parts.
+
+    The host name of an MTA stays, because it determines the local domains.
+    """
     if protocol != SMTP:
         # A server may keep the name of the original node on both.
         names = "|".join(re.escape(node.partition(".")[0]) for node in nodes)

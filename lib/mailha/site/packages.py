@@ -58,7 +58,7 @@ _BASE = """
     python3-defaults python3.* sgml-base xml-core vim* dictionaries-common ispell emacsen-common
     git appstream ieee-data shared-mime-info fontconfig locales
 """.split()
-"""The same for the rest of the operating system, in addition to what dpkg calls essential."""
+"""Patterns for the rest of the operating system, in addition to dpkg's essential packages."""
 
 DPKG = "/var/lib/dpkg"
 TIMEOUT = 60.0

@@ -159,7 +159,7 @@ def is_volume(mount: Mount) -> bool:
 
 
 def has_users(machine: Machine, administrators: Collection[str]) -> bool:
-    """Return True if /home holds mail, or anything besides the homes of the administrators."""
+    """Return True if /home holds mail, or anything except the homes of the administrators."""
     return any(name not in administrators
                or any(machine.files.exists(f"/home/{name}/{box}") for box in MAILBOXES)
                for name in machine.files.names("/home") if not _IGNORED(f"/home/{name}"))
@@ -169,7 +169,7 @@ def topmost(paths: Iterable[str]) -> list[str]:
     """Return the paths that are not below another one of them."""
     unique = list(dict.fromkeys(paths))
     return [path for path in unique
-            if not any(path != other and is_at_or_below(path, other) for other in unique)]
+            if not any(path != top and is_at_or_below(path, top) for top in unique)]
 
 
 def is_within(path: str, directories: Iterable[str]) -> bool:

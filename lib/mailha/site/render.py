@@ -473,7 +473,7 @@ def _sync(patch: Patch, site: Site) -> None:
         site.sync, SYNC, ["start timeout=60s", "stop timeout=40s on-fail=ignore",
                           "monitor interval=30s timeout=60s"],
         {"profile": "site", "generation_dir": site.volumes[0].place}))
-    # Without "critical", an infinite score would let it pull the group to the other node.
+    # Without "critical", an infinite score would let config-sync pull the group to the other node.
     patch.colocate(site.sync, group, "100" if patch.old else "INFINITY")
     patch.order(group, site.sync)
     if site.mta:

@@ -239,7 +239,10 @@ def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
 
 
 def _units_to_run(machine: Machine, site: Contents, part: str) -> list[SiteUnit]:
-    """Return the units to run. A rehearsal omits jobs, which may fetch or delete mail."""
+    """Return the units to run. A rehearsal runs only the units that listen.
+
+    The other units may fetch or delete mail without a client.
+    """
     is_rehearsal = machine.files.exists(contents.REHEARSAL)
     return [unit for unit in site.of_part(part) if unit.listens or not is_rehearsal]
 

@@ -68,7 +68,7 @@ def product(agent: str) -> Product | None:
 
 
 def rule(listed: Contents, running: Cib, node: str) -> dict[str, Any]:
-    """Return the arguments of take() that exclude the decisions already made in a running pair."""
+    """Return the arguments of collect() for the decisions that a running pair has made."""
     disks = [mount.value("directory").rstrip("/") for mount in filesystems(running)]
     return {"taken": [*listed.mounts, *disks], "both": listed.both,
             "stays": [*listed.machine, *listed.local.get(node, ())]}
@@ -88,14 +88,14 @@ def conflicts(site: Inventory, standby: Inventory) -> list[str]:
 
 
 def of_node(node: SiteNode, **arguments: Any) -> Survey:
-    """Return the survey of a node. arguments: those of take(). Raises errors.Failed."""
+    """Return the survey of a node. arguments: those of collect(). Raises errors.Failed."""
     members = node.call(describe, timeout=LONGEST, **arguments)
     return Survey(Inventory.of(members.pop("inventory")), **members)
 
 
 @remote
 def describe(machine: Machine, **arguments: Any) -> dict[str, Any]:
-    """Return take() as JSON."""
+    """Return collect() as JSON."""
     return asdict(take(machine, **arguments))
 
 
@@ -103,7 +103,8 @@ def take(machine: Machine, *, moves: Sequence[str] = (), taken: Sequence[str] = 
          stays: Sequence[str] = (), both: Sequence[str] = (), strict: bool = False) -> Survey:
     """Return the survey of this machine. Raises errors.Failed.
 
-    strict: refuse settings with which a failover would lose mail. For the rest see inventory.take.
+    strict: refuse settings with which a failover would lose mail. The other arguments are those of
+    inventory.collect().
     """
     database = PackageDatabase(machine)
     all_units = units.find(machine, database)
@@ -159,8 +160,8 @@ def _runs(helper: Product, all_units: Sequence[FoundUnit], stays: Sequence[str])
     if not helper_units or any(inventory.is_named(unit, stays) for unit in helper_units):
         return False
     if helper is POSTFIX:
-        return not any(unit.daemon for unit in helper_units) or any(SMTP in unit.ports
-                                                                    for unit in helper_units)
+        return not any(unit.daemon for unit in helper_units) \
+            or any(SMTP in unit.ports for unit in helper_units)
     return True
 
 

@@ -25,7 +25,7 @@ HOLD = "zz-mailha-hold.conf"
 """A drop-in in /run that keeps a unit from being started while its data move."""
 
 MAIL = ""
-"""Stands for the mail server and the MTA among the users of a directory."""
+"""Stands for the mail server and the MTA in the list of units that use a directory."""
 
 
 @remote
@@ -345,10 +345,11 @@ class SwitchoverTest(cluster.Switchover):
         self._pair = pair
 
     def apply(self) -> None:
-        """Switch over, and compare the listeners with those that the other node had."""
+        """Switch over, and compare the listeners with those of the previous active node."""
         super().apply()
         try:
             rehearsal.require_listeners(self.node, self._pair.site.contents)
         except errors.Failed as error:
             cluster.Switchover(self._pair.active, self._pair.site).apply()
-            raise errors.Failed(f"{error}. The mail is back on {self._pair.active.name}") from None
+            raise errors.Failed(f"{error}. {self._pair.active.name} is the active node "
+                                "again") from None

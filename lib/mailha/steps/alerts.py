@@ -18,12 +18,12 @@ from mailha.steps import cluster
 from mailha.steps.step import Step
 
 ANSWER = "tell"
-"""The name of the answer with the address."""
+"""The name of the answer with the email address for alerts."""
 
 NOBODY = "nobody"
 
 TEST = 120.0
-"""Seconds for a test alert by all paths."""
+"""Seconds to send a test alert by email and by the webhook."""
 
 
 def trouble_with_address(answer: str) -> str:

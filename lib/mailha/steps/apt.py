@@ -23,7 +23,7 @@ UNFINISHED = f"{DIRECTORY}/packages"
 """Exists from the first change until finish(), and lists the tasks for finish()."""
 POLICY = "/usr/sbin/policy-rc.d"
 INSTALLING = "/run/mailha-installing"
-"""Our policy has an effect only while this file exists, so not after a power cut."""
+"""mailha's policy-rc.d applies only while this file exists, so a power cut disables it."""
 TIMEOUT = 3 * 3600.0
 LARGEST = 64 << 20
 

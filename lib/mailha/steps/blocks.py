@@ -25,7 +25,7 @@ PIECE = 64 << 10
 
 
 class Blocks(NamedTuple):
-    """The result of a scan. size, read: in bytes. found: True if a byte is not 0."""
+    """The result of a scan. size, read: in bytes. has_data: True if a byte is not 0."""
 
     size: int
     read: int

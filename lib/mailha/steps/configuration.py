@@ -189,7 +189,7 @@ class KeepReplaced(Step):
     title = f"keep the changed configuration files as *{BEFORE}"
 
     def done(self) -> bool:
-        """Return True if the files have left the directory of setup."""
+        """Return True if the backups are no longer in setup's directory."""
         return not self.node.exists(f"{REPLACED}/list")
 
     def apply(self) -> None:
@@ -360,7 +360,7 @@ def _origin(active: SiteNode) -> str:
 
 
 class PushConfiguration(Step):
-    """Wait until config-sync has found the nodes equal."""
+    """Wait until config-sync reports that the nodes are equal."""
 
     title = "compare the nodes with config-sync"
 

@@ -19,13 +19,13 @@ LABEL = "mailha"
 """The label of a file system that setup has created. The next run of setup reuses it."""
 
 VOLUME = "mailha"
-"""The name of the logical volume that setup makes in a volume group."""
+"""The name of the logical volume that setup creates in a volume group."""
 
 PLACE = "/run/mailha-setup"
 """Where setup mounts a disk to check its contents."""
 
 FORMAT = 600.0
-"""Seconds for making a file system on a large and slow disk."""
+"""Seconds for creating a file system on a large and slow disk."""
 
 LOOK = 30.0
 """Seconds for which a disk without a known signature is read while the administrator waits."""
@@ -40,7 +40,7 @@ def shared(hosts: Sequence[SiteNode]) -> dict[str, str]:
     Disks are matched by serial number. The key is a name that is the same on all machines, because
     /dev/sdb may be /dev/sdc on the other one.
     """
-    seen = []
+    by_host = []
     for host in hosts:
         output = host.ask(
             "lsblk --json --paths --output NAME,KNAME,TYPE,WWN,SERIAL,MOUNTPOINT,SIZE")
@@ -50,17 +50,15 @@ def shared(hosts: Sequence[SiteNode]) -> dict[str, str]:
             serial = row.get("wwn") or row.get("serial")
             if serial and not _in_use(row):
                 # A disk with several paths can be used only through its multipath device.
-                device = next((child
-                               for child in row.get("children", []) if child["type"] == "mpath"),
-                              row)
+                device = next((child for child in row.get("children", [])
+                               if child["type"] == "mpath"), row)
                 free[serial] = (device["size"], {*links.get(device["kname"], ())})
                 if device is not row:
                     free[serial][1].add(device["name"])
-        seen.append(free)
+        by_host.append(free)
     disks = {}
-    for serial, (size, names) in seen[0].items():
-        common = names.intersection(*(disks_of_host.get(serial, ("", ()))[1]
-                                      for disks_of_host in seen[1:]))
+    for serial, (size, names) in by_host[0].items():
+        common = names.intersection(*(unused.get(serial, ("", ()))[1] for unused in by_host[1:]))
         if common:
             disks[min(common, key=lambda name: (len(name), name))] = size
     return disks
@@ -93,9 +91,8 @@ def free(host: SiteNode, shared: Collection[str] = ()) -> dict[str, str]:
     candidates = [candidate for candidate in candidates if candidate[1] in existing]
     groups = [(room, name, "free in this volume group, in which setup creates a volume")
               for name, room in volume_groups(host).items() if room >= SMALLEST]
-    return {name: f"{size / (1 << 30):.1f} GiB, {kind}"
-            for size, name,
-            kind in [*sorted(candidates, key=lambda candidate: -candidate[0]), *groups]}
+    return {name: f"{size / (1 << 30):.1f} GiB, {kind}" for size, name, kind
+            in [*sorted(candidates, key=lambda candidate: -candidate[0]), *groups]}
 
 
 def volume_groups(host: SiteNode) -> dict[str, int]:

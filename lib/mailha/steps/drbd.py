@@ -40,7 +40,7 @@ SAMPLE = 64
 SYNCHRONISE = 7 * 24 * 3600.0
 """Seconds for the first synchronisation: practically unlimited."""
 
-MODULE = "Debian's own kernels have it; on Ubuntu install linux-modules-extra-$(uname -r), on " \
+MODULE = "Debian's kernels include it; on Ubuntu install linux-modules-extra-$(uname -r), on " \
     "RHEL kmod-drbd9x from ELRepo, on SUSE drbd-kmp-default"
 
 BY_HAND = "/usr/share/doc/mailha/docs/drbd.md"
@@ -175,7 +175,7 @@ def is_made(node: SiteNode, disks: Sequence[str]) -> bool:
 
 
 def make(node: SiteNode, resource: str) -> None:
-    """Write the resource, and the metadata of DRBD on empty disks. Raises errors.Failed."""
+    """Write the resource file, and the DRBD metadata on empty disks. Raises errors.Failed."""
     node.write(FILE, resource, 0o600)
     node.run(f"drbdadm down {NAME} 2>/dev/null || :\n"
              f"drbdadm create-md --force {NAME} >&2\n"

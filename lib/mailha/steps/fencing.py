@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Verify that each machine can power off the other one, and that it hits the right machine.
+"""Verify that each machine can power off the other one, and that the devices are not swapped.
 
 Swapped addresses, outlets or virtual machines look healthy until a node dies. Then the wrong
 machine is powered off, and it may be the machine that should send the "on" command. So each device
@@ -23,8 +23,7 @@ from mailha.steps import bmc, units
 from mailha.steps.step import Step
 
 FIRED = f"{DIRECTORY}/fired"
-"""The record that is written before a fencing test, because this machine may be the one to
-restart."""
+"""Written before a fencing test, because the test may restart this machine."""
 
 UUID = "/sys/class/dmi/id/product_uuid"
 

@@ -114,11 +114,11 @@ class SetPassword(Step):
         self._program = program
 
     def done(self) -> bool:
-        """Return True if both programs are equal."""
+        """Return True if both password scripts are equal."""
         return self.node.test(f"cmp -s {self._program}{NEXT} {self._program}")
 
     def apply(self) -> None:
-        """Replace the program."""
+        """Replace the password script."""
         self.node.write(self._program, self.node.run(f"cat {self._program}{NEXT}") + "\n", 0o700)
 
 
@@ -128,7 +128,7 @@ class RetryDevices(Step):
     title = "clear the failures of the fencing devices, so that Pacemaker starts them"
 
     def done(self) -> bool:
-        """Return False: a failure may be under way."""
+        """Return False: an action may be about to fail."""
         return False
 
     def apply(self) -> None:

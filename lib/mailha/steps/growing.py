@@ -65,7 +65,7 @@ class ResizeMap(Enlarge):
 
 
 class ResizePhysicalVolume(Enlarge):
-    """Give a volume group the new part of a disk."""
+    """Add the new part of a disk to its volume group."""
 
     def __init__(self, node: SiteNode, device: Device, group: str) -> None:
         super().__init__(node)
@@ -73,7 +73,7 @@ class ResizePhysicalVolume(Enlarge):
         self.title = f"extend the volume group {group} to all {size(device.limit)} of {device.name}"
 
     def apply(self) -> None:
-        """Call pvresize."""
+        """Run pvresize."""
         self.node.run(f"pvresize {shlex.quote(self._device.name)}", timeout=RESIZE)
 
 
@@ -87,7 +87,7 @@ class ExtendVolume(Enlarge):
         self.title = f"extend {device.name} from {size(device.size)} to {size(goal)}"
 
     def apply(self) -> None:
-        """Call lvextend, which cannot shrink."""
+        """Run lvextend, which cannot shrink."""
         self.node.run(f"lvextend --size {self._goal}b {shlex.quote(self._device.name)}",
                       timeout=RESIZE)
 

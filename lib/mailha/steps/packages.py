@@ -142,7 +142,7 @@ def select(source: NodeSoftware, standby: NodeSoftware, needed: set[str]) -> dic
 
 @dataclass
 class PackagePlan:
-    """What changes on the standby: package names for the confirmation screen."""
+    """The changes on the standby, as package names for the confirmation screen."""
 
     install: list[str] = field(default_factory=list)
     remove: list[str] = field(default_factory=list)

@@ -150,7 +150,7 @@ class AddPostfix(Step):
         return cluster.has(self.node, PRODUCT.resource)
 
     def apply(self) -> str:
-        """Start Postfix on the mail disk, and give it to the cluster."""
+        """Start Postfix on the mail disk, and add it to the cluster."""
         standby = self._pair.standby
         if not standby.test(f"command -v postconf && [ -e {USUAL_QUEUE} ]"):
             raise errors.Failed(f"Postfix is not installed on {standby.name}",
@@ -186,7 +186,10 @@ class AddPostfix(Step):
             raise
 
     def _move_standby_queue(self) -> None:
-        """Stop Postfix on the standby, and move its queued messages to the active node."""
+        """Stop Postfix on the standby, and move its queued messages to the active node.
+
+        No message is lost: the standby deletes its files only after the copy.
+        """
         standby, drop = self._pair.standby, f"{USUAL_QUEUE}/maildrop"
         units.stop(standby, PRODUCT.units)
         if standby.run(TO_MAILDROP, timeout=units.STOP):
@@ -216,7 +219,7 @@ class AddPostfix(Step):
         cluster.settle(self.node)
         if model.locate(self.node, PRODUCT.resource) != self.node.name:
             raise errors.Failed("Postfix does not run in the cluster",
-                                remedy="'crm_mon -1rf' says why")
+                                remedy="'crm_mon -1rf' shows why")
         for node in pair.nodes:
             node.run(f"mailha guards on {PRODUCT.resource}\n"
                      f"systemctl disable --quiet {shlex.join(PRODUCT.units)} 2>/dev/null || :")

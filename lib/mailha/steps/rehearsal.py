@@ -43,9 +43,9 @@ class Findings:
 
     reached: the standard ports at which the standby reaches the single server. allowed: the
     addresses that are not locked out. recipients: addresses that the single server accepts; empty
-    if no test message may be sent. single: the banners and certificates of the single server. seen:
-    the values to compare, by node. counts: the number of messages of each user at the end of the
-    last rehearsal.
+    if no test message may be sent. single: the banners and certificates of the single server.
+    observed: the values to compare, by node. counts: the number of messages of each user at the end
+    of the last rehearsal.
     """
 
     reached: list[int] = field(default_factory=list)

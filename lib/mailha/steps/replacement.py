@@ -144,7 +144,7 @@ class CreateEmptyCopy(Step):
         return drbd.is_made(self.node, self._devices) or has_key(self._pair)
 
     def apply(self) -> None:
-        """Make the volumes, and give both nodes the resource with these disks."""
+        """Create the volumes, and write the resource with these disks on both nodes."""
         active = self._pair.active
         self.node.ask(f"drbdadm down {drbd.NAME}")
         for answer, device, size in zip(self._disks, self._devices, backing_sizes(self._pair)):
@@ -227,7 +227,7 @@ class RequireConfiguration(configuration.PushConfiguration):
     """Compare the nodes with config-sync. The new node must not serve until they are equal."""
 
     def apply(self) -> None:
-        """Compare, and send what differs."""
+        """Send the differences."""
         if warning := super().apply():
             raise errors.Failed(warning.removeprefix("warning: "))
 

@@ -18,10 +18,10 @@ from mailha.sync import ssh
 
 QUESTION = 30.0
 PUSH = 120.0
-"""Seconds for an answer of Pacemaker, and for config-sync to compare the nodes."""
+"""Seconds for a query to Pacemaker, and for config-sync to compare the nodes."""
 
 CONFIG_SYNC = "config-sync"
-"""The name by which --ignore lets a task begin although the configuration differs."""
+"""The value of --ignore that allows a task to start although the configuration differs."""
 
 
 class ClusterStep(Step):
@@ -40,9 +40,9 @@ class FinishSync(ClusterStep):
 
     title = "compare the configuration of the nodes with config-sync"
 
-    def __init__(self, machine: Machine, active: str, here: str) -> None:
+    def __init__(self, machine: Machine, active: str, local_name: str) -> None:
         super().__init__(machine)
-        self._active = "" if active == here else active
+        self._active = "" if active == local_name else active
 
     def done(self) -> bool:
         """Return False: the comparison always runs."""

@@ -175,7 +175,7 @@ class LeaveCluster(Step):
         return not self.node.exists(corosync.FILE)
 
     def apply(self) -> None:
-        """Stop the cluster and remove its files. Raises errors.Failed if a disk stays mounted."""
+        """Stop the cluster and archive its files. Raises errors.Failed if a disk stays mounted."""
         if self._is_active:
             # The stop of the MTA's resource would start the relay, which has another queue.
             self.node.run(programs.REMOVE_RELAY)

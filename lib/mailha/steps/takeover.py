@@ -70,21 +70,22 @@ class RaiseEpoch(ClusterStep):
 class UseOwnCopy(ClusterStep):
     """Declare this node's copy of a DRBD resource the current one."""
 
-    def __init__(self, machine: Machine, resource: str, here: str) -> None:
+    def __init__(self, machine: Machine, resource: str, local_name: str) -> None:
         super().__init__(machine)
         self.title = f"make this node's copy of the DRBD resource '{resource}' the current one"
         self._resource = resource
-        self._here = here
+        self._local_name = local_name
 
     def done(self) -> bool:
         """Return True if DRBD and the cluster would promote this copy."""
         mirror = drbd.status(self._machine, QUESTION).get(self._resource)
-        return mirror is not None and mirror.is_up_to_date and self._newest() in ("", self._here)
+        return mirror is not None and mirror.is_up_to_date \
+            and self._newest() in ("", self._local_name)
 
     def apply(self) -> None:
         """Force a promotion. The handler then keeps the other copy from being promoted."""
         name, configuration = shlex.quote(self._resource), cib.read(self._machine, QUESTION)
-        if self._newest() not in ("", self._here):
+        if self._newest() not in ("", self._local_name):
             self.node.run("cibadmin --delete --xml-text " + shlex.quote(
                 f'<rsc_location id="{mirrors.constraint(self._resource)}"/>'))
         self.node.run(f"""modprobe drbd 2>/dev/null || :

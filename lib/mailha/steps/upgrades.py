@@ -21,7 +21,7 @@ from mailha.steps import apt
 from mailha.steps.step import Step
 
 UNIT = "mailha-update.service"
-"""dpkg runs in a unit of its own, so the end of the task does not interrupt it."""
+"""dpkg runs in a separate unit, so it continues if the task is killed."""
 
 DIRECTORY = os.path.dirname(ANNOUNCEMENT)
 LOG = "/var/lib/mailha/update.log"

@@ -74,7 +74,7 @@ def _read(node: SiteNode) -> AccountFiles:
 
 @dataclass
 class UserPlan:
-    """What changes on the standby.
+    """The changes on the standby.
 
     create, renumber: for the confirmation screen. uids, gids: the new ids of existing accounts.
     commands: create users, groups and memberships, after the renumbering.

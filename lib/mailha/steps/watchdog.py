@@ -42,7 +42,7 @@ EARLIEST, LATEST = watchdog.TIMEOUT / 2, watchdog.TIMEOUT + 2
 """Promise: a watchdog passes if it resets its node between these seconds after it was last fed."""
 
 READY = 900.0
-"""Seconds for a node that has joined until it can take over."""
+"""Seconds until a node that has joined can take over."""
 
 ENABLE = "SYSTEMCTL_SKIP_SYSV=1 systemctl enable --quiet sbd; sync"
 DISABLE = "SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet sbd 2>/dev/null || :; sync"
@@ -237,7 +237,7 @@ class WriteSettings(Step):
 class TryWatchdog(Step):
     """Test the watchdog by a reset. listed: the site list if the site runs there unclustered."""
 
-    title = "stop the cluster here, and let the watchdog reset this node as a test"
+    title = "stop the cluster here, and test that the watchdog resets this node"
 
     def __init__(self, node: SiteNode, guard: Guard, listed: Contents | None = None) -> None:
         super().__init__(node)
@@ -245,7 +245,7 @@ class TryWatchdog(Step):
         self._listed = listed
 
     def _record(self) -> str:
-        """Return the record of a test that a boot has ended."""
+        """Return the record of a test, or "" if the node has not rebooted since."""
         return self.node.ask(f"[ ! -e {ARMED} ] || exit; cat {TRIAL}")
 
     def done(self) -> bool:
