@@ -91,10 +91,10 @@ def test_after_an_interruption_the_file_system_grows_while_the_new_part_is_copie
 
 @pytest.mark.parametrize("alice, bob, size, words", [
     ({}, {"free": 0}, "", "no room to grow; on bob, enlarge /dev/sdb .100 GiB., or add a disk to "
-                          "the volume group data with vgextend; then call"),
-    ({}, {"free": 10 * G}, "+20G", "room for 110 GiB, not for 120 GiB; on bob, enlarge"),
+                          "the volume group data with vgextend; then run"),
+    ({}, {"free": 10 * G}, "+20G", "can grow to 110 GiB, not to 120 GiB; on bob, enlarge"),
     ({}, {}, "50G", "never shrinks"),
-    ({}, {}, "+1M", "too little"),
+    ({}, {}, "+1M", "too small"),
     ({"state": COPYING}, {}, "", "no second copy .12.50 % copied"),
     ({"state": ALONE}, {}, "", "no second copy .not connected"),
     ({"segment": "thin"}, {}, "", "on alice, enlarge /dev/data/mailha .100 GiB: use lvextend"),

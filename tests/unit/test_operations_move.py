@@ -60,7 +60,7 @@ def test_check_reports_that_the_mail_is_off_during_the_move():
     assert move.Plan.read(machine) == PLAN and not move.examine(machine)
     machine.files.put(move.STOPPED, b"")
     [found] = move.examine(machine)
-    assert found.level == "critical" and "Cyrus is off" in found.found
+    assert found.level == "critical" and "Cyrus is stopped" in found.found
 
 
 def test_the_timer_starts_on_both_nodes_when_the_cluster_runs_the_site():
@@ -116,7 +116,7 @@ def test_an_unfinished_move_is_not_reported_as_a_success(original, marks, system
 
 @pytest.mark.parametrize("marks, words", [
     ("PLAN", "The single server runs on bob as before"),
-    ("PLAN COMMITTED", "The move goes on by itself"), ("COMMITTED", "The site is in the cluster")])
+    ("PLAN COMMITTED", "The migration continues"), ("COMMITTED", "The site is in the cluster")])
 def test_ctrl_c_takes_the_move_back_only_before_the_commit(original, marks, words):
     assert move.cancel(original(marks, "[ $1 != stop ] || rm PLAN")).startswith(words)
 

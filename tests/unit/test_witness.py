@@ -67,7 +67,7 @@ def test_only_a_certificate_with_the_name_of_the_cluster_is_signed(machine):
     long_name = "mail-" + 59 * "x"
     assert witness.subject(request(long_name)) == long_name
     for body in (request("Qnetd Server"), request("mail", "other"), request(long_name), b"x"):
-        with pytest.raises(errors.Failed, match="no request for a certificate of the cluster"):
+        with pytest.raises(errors.Failed, match="not a certificate request for the cluster"):
             witness.serve(machine, "mail", "sign", base64.b64encode(body).decode())
     with pytest.raises(errors.Failed, match="may only fetch the CA"):
         witness.serve(machine, "mail", "id", "")

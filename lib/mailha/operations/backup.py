@@ -1,14 +1,14 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""One backup: the dumps, the stop of the services, and the administrator's program.
+"""A backup: dump the databases, stop the services if requested, and run the backup program.
 
-Unlike the other tasks it runs in the caller's process, so the program inherits the caller's
+Unlike the other tasks, a backup runs in the caller's process. So the program inherits the caller's
 environment and terminal, and no secret passes through systemd. Three things make that safe:
 
-- Each child runs in a systemd scope. A transient service waits for the end of this process. When it
-  stops, for whatever reason, it ends the scopes, lets the services start, and removes the dumps.
-- This process and its children hold every mount open. So no disk is unmounted below a program that
-  would go on, and save empty directories.
-- This process watches Pacemaker, and ends the backup as soon as a disk is to be unmounted.
+- Each child runs in a systemd scope. A transient service waits for this process to exit. When the
+  service stops, for any reason, it stops the scopes, lifts the ban, and removes the dumps.
+- This process and its children keep every mount point open. So no disk can be unmounted while the
+  program runs, which would make it save empty directories.
+- This process polls Pacemaker, and aborts the backup as soon as Pacemaker wants to unmount a disk.
 """
 
 from __future__ import annotations
@@ -34,16 +34,16 @@ from mailha.steps.cluster import SERVING
 from mailha.steps.runner import Say
 
 LEASE = 120.0
-"""Promise: if the node dies during a backup with --stop, the other node starts the services after
-these seconds at most."""
+"""Promise: if the node dies during a backup with --stop, the other node starts the services within
+this many seconds."""
 
 RENEW, POLL = 30.0, 2.0
 
 KILL_AFTER = 3
-"""Seconds between SIGTERM and SIGKILL for the program. site-mounts waits five for this process."""
+"""Seconds between SIGTERM and SIGKILL for the program. site-mounts waits 5 s for this process."""
 
 RESERVE = 2 << 30
-"""Bytes that a dump leaves free; of a small file system a tenth."""
+"""Bytes that a dump leaves free, but at most a tenth of the file system."""
 
 SIGNALS = (signal.SIGINT, signal.SIGHUP, signal.SIGTERM, signal.SIGQUIT)
 
@@ -53,8 +53,8 @@ CIBADMIN = "/usr/sbin/cibadmin"
 class BackupPlan(NamedTuple):
     """What one backup does.
 
-    node: this one. points: the mount points. paths: what the program gets. stopped: the resources
-    to stop. watched: the resources whose stop ends the backup.
+    node: this node. points: the mount points. paths: the arguments for the program. stopped: the
+    resources to stop. watched: the backup is aborted if one of these resources stops.
     """
 
     node: str
@@ -70,14 +70,14 @@ def plan(machine: Machine, view: View, resources: backup.Resources, *, stop: boo
     situation, site = view.situation, backup.listed(machine)
     status, stopped = situation.status, resources.services if stop else []
     if stop and view.service.server not in stopped:
-        raise errors.Failed(f"the stop of '{view.service.server}' would also unmount a disk",
-                            remedy="let the disks start first, or leave out --stop")
+        raise errors.Failed(f"stopping '{view.service.server}' would also unmount a disk",
+                            remedy="order the disks before the services, or omit --stop")
     if unmanaged := [name for name in stopped if name in status.unmanaged]:
-        raise errors.Failed(f"Pacemaker does not manage '{unmanaged[0]}' now, and would not stop "
-                            "it", remedy="end the maintenance, or leave out --stop")
+        raise errors.Failed(f"'{unmanaged[0]}' is unmanaged, so Pacemaker would not stop it",
+                            remedy="end the maintenance, or omit --stop")
     following = constraints.closure(stopped, [*constraints.orders(situation.cib),
                                               *constraints.colocations(situation.cib)])
-    # The jobs stop first in a switchover, and their stop waits for a backup that cron has started.
+    # A switchover stops the jobs first, and that stop waits for a backup that cron has started.
     watched = [name for name in (*resources.jobs, *(disk.identifier for disk in resources.disks))
                if name not in following and situation.here in status.places.get(name, ())]
     points = backup.mount_points(machine, resources.disks, site)
@@ -87,21 +87,21 @@ def plan(machine: Machine, view: View, resources: backup.Resources, *, stop: boo
 
 
 class Backup:
-    """Carries out a plan. Its methods raise errors.Failed and KeyboardInterrupt."""
+    """Runs a backup plan. Its methods raise errors.Failed and KeyboardInterrupt."""
 
     def __init__(self, machine: Machine, planned: BackupPlan, say: Say) -> None:
         self._machine = machine
         self._plan = planned
         self._say = say
-        self._held: list[int] = []
+        self._descriptors: list[int] = []
         self._children: list[subprocess.Popen[bytes]] = []
         self._renewed: float | None = None
         self._are_stopped = False
         self._is_interrupted = False
 
     def run(self, command: Sequence[str]) -> int:
-        """Return the exit code of the program, negative for a signal."""
-        with self._noting_signals(), self._holding_mounts(), self._guarded():
+        """Run the backup. Return the exit code of the program, negative for a signal."""
+        with self._deferring_signals(), self._holding_mounts(), self._cleanup_service():
             self._prepare_directory()
             for database in self._plan.databases:
                 self._dump(database)
@@ -111,13 +111,13 @@ class Backup:
             return self._run([*command, *self._plan.paths])
 
     @contextlib.contextmanager
-    def _noting_signals(self) -> Iterator[None]:
-        """Let a signal end the backup at the next check, and never cut the cleanup short."""
-        def note(number: int, frame: FrameType | None) -> None:
+    def _deferring_signals(self) -> Iterator[None]:
+        """Defer signals to the next check, so that they never interrupt the cleanup."""
+        def record(number: int, frame: FrameType | None) -> None:
             self._is_interrupted = True
 
-        before = {number: signal.signal(number, note) for number in SIGNALS
-                  if signal.getsignal(number) != signal.SIG_IGN}        # as nohup leaves it
+        before = {number: signal.signal(number, record) for number in SIGNALS
+                  if signal.getsignal(number) != signal.SIG_IGN}        # respect nohup
         try:
             yield
         finally:
@@ -129,46 +129,46 @@ class Backup:
         try:
             for point in self._plan.points:
                 try:
-                    self._held.append(os.open(self._machine.root + point, os.O_DIRECTORY))
+                    self._descriptors.append(os.open(self._machine.root + point, os.O_DIRECTORY))
                 except OSError as error:
                     raise errors.Failed(f"cannot open {point}: {error.strerror}") from None
                 if not mounts.is_mountpoint(self._machine, point):
                     raise errors.Failed(f"{point} is not mounted, so no backup was made",
-                                        remedy="'mailha status' says where the mail is")
+                                        remedy="'mailha status' shows the active node")
             yield
         finally:
-            while self._held:
-                os.close(self._held.pop())
+            while self._descriptors:
+                os.close(self._descriptors.pop())
 
     @contextlib.contextmanager
-    def _guarded(self) -> Iterator[None]:
+    def _cleanup_service(self) -> Iterator[None]:
         """Run the service that cleans up. Its name is also the lock against a second backup."""
         cleanup = (["systemctl", "stop", f"{UNIT}-*.scope"],
                    [CIBADMIN, "--delete", "--xml-text", f'<rsc_location id="{UNIT}"/>'],
                    ["rm", "-rf", DIRECTORY])
-        if self._is_guarded():
-            raise errors.Failed(f"another backup is under way on {self._plan.node}",
-                                remedy=f"wait for its end; 'systemctl stop {UNIT}' aborts it")
+        if self._cleanup_service_runs():
+            raise errors.Failed(f"another backup is running on {self._plan.node}",
+                                remedy=f"wait for it, or abort it with 'systemctl stop {UNIT}'")
         self._machine.children.run(
             ["systemd-run", "--quiet", "--collect", f"--unit={UNIT}", "--description=mailha backup",
-             # At a shutdown it stops while Pacemaker still answers.
+             # At shutdown, this service must stop while Pacemaker still runs.
              "--property=After=pacemaker.service",
              *(f"--property=ExecStopPost=-{shlex.join(words)}" for words in cleanup),
              "tail", f"--pid={os.getpid()}", "--follow", "/dev/null"], timeout=QUESTION)
         try:
             yield
         finally:
-            # 5: the administrator has stopped it.
+            # Exit code 5: the administrator has already stopped the service.
             self._machine.children.run(["systemctl", "stop", UNIT], timeout=SERVING, accept=(0, 5))
             for child in self._children:
-                child.kill()        # one may not have reached its scope
+                child.kill()        # a child may not have entered its scope yet
 
-    def _is_guarded(self) -> bool:
+    def _cleanup_service_runs(self) -> bool:
         return self._machine.children.run(["systemctl", "is-active", UNIT], timeout=QUESTION,
                                           accept=range(256)).code == 0
 
     def _prepare_directory(self) -> None:
-        """Make the directory of the dumps, with the cluster's configuration in it."""
+        """Create the directory for the dumps, and save the CIB in it."""
         machine = self._machine
         machine.children.run(["rm", "-rf", machine.root + DIRECTORY], timeout=SERVING)
         machine.files.make_directory(DIRECTORY, 0o700)
@@ -176,7 +176,7 @@ class Backup:
                                    pacemaker.ask(machine, cib.QUERY, QUESTION), 0o600)
 
     def _dump(self, database: Database) -> None:
-        """Dump one database. The kernel ends a dump that would take the reserve of the disk."""
+        """Dump one database. A file size limit keeps the dump from filling the disk."""
         self._say(f"{self._plan.node}: dump {database.name}")
         [disk] = space.measure(self._machine, [DIRECTORY], QUESTION)
         blocks = max(0, disk.free - min(RESERVE, (disk.used + disk.free) // 10)) // 512
@@ -188,17 +188,17 @@ class Backup:
                              env=environment, cwd="/", umask=0o077, stdin=subprocess.DEVNULL,
                              stdout=output, stderr=output)
             output.seek(0)
-            said = output.read().decode("utf-8", "replace").strip().splitlines()
+            lines = output.read().decode("utf-8", "replace").strip().splitlines()
         if not blocks or os.path.exists(file) and os.path.getsize(file) >= blocks * 512:
             raise errors.Failed(
                 f"the dump of {database.name} would fill the disk of {DIRECTORY}, which has "
                 f"{space.size(disk.free)} free, so no backup was made",
-                remedy=f"make {os.path.dirname(DIRECTORY)} a link to a larger disk of this node")
+                remedy=f"make {os.path.dirname(DIRECTORY)} a symlink to a larger local disk")
         if code:
             raise errors.Failed(
-                f"the dump of {database.name} has failed, so no backup was made: "
-                f"{' '.join(said[-3:]) or f'it {ending(code)}'}",
-                remedy=f"repair that, or use --no-dump {database.name}")
+                f"the dump of {database.name} failed, so no backup was made: "
+                f"{' '.join(lines[-3:]) or f'it {ending(code)}'}",
+                remedy=f"fix the cause, or use --no-dump {database.name}")
 
     def _stop_services(self) -> None:
         """Ban the services from all nodes, and wait until they have stopped."""
@@ -212,7 +212,7 @@ class Backup:
         deadline = clock.monotonic() + SERVING
         while running := self._running(self._check()):
             if clock.monotonic() > deadline:
-                raise errors.Failed(f"'{running[0]}' has not stopped within {SERVING:.0f} s, so no "
+                raise errors.Failed(f"'{running[0]}' did not stop within {SERVING:.0f} s, so no "
                                     "backup was made", remedy="'mailha why' shows the cause")
             clock.sleep(POLL / 4)
         self._are_stopped = True
@@ -222,7 +222,7 @@ class Backup:
                 if status.places.get(name) or name in status.changing]
 
     def _run(self, argv: Sequence[str], **options: Any) -> int:
-        """Run a program in a scope while the backup is valid. options: of subprocess.Popen."""
+        """Run a program in a scope, and check the cluster meanwhile. options: for Popen."""
         self._check()
         # Newer releases of systemd would expand "$NAME" in the arguments.
         literal = ["--expand-environment=no"] if b"--expand-environment" in \
@@ -231,7 +231,7 @@ class Backup:
             ["systemd-run", "--scope", "--quiet", "--collect", "--description=mailha backup",
              f"--unit={UNIT}-{os.getpid()}-{len(self._children)}", *literal,
              f"--property=TimeoutStopSec={KILL_AFTER}", "--", *argv],
-            pass_fds=self._held, **options)
+            pass_fds=self._descriptors, **options)
         self._children.append(child)
         while child.returncode is None:
             with contextlib.suppress(subprocess.TimeoutExpired):
@@ -240,15 +240,15 @@ class Backup:
         return child.returncode
 
     def _check(self) -> Status:
-        """Return Pacemaker's status if the backup may go on, and renew the ban."""
+        """Raise if the backup must be aborted. Otherwise renew the ban and return the status."""
         status, node = pacemaker.status(self._machine, QUESTION), self._plan.node
         for name in self._plan.watched:
             if node not in status.places.get(name, ()) or name in status.changing:
-                raise errors.Failed(f"the backup was aborted, because Pacemaker stops '{name}' on "
-                                    f"{node}", remedy="call it again on the node with the mail")
+                raise errors.Failed(f"the backup was aborted, because Pacemaker is stopping "
+                                    f"'{name}' on {node}", remedy="run it again on the active node")
         if self._is_interrupted:
             raise KeyboardInterrupt("The backup is incomplete.")
-        if not self._is_guarded():
+        if not self._cleanup_service_runs():
             raise errors.Failed(f"the backup was aborted, because {UNIT}.service was stopped")
         now = self._machine.clock.monotonic()
         if self._renewed is None:

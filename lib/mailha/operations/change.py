@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A running pair changes its floating addresses, its fencing, its watchdog or its node timeout.
+"""Change the floating addresses, fencing, watchdog or node timeout of a running pair.
 
-plan() verifies the new values, and changes nothing that the cluster uses. The unit of the task then
-applies the steps. Its record stays until the last step, so the next call resumes.
+plan() verifies the new values, and changes nothing that the cluster uses. The task's unit then
+applies the steps. The record of the change exists until the last step, so the next run can resume.
 """
 
 from __future__ import annotations
@@ -31,14 +31,15 @@ RECORD = f"{DIRECTORY}/change.json"
 
 @dataclass
 class Change:
-    """What is to be different; "" leaves a value as it is.
+    """The new values. An empty value, None or 0 means no change.
 
-    bmcs: the new address of each node's BMC. user: of both BMCs. passwords: the programs that get a
-    new password, which waits next to them on both nodes. watchdog: None leaves that as it is.
-    node_timeout: in seconds; 0 leaves it.
+    bmcs: the new address of each node's BMC. user: the user of both BMCs. passwords: the password
+    scripts that get a new password, which is stored next to them on both nodes. node_timeout: in
+    seconds.
 
-    plan() adds the rest. old: the addresses to be replaced in files. parameters: the new ones of
-    each fencing resource. is_last: whether setup has nothing else to do on the other node.
+    plan() adds the other fields. old: the addresses to replace in files. parameters: the new
+    parameters of each fencing resource. is_last: True if setup needs the other node for nothing
+    else.
     """
 
     address: str = ""
@@ -54,22 +55,25 @@ class Change:
 
 
 def read(machine: Machine) -> Change | None:
-    """Return the change that was begun on this node and is not finished."""
+    """Return the unfinished change of this node, if there is one."""
     return documents.read(machine, RECORD, Change)
 
 
 def bmcs(site: Site) -> dict[str, FencingDevice]:
     """Return the BMCs that setup has configured, by the short name of their node."""
-    return {node.partition(".")[0].lower(): several[0] for node, several in site.fencing.items()
-            if len(several) == 1 and several[0].parameters.get("password_script") == BMC_PASSWORD}
+    return {node.partition(".")[0].lower(): node_devices[0]
+            for node, node_devices in site.fencing.items()
+            if len(node_devices) == 1
+            and node_devices[0].parameters.get("password_script") == BMC_PASSWORD}
 
 
 def plan(pair: Pair, change: Change, passwords: Mapping[str, str],
          confirm: Callable[[str, str], None]) -> Change:
-    """Return the change with all that its steps need. Raises errors.Failed for a wrong value.
+    """Verify a change, and add the fields that its steps need. Raises errors.Failed.
 
-    passwords: the new ones, by program. confirm: is called with node and address of a BMC that may
-    be that of a third machine, and raises errors.Failed unless the administrator vouches for it.
+    passwords: the new password of each password script.
+    confirm: is called with the node and the address if a BMC might belong to a third machine. It
+    raises errors.Failed unless the administrator confirms the address.
     """
     for node in pair.nodes if change.node_timeout else ():
         node_timeout.with_timeout(node.run(f"cat {corosync.FILE}"), change.node_timeout)
@@ -82,18 +86,18 @@ def plan(pair: Pair, change: Change, passwords: Mapping[str, str],
 
 
 def _old_addresses(pair: Pair, change: Change) -> list[str]:
-    """Verify the new addresses, and return those that are to leave the files."""
+    """Verify the new addresses, and return the old ones that must be replaced in files."""
     site, old = pair.site, set(change.old)
     floating = list(map(canonical, floating_addresses(model.configuration(pair.active))))
-    for new, present in (change.address, site.ip), (change.address6, site.ip6):
-        if new in ("", present):
+    for new, current in (change.address, site.ip), (change.address6, site.ip6):
+        if new in ("", current):
             continue
-        if present or new not in floating:
+        if current or new not in floating:
             addresses.require_free(pair.nodes, new)
         addresses.place(pair.nodes, new)
-        if present:
-            addresses.require_unbound(pair, present)
-            old.add(present)
+        if current:
+            addresses.require_unbound(pair, current)
+            old.add(current)
     for node in pair.nodes:
         old.update(node.call(addresses.leftovers, floating=floating,
                              is_active=node is pair.active).values())
@@ -102,40 +106,40 @@ def _old_addresses(pair: Pair, change: Change) -> list[str]:
 
 def _fencing_parameters(pair: Pair, change: Change, confirm: Callable[[str, str], None]
                         ) -> dict[str, dict[str, str]]:
-    """Read the power with the new values, each from the other node; return the new parameters."""
-    present = bmcs(pair.site)
+    """Query each node's power with the new values, and return the new device parameters."""
+    current = bmcs(pair.site)
     values = {name: {parameter: value for parameter, value in (
         ("ip", change.bmcs.get(name, "")), ("username", change.user))
-        if value not in ("", device.parameters.get(parameter))} for name, device in present.items()}
-    trials = {name: fencing_changes.with_password(replace(device, parameters={
+        if value not in ("", device.parameters.get(parameter))} for name, device in current.items()}
+    candidates = {name: fencing_changes.with_password(replace(device, parameters={
         **device.parameters, **values[name]}), change.passwords)
-        for name, device in present.items()}
-    for name, device in trials.items():
+            for name, device in current.items()}
+    for name, device in candidates.items():
         if values[name] or BMC_PASSWORD in change.passwords:
             values[name].update(fencing_changes.read_power(
                 fencing_changes.nodes_of(pair, device)[1], device, has_moved="ip" in values[name]))
-    for name, device in trials.items():
-        other = next((trials[node] for node in trials if node != name), None)
+    for name, device in candidates.items():
+        other_device = next((candidates[node] for node in candidates if node != name), None)
         certificate = values[name].get(CERTIFICATE)
         is_same = certificate == device.parameters.get(CERTIFICATE, "") \
-            and other is not None and certificate != other.parameters.get(CERTIFICATE)
-        if "ip" in values[name] and not fencing_changes.is_proven(pair, device, other) \
+            and other_device is not None and certificate != other_device.parameters.get(CERTIFICATE)
+        if "ip" in values[name] and not fencing_changes.is_proven(pair, device, other_device) \
                 and not is_same:
             confirm(name, values[name]["ip"])
-    for several in pair.site.fencing.values() if PASSWORD in change.passwords else ():
-        for device in several:
+    for node_devices in pair.site.fencing.values() if PASSWORD in change.passwords else ():
+        for device in node_devices:
             devices.require_on(fencing_changes.nodes_of(pair, device)[1],
                                fencing_changes.with_password(device, change.passwords))
-    return {fencing_changes.resource_of(pair.active, present[name]): changed
+    return {fencing_changes.resource_of(pair.active, current[name]): changed
             for name, changed in values.items() if changed}
 
 
 def discard(machine: Machine, pair: Pair) -> None:
-    """Remove the passwords that plan() has tried, unless an unfinished change needs them."""
-    begun = read(machine) or Change()
+    """Remove the passwords that plan() has tested, unless an unfinished change needs them."""
+    unfinished = read(machine) or Change()
     for node in pair.nodes:
         node.run("rm -f " + " ".join(program + NEXT for program in (BMC_PASSWORD, PASSWORD)
-                                     if program not in begun.passwords))
+                                     if program not in unfinished.passwords))
 
 
 def steps(machine: Machine, pair: Pair, change: Change) -> list[Step]:
@@ -171,7 +175,7 @@ def _address_steps(pair: Pair, change: Change) -> list[Step]:
     if change.address6:
         result.append(addresses.SetAddress(pair, site.address6, ip6)
                       if site.address6 and ip6 != site.ip6 else addresses.AddAddress6(pair, ip6))
-    # config-sync comes first: it would take a change on the standby for a conflict.
+    # Sync first: config-sync would treat an earlier change on the standby as a conflict.
     result += [active, *([configuration.PushConfiguration(pair)] if site.sync else []), standby]
     if change.address:
         result.append(addresses.SetAddress(pair, site.address, ip))
@@ -180,14 +184,14 @@ def _address_steps(pair: Pair, change: Change) -> list[Step]:
 
 
 def simulate(planned: list[Step]) -> None:
-    """Raise errors.Failed now for a change of resources that would be refused half way."""
+    """Simulate the resource changes, so that a bad one fails early. Raises errors.Failed."""
     for step in planned:
         if isinstance(step, (addresses.SetAddress, RelyOnWatchdog)) and not step.done():
             step.simulate()
 
 
 class HandOver(Step):
-    """Let the other node go on, because the next step resets this one."""
+    """Hand the task over to the other node, because the next step resets this node."""
 
     def __init__(self, machine: Machine, pair: Pair, reset: Step, change: Change) -> None:
         super().__init__(reset.node)
@@ -195,21 +199,21 @@ class HandOver(Step):
         self._other = next(node for node in pair.nodes if node is not reset.node)
         self._reset = reset
         self._rest = Change(is_last=True, watchdog=change.watchdog)
-        self.title = f"hand the rest over to {self._other.name}"
+        self.title = f"hand the remaining steps over to {self._other.name}"
 
     def done(self) -> bool:
-        """Return whether this node needs no reset."""
+        """Return True if this node needs no reset."""
         return self._reset.done()
 
     def apply(self) -> None:
-        """Start the unit there. Raises unit.HandedOver, or errors.Failed."""
+        """Start the unit on the other node. Raises unit.HandedOver or errors.Failed."""
         for node in (self._other, self.node):
             node.write(RECORD, json.dumps(asdict(self._rest)), 0o600)
         unit.hand_over(self._machine, self._other, ["setup"], f"{self.node.name} is reset")
 
 
 class Finish(Step):
-    """Remove the record, and the login on the other node if setup does not need it any more."""
+    """Remove the record, and also the login on the other node if setup no longer needs it."""
 
     title = "remove the files of this change"
 
@@ -219,11 +223,11 @@ class Finish(Step):
         self._change = change
 
     def done(self) -> bool:
-        """Return whether the record is gone."""
+        """Return True if the record is gone."""
         return not self.node.exists(RECORD)
 
     def apply(self) -> None:
-        """Remove them."""
+        """Remove the record, the new password files and the login."""
         for node in (self._other, self.node) if self._change.watchdog else (self.node,):
             node.run(f"rm -f {RECORD}; sync {DIRECTORY}")
         for node in (self._other, self.node):

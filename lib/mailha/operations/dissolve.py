@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A finished pair goes back to one machine: what is refused, what stays, and the steps.
+"""Turn a finished pair back into one machine: the checks, the plan and the steps.
 
-The cluster is gone half way. So all that the steps need is recorded first, on both nodes.
+The cluster disappears halfway through. So everything that the steps need is first recorded on both
+nodes.
 """
 
 from __future__ import annotations
@@ -40,13 +41,13 @@ def read(machine: Machine) -> SingleMachine | None:
 
 
 def record(nodes: Sequence[SiteNode], planned: SingleMachine) -> None:
-    """Give both nodes the record, so that either one can resume. Raises errors.Failed."""
+    """Write the record to both nodes, so that either one can resume. Raises errors.Failed."""
     for node in nodes:
         node.write(RECORD, json.dumps(asdict(planned)), 0o600)
 
 
 def require_possible(running: Cib) -> None:
-    """Raise errors.Failed for a cluster with anything that the single machine would lack."""
+    """Raise errors.Failed if the cluster has a resource that the single machine could not run."""
     model.of_configuration(running, contents.Contents())
     for resource in every(running):
         if not (resource.standard in ("stonith", "systemd") or resource.provider == "mailha"
@@ -57,19 +58,19 @@ def require_possible(running: Cib) -> None:
 
 
 def plan(pair: Pair) -> SingleMachine:
-    """Return what the active node is to run alone. Changes nothing. Raises errors.Failed."""
+    """Return what the active node will run alone. Changes nothing. Raises errors.Failed."""
     site, active = pair.site, pair.active
     running = model.configuration(active)
     require_possible(running)
     if 'managed="false"' in active.run("crm_mon -1r --output-as=xml"):
-        raise errors.Failed("Pacemaker does not manage all resources, and would not stop them; "
-                            "nothing was changed", remedy="'mailha check' says how to end that")
+        raise errors.Failed("some resources are unmanaged, so Pacemaker would not stop them; "
+                            "nothing was changed", remedy="'mailha check' shows how to fix that")
     used = [resource for resource in every(running) if not resource.is_stopped]
     names = [resource.identifier for resource in used if resource.identifier in in_cluster(running)]
     for name in names:
         if model.locate(active, name) != site.active:
             raise errors.Failed(f"'{name}' does not run on {active.name}; nothing was changed",
-                                remedy="'mailha status' says why")
+                                remedy="'mailha status' shows why")
     resources = [resource.value("drbd_resource") for resource in every(running)
                  if resource.agent == mirrors.AGENT]
     backing = _backing(pair, used, resources)
@@ -90,28 +91,29 @@ def plan(pair: Pair) -> SingleMachine:
 
 
 def _backing(pair: Pair, used: Sequence[Resource], resources: Sequence[str]) -> dict[str, str]:
-    """Return the active node's disk below each mounted device of DRBD. Raises errors.Failed.
+    """Return the active node's backing disk of each mounted DRBD device. Raises errors.Failed.
 
-    The metadata of DRBD are behind the file system, so that disk can be mounted as it is.
+    DRBD stores its metadata after the file system, so the backing disk can be mounted directly.
     """
     devices = [resource.value("device") for resource in used if resource.agent == FILESYSTEM]
     volumes = {device: volume for device in devices if resources
                if (volume := disks.drbd_volume(pair.active, device))}
     for name in resources:
         if name not in (volume.resource for volume in volumes.values()):
-            raise errors.Failed(f"the cluster mounts no device of DRBD's '{name}' directly; "
-                                "nothing was changed", remedy=BY_HAND)
+            raise errors.Failed(f"the cluster does not mount a device of the DRBD resource "
+                                f"'{name}' directly; nothing was changed", remedy=BY_HAND)
         for node in pair.nodes:
             if not node.exists(single.resource_file(name)):
-                raise errors.Failed(f"{node.name} has no {single.resource_file(name)}; nothing was "
-                                    "changed", remedy=f"move DRBD's '{name}' into that file")
+                raise errors.Failed(
+                    f"{single.resource_file(name)} does not exist on {node.name}; nothing was "
+                    "changed", remedy=f"move the DRBD resource '{name}' into that file")
     single.require_good_copy(pair.active, resources)
     return {device: volume.disk for device, volume in volumes.items()}
 
 
 @remote
 def _recorded_units(machine: Machine, resources: list[str]) -> list[str]:
-    """Return the units that some resources have started here."""
+    """Return the units that these resources have started on this node."""
     groups = filter(None, (records.read(machine, name) for name in resources))
     return [service.unit for group in groups for service in group.services if service.unit]
 
@@ -134,7 +136,7 @@ def _script(pair: Pair, used: Sequence[Resource], backing: Mapping[str, str]) ->
 
 def _mounts(pair: Pair, used: Sequence[Resource], backing: Mapping[str, str]
             ) -> Iterator[tuple[list[str], list[str]]]:
-    """Yield the commands that make and remove each mount, disks first."""
+    """Yield the mount and unmount commands of each mount, disks first."""
     binds = []
     for resource in used:
         if resource.agent == FILESYSTEM:
@@ -157,16 +159,16 @@ def _mounts(pair: Pair, used: Sequence[Resource], backing: Mapping[str, str]
 
 
 def _addresses(pair: Pair, used: Sequence[Resource]) -> Iterator[tuple[list[str], list[str]]]:
-    """Yield the commands that add and remove each floating address, as the node has it now."""
+    """Yield the commands that add and remove each floating address, as it is configured now."""
     for resource in used:
         if resource.agent == ADDRESS:
             ip = resource.value("ip")
             row = pair.active.run(f"ip -oneline address show to {shlex.quote(ip)}").split()
             if not row:
                 raise errors.Failed(f"{pair.active.name} does not have the address {ip}; nothing "
-                                    "was changed", remedy="'mailha check' says why")
+                                    "was changed", remedy="'mailha check' shows why")
             words = [row[3], "dev", row[1]]
-            # Until the kernel has tested an IPv6 address, no service can bind to it.
+            # Without nodad, no service can bind to an IPv6 address until the kernel has tested it.
             yield ["ip", "address", "replace", *words, *(["nodad"] if ":" in ip else [])], \
                 ["ip", "address", "delete", *words]
 
@@ -193,7 +195,7 @@ def steps(nodes: Sequence[SiteNode], planned: SingleMachine) -> list[Step]:
 
 
 class Forget(Step):
-    """Remove what is left of the pair. nodes: this machine first."""
+    """Remove the remaining files and keys of the pair. nodes: this machine first."""
 
     title = "remove the list of the site, and the keys of both machines"
 
@@ -202,7 +204,7 @@ class Forget(Step):
         self._nodes = nodes
 
     def done(self) -> bool:
-        """Return False: it removes the record, and so is the last thing that happens."""
+        """Return False: this last step removes the record, so it is never resumed once done."""
         return False
 
     def apply(self) -> None:

@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A running pair takes in what is new on the active node.
+"""Add the new services and data of the active node to a running pair.
 
-A pair of an earlier release converts in the same way: it gets the resources of the site, and then
-everything that has no resource yet is new. Nothing is discarded, so the test is a switchover.
+A pair of an earlier release is converted in the same way: it gets the resources of the site, and
+everything that has no resource yet counts as new. There is no copy to rehearse on, so the test is a
+switchover.
 """
 
 from __future__ import annotations
@@ -30,10 +31,10 @@ from mailha.steps.step import Step
 
 
 class Extension(NamedTuple):
-    """What a pair is going to be.
+    """The planned state of a pair.
 
-    pair: with the new list. before: the list so far. converts: whether the pair lacks the resources
-    of the site. survey: of the active node.
+    pair: with the new contents. before: the contents so far. converts: True if the pair still lacks
+    the resources of the site. survey: the survey of the active node.
     """
 
     pair: Pair
@@ -43,7 +44,7 @@ class Extension(NamedTuple):
 
 
 def is_whole(running: Cib, site: Site) -> bool:
-    """Return whether a pair moves its whole site, and its conversion has ended."""
+    """Return True if a pair moves its whole site, and any conversion is finished."""
     return bool(site.contents.group) and any(
         resource.identifier == site.sync and resource.value("profile") == "site"
         for resource in every(running))
@@ -51,36 +52,36 @@ def is_whole(running: Cib, site: Site) -> bool:
 
 def plan(pair: Pair, stays: Sequence[str] = (), both: Sequence[str] = (), moves: Sequence[str] = ()
          ) -> Extension:
-    """Return what the pair would be with all that is on its active node. Changes nothing.
+    """Return the pair extended by everything on its active node. Changes nothing.
 
     stays, both, moves: the administrator's new answers, as for inventory.take().
     """
     site, running = pair.site, model.configuration(pair.active)
     if not site.sync:
-        raise errors.Failed("this cluster has no resource of ocf:mailha:config-sync",
+        raise errors.Failed("this cluster has no ocf:mailha:config-sync resource",
                             remedy="add one first: /usr/share/doc/mailha/docs/config-sync.md")
-    before = site.contents if site.contents.group else _first_list(pair, running)
+    before = site.contents if site.contents.group else _initial_contents(pair, running)
     answered = before._replace(machine=sorted({*before.machine, *stays}),
                                both=sorted({*before.both, *both}))
     rule = {**survey.rule(answered, running, pair.active.name), "moves": moves}
-    found = survey.of_node(pair.active, **rule)
-    if site.database is None and MARIADB.agent.name in found.products:
-        found = survey.of_node(pair.active, **rule, strict=True)
-    _claim(found, running, before)
+    site_survey = survey.of_node(pair.active, **rule)
+    if site.database is None and MARIADB.agent.name in site_survey.products:
+        site_survey = survey.of_node(pair.active, **rule, strict=True)
+    _claim(site_survey, running, before)
     place = site.volumes[-1].place
     parts = [part for part in (MAILSERVER, MTA) if running.by_id(before.resource(part)) is not None]
-    listed = survey.contents(found, answered, {directory: place + directory
-                                               for directory in found.inventory.directories}, parts)
-    listed = _keep_known(pair, before, listed, found)
-    if site.database is None and MARIADB.agent.name in found.products:
-        [database] = survey.resources(pair.active, MARIADB.agent.name, [], found)
+    sources = {directory: place + directory for directory in site_survey.inventory.directories}
+    listed = survey.contents(site_survey, answered, sources, parts)
+    listed = _keep_known(pair, before, listed, site_survey)
+    if site.database is None and MARIADB.agent.name in site_survey.products:
+        [database] = survey.resources(pair.active, MARIADB.agent.name, [], site_survey)
         site = replace(site, database=database)
     return Extension(pair._replace(site=replace(site, contents=listed)), before,
-                     not is_whole(running, pair.site), found)
+                     not is_whole(running, pair.site), site_survey)
 
 
-def _first_list(pair: Pair, running: Cib) -> Contents:
-    """Return the list of a pair that has none yet, with the answers to earlier setups."""
+def _initial_contents(pair: Pair, running: Cib) -> Contents:
+    """Return the contents for a pair that has none yet, with the answers of earlier setups."""
     site = pair.site
     server = in_cluster(running)[site.server[-1].name].agent.name
     stays = text_files.names(
@@ -88,63 +89,66 @@ def _first_list(pair: Pair, running: Cib) -> Contents:
     return Contents(server, server, site.ip, site.nodes, machine=stays, address6=site.ip6)
 
 
-def _claim(found: Survey, running: Cib, before: Contents) -> None:
-    """Leave the units that the cluster runs already, and their guards, to their resources."""
+def _claim(site_survey: Survey, running: Cib, before: Contents) -> None:
+    """Mark the units that the cluster already runs as claimed by their resources."""
     products = set(in_cluster(running).values())
-    for name in list(found.claimed):
+    for name in list(site_survey.claimed):
         if any(product.runs_unit(name) for product in products):
-            found.claimed[name] = before.guarded.get(name, "")
+            site_survey.claimed[name] = before.guarded.get(name, "")
     for resource in every(running):
         if resource.standard in ("systemd", "service", "lsb"):
             name = resource.type if "." in resource.type else f"{resource.type}.service"
-            found.claimed[name] = ""
+            site_survey.claimed[name] = ""
 
 
-def _keep_known(pair: Pair, before: Contents, listed: Contents, found: Survey) -> Contents:
-    """Return a list in which each known unit is as before, even if it is down at this moment.
+def _keep_known(pair: Pair, before: Contents, listed: Contents, site_survey: Survey) -> Contents:
+    """Return the contents with each old unit unchanged, even if it is not running now.
 
-    A unit leaves the list when it is removed or masked, or is declared the machine's.
+    A unit is dropped only if it was removed or masked, or if it now belongs to the machine.
     """
-    staying = {unit.name for unit in found.inventory.staying}
+    staying = {unit.name for unit in site_survey.inventory.staying}
     states = pair.active.run("systemctl show --property=LoadState --value -- " + " ".join(
         f"'{unit.name}'" for unit in before.units)).split() if before.units else []
-    known = {unit.name: unit for unit, state in zip(before.units, states)
-             if state == "loaded" and unit.name not in staying}
-    gone = {unit.name for unit in before.units} - known.keys()
-    now = {unit.name: unit for unit in listed.units if unit.daemon or unit.name not in known}
-    merged = {**known, **{name: unit._replace(part=known[name].part) if name in known else unit
-                          for name, unit in now.items()}}
+    old_units = {unit.name: unit for unit, state in zip(before.units, states)
+                 if state == "loaded" and unit.name not in staying}
+    gone = {unit.name for unit in before.units} - old_units.keys()
+    new_units = {unit.name: unit
+                 for unit in listed.units if unit.daemon or unit.name not in old_units}
+    merged = {**old_units,
+              **{name: unit._replace(part=old_units[name].part) if name in old_units else unit
+                 for name, unit in new_units.items()}}
     guarded = {name: resource for name, resource in before.guarded.items()
                if name not in gone | staying}
     return listed._replace(units=list(merged.values()), guarded={**listed.guarded, **guarded})
 
 
 def steps(extension: Extension) -> list[Step]:
-    """Return the steps that make the pair what was planned."""
-    pair, found = extension.pair, extension.survey
+    """Return the steps that extend the pair."""
+    pair, site_survey = extension.pair, extension.survey
     site, active, listed = pair.site, pair.active, pair.site.contents
     old = cluster.is_old(active)
     rows = [row for row in programs.of_site(listed) if row is not programs.POSTFIX
             and (extension.converts or row not in programs.of_site(extension.before))]
     is_new = site.database is not None and not cluster.has(active, site.database.name)
-    present = replace(site, database=None) if is_new else site
+    current_site = replace(site, database=None) if is_new else site
 
     def database() -> Patch:
         patch = Patch(old=old)
         render.add_database(patch, site)
         return patch
 
-    result = [*setup.standby_steps(pair, found.inventory), *map(corosync.DelayBoot, pair.nodes),
+    result = [*setup.standby_steps(pair, site_survey.inventory),
+              *map(corosync.DelayBoot, pair.nodes),
               adoption.ConfigurePrograms(pair, rows)]
     if extension.converts:
         result += [adoption.BeginList(pair),
                    cluster.ApplyPatch(active, "add the resources of the site",
-                                      lambda: render.conversion(present, old=old)),
-                   cluster.ApplyPatch(active, "let the mail start only with its directories",
-                                      lambda: render.dependence(present, old=old))]
+                                      lambda: render.conversion(current_site, old=old)),
+                   cluster.ApplyPatch(active, "make the mail services depend on their directories",
+                                      lambda: render.dependence(current_site, old=old))]
     for batch in _adoptions(extension):
         result += [adoption.CopyDirectories(batch), adoption.MountDirectories(batch)]
-    if site.mta is None and POSTFIX.agent.name in found.products:
+    if site.mta is None and POSTFIX.agent.name in site_survey.products:
         result.append(postfix.AddPostfix(pair))
     result.append(adoption.FinishList(pair))
     if is_new:
@@ -157,7 +161,7 @@ def steps(extension: Extension) -> list[Step]:
 
 
 def _adoptions(extension: Extension) -> list[Adoption]:
-    """Return the new directories, those together that the same units use."""
+    """Return the new directories, grouped by the units that use them."""
     pair = extension.pair
     users = pair.active.call(adoption.users_of, directories=extension.survey.inventory.directories,
                              names=[unit.name for unit in pair.site.contents.units],

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Enlarge the mail disks: how far each one can grow, what is refused, and the steps.
+"""Enlarge the mail disks: the possible sizes, the checks and the steps.
 
-Nothing is recorded. The file system grows last, so a call after an interruption sees the same
-size there, comes to the same goal, and plans only the layers that are still too small.
+Nothing is recorded. The file system grows last, so a run after an interruption sees the same file
+system size, computes the same goal, and plans only the layers that are still too small.
 """
 
 from __future__ import annotations
@@ -24,28 +24,28 @@ from mailha.steps.step import Step
 
 
 class NoRoom(errors.Failed):
-    """A mail disk cannot grow before the administrator has enlarged what is below it."""
+    """A mail disk cannot grow until the administrator has enlarged the storage below it."""
 
 
 class Request(NamedTuple):
-    """A size from the command line. amount: bytes. is_added: to the present size."""
+    """A size from the command line. amount: in bytes. is_added: relative to the current size."""
 
     amount: int
     is_added: bool
 
     @classmethod
     def parse(cls, text: str) -> Request:
-        """Return the request of a text such as "+50G". Raises Invalid."""
-        parts = re.fullmatch(r"(\+?)(\d{1,9}(?:\.\d+)?)([MGT])(?:i?B)?", text, re.IGNORECASE)
-        if not parts:
+        """Parse a size such as "+50G". Raises Invalid."""
+        match = re.fullmatch(r"(\+?)(\d{1,9}(?:\.\d+)?)([MGT])(?:i?B)?", text, re.IGNORECASE)
+        if not match:
             raise Invalid(f"'{errors.printable(text)}' is neither a size, such as 200G or +50G, "
                           "nor a directory with its full path")
-        return cls(int(float(parts[2]) * 1024 ** (2 + "MGT".index(parts[3].upper()))),
-                   bool(parts[1]))
+        return cls(int(float(match[2]) * 1024 ** (2 + "MGT".index(match[3].upper()))),
+                   bool(match[1]))
 
 
 class Backing(NamedTuple):
-    """What holds a mail disk on one node: the shared disk, or the disk below DRBD.
+    """The storage of a mail disk on one node: the shared disk, or the backing disk of DRBD.
 
     group: its volume group, if it is a logical volume that can be extended.
     """
@@ -56,14 +56,14 @@ class Backing(NamedTuple):
 
     @property
     def limit(self) -> int:
-        """The bytes that it can have."""
+        """The largest possible size in bytes."""
         return self.device.limit + (self.group.room if self.group else 0)
 
 
 class Growth(NamedTuple):
     """The steps for one mail disk.
 
-    groups: the volume groups from which they take space. is_mirrored: whether DRBD grows.
+    groups: the volume groups from which they take space. is_mirrored: True if DRBD grows.
     """
 
     steps: list[Step]
@@ -79,52 +79,52 @@ class Plan(NamedTuple):
 
 
 def choose(volumes: Sequence[Volume], directory: str, request: Request | None) -> list[Volume]:
-    """Return the mail disks that are meant. Raises errors.Failed."""
+    """Return the mail disks that the command line selects. Raises errors.Failed."""
     places = errors.listed([volume.place for volume in volumes])
     if directory:
         holders = [(len(path), number) for number, volume in enumerate(volumes)
                    for path in (volume.place, *volume.directories)
                    if f"{os.path.normpath(directory)}/".startswith(f"{path.rstrip('/')}/")]
         if not holders:
-            raise errors.Failed(f"{errors.printable(directory)} is no directory of a mail disk",
+            raise errors.Failed(f"{errors.printable(directory)} is not on a mail disk",
                                 remedy=f"the site has {places}")
         return [volumes[max(holders)[1]]]
     if request and len(volumes) > 1:
         raise errors.Failed(f"the site has several disks: {places}",
-                            remedy="name the directory of one before the size")
+                            remedy="name the directory of one disk before the size")
     return list(volumes)
 
 
 def plan(nodes: Sequence[SiteNode], volumes: Sequence[Volume], request: Request | None) -> Plan:
-    """Return the steps for those disks that have room. Raises errors.Failed, also if none has.
+    """Return the steps for the disks that have room. Raises errors.Failed, also if none has room.
 
-    It changes nothing, except that the kernel reads the size of SCSI disks again.
+    It changes nothing, except that the kernel rescans the size of SCSI disks.
     """
     growths, refusals = [], []
     for volume in volumes:
         try:
-            growths.append(_growth(nodes, volume, request))
+            growths.append(_plan_disk(nodes, volume, request))
         except NoRoom as refusal:
             refusals.append(refusal)
     if not growths:
         raise errors.Failed(". Also, ".join(map(str, refusals)),
-                            remedy="then call 'mailha grow' again")
+                            remedy="then run 'mailha grow' again")
     groups = [group for growth in growths for group in growth.groups]
     for group in groups:
         if groups.count(group) > 1:
             raise errors.Failed(f"several mail disks are in the volume group {group}",
-                                remedy="name one, and its share: mailha grow DIRECTORY +SIZE")
+                                remedy="name one disk and its size: mailha grow DIRECTORY +SIZE")
     return Plan([step for growth in growths for step in growth.steps],
                 [*(f"Note: {refusal}." for refusal in refusals),
                  *([growing.NO_FAILOVER] if any(growth.is_mirrored for growth in growths) else [])])
 
 
-def _growth(nodes: Sequence[SiteNode], volume: Volume, request: Request | None) -> Growth:
+def _plan_disk(nodes: Sequence[SiteNode], volume: Volume, request: Request | None) -> Growth:
     """Return the steps for one mail disk. Raises NoRoom and errors.Failed."""
     place, path = volume.place, disks.path_of(volume.device)
-    nodes, mounted = _mounted(nodes, place)
+    nodes, mounted = _find_mount(nodes, place)
     mirrored = _drbd_volumes(nodes, path)
-    behind = _behind(nodes[0], mirrored[nodes[0]].resource) if mirrored else None
+    resync_error = _check_mirror(nodes[0], mirrored[nodes[0]].resource) if mirrored else None
     backings = [_below_drbd(node, mirrored[node]) if mirrored else _shared(node, path)
                 for node in nodes]
     goal = _goal(backings, place, mounted.size, request, is_shared=not mirrored)
@@ -132,47 +132,47 @@ def _growth(nodes: Sequence[SiteNode], volume: Volume, request: Request | None) 
         return Growth([], [], False)
     steps = [step for backing in backings for step in _steps(backing, goal)]
     mirror_grows = bool(mirrored) and not fills(disks.device(nodes[0], path).size, goal)
-    # After an interruption, the file system need not wait for the synchronisation of the new part.
-    if behind and (steps or mirror_grows):
-        raise behind
-    if mirrored and not behind:
+    # After an interruption, the file system need not wait for the resync of the new part.
+    if resync_error and (steps or mirror_grows):
+        raise resync_error
+    if mirrored and not resync_error:
         steps.append(growing.ResizeMirror(mirrored, goal))
     return Growth([*steps, growing.GrowFileSystem(nodes, path, place, mounted, goal)],
                   [f"{backing.group.name} of {backing.node.name}" for backing in backings
                    if backing.group and backing.device.size < goal], mirror_grows)
 
 
-def _mounted(nodes: Sequence[SiteNode], place: str) -> tuple[list[SiteNode], FileSystem]:
-    """Return the nodes, first the one with the file system, and that. Raises errors.Failed."""
+def _find_mount(nodes: Sequence[SiteNode], place: str) -> tuple[list[SiteNode], FileSystem]:
+    """Return the nodes, the active one first, and the file system. Raises errors.Failed."""
     mounts = {node: mounted for node in nodes if (mounted := disks.file_system(node, place))}
     if len(mounts) != 1:
         raise errors.Failed(f"{place} is mounted on {'both nodes' if mounts else 'neither node'}",
-                            remedy="'mailha status' says why")
+                            remedy="'mailha status' shows why")
     (active, mounted), = mounts.items()
     if not mounted.size:
-        raise errors.Failed(f"{place} has {mounted.kind}, and mailha grows only ext4 and XFS",
+        raise errors.Failed(f"{place} is {mounted.kind}, and mailha can grow only ext4 and XFS",
                             remedy="use the tools of that file system")
     return sorted(nodes, key=lambda node: node is not active), mounted
 
 
 def _drbd_volumes(nodes: Sequence[SiteNode], path: str) -> dict[SiteNode, DrbdVolume]:
-    """Return the volume of DRBD on each node; none for a shared disk. Raises errors.Failed."""
+    """Return the DRBD volume of each node, or nothing for a shared disk. Raises errors.Failed."""
     volumes = {node: volume for node in nodes if (volume := disks.drbd_volume(node, path))}
     if len(volumes) == 1:
-        raise errors.Failed(f"{path} is a device of DRBD on {next(iter(volumes)).name} only",
-                            remedy="'mailha status' says why DRBD does not run on both nodes")
+        raise errors.Failed(f"{path} is a DRBD device only on {next(iter(volumes)).name}",
+                            remedy="'mailha status' shows why DRBD does not run on both nodes")
     return volumes
 
 
-def _behind(active: SiteNode, resource: str) -> errors.Failed | None:
-    """Return the refusal for a mirror that is being synchronised; raise it for any other fault."""
+def _check_mirror(active: SiteNode, resource: str) -> errors.Failed | None:
+    """Return None for a healthy mirror, and an error during a resync. Raise it for other faults."""
     mirror = drbd.status(active, resource)
     if mirror and not mirror.behind:
         return None
     refusal = errors.Failed(
-        f"nothing was changed: DRBD's '{resource}' has no second copy "
+        f"nothing was changed: the DRBD resource '{resource}' has no second copy "
         f"({mirror.behind if mirror else 'it does not run'})",
-        remedy="call 'mailha grow' again when 'mailha status' shows both copies up to date")
+        remedy="run 'mailha grow' again when 'mailha status' shows both copies up to date")
     if not mirror or not mirror.done:
         raise refusal
     return refusal
@@ -189,50 +189,50 @@ def _shared(node: SiteNode, path: str) -> Backing:
     if device.kind == "lvm":
         raise errors.Failed(
             f"{path} is a logical volume that moves between the nodes, and mailha cannot verify "
-            "its size on the standby", remedy="let both nodes see the new size of its disks; then "
-            f"call pvresize and 'lvextend --resizefs' on {node.name}")
+            "its size on the standby", remedy="make both nodes see the new size of its disks; then "
+            f"run pvresize and 'lvextend --resizefs' on {node.name}")
     return Backing(node, device)
 
 
-def _goal(backings: Sequence[Backing], place: str, present: int, request: Request | None, *,
+def _goal(backings: Sequence[Backing], place: str, current: int, request: Request | None, *,
           is_shared: bool) -> int:
-    """Return the bytes that both nodes are to have below the file system, which has `present`.
+    """Return the new size of the backing storage in bytes. Raises NoRoom and errors.Failed.
 
-    Raises NoRoom and errors.Failed.
+    current: the size of the file system.
     """
     limits = [backing.limit for backing in backings]
     extents = [backing.group.extent for backing in backings if backing.group]
     if request is None:
-        # Of one shared disk, a node that sees less has not noticed the new size.
-        short = [backing for backing in backings if fills(present, backing.limit)
+        # If one node sees a shared disk as smaller, it has not noticed the new size yet.
+        short = [backing for backing in backings if fills(current, backing.limit)
                  or is_shared and backing.limit < max(limits)]
         if is_shared and len(short) == len(backings):
-            raise NoRoom(f"{place} has {size(present)}, and no room to grow", remedy=(
+            raise NoRoom(f"{place} has {size(current)}, and no room to grow", remedy=(
                 f"enlarge the shared disk {_describe(short[0].device)} in the SAN or hypervisor"))
         if short:
-            raise _no_room(f"{place} has {size(present)}, and no room to grow", short)
+            raise _no_room(f"{place} has {size(current)}, and no room to grow", short)
         return min(limits)
     if not extents:
-        raise errors.Failed(f"{place} is on no logical volume that mailha can extend, so it takes "
-                            "all of its disk", remedy="call 'mailha grow' without a size")
-    goal = request.amount + (present if request.is_added else 0)
-    if goal < present:
-        raise errors.Failed(f"{place} has {size(present)} already, and mailha never shrinks a disk",
-                            remedy="name a larger size, or with '+' what is to be added")
-    if request.is_added and fills(present, goal):
-        raise errors.Failed(f"{size(request.amount)} more are too little for {place}",
+        raise errors.Failed(f"{place} is not on a logical volume that mailha can extend, so it "
+                            "always fills its disk", remedy="run 'mailha grow' without a size")
+    goal = request.amount + (current if request.is_added else 0)
+    if goal < current:
+        raise errors.Failed(f"{place} has {size(current)} already, and mailha never shrinks a disk",
+                            remedy="name a larger size, or +SIZE to add space")
+    if request.is_added and fills(current, goal):
+        raise errors.Failed(f"an increase of {size(request.amount)} is too small for {place}",
                             remedy="name a larger size")
     goal += -goal % max(extents)
     short = [backing for backing in backings if backing.limit < goal]
     if short:
-        raise _no_room(f"{place} has {size(present)}, and room for {size(min(limits))}, not for "
+        raise _no_room(f"{place} has {size(current)} and can grow to {size(min(limits))}, not to "
                        f"{size(goal)}", short)
-    # DRBD takes all that both disks have.
+    # DRBD always uses all the space that both backing disks have.
     return max(goal, min(backing.device.size for backing in backings))
 
 
 def _no_room(reason: str, short: Sequence[Backing]) -> NoRoom:
-    """Return the refusal that says what to enlarge on each node that has too little."""
+    """Return the error that says what to enlarge on each node that lacks space."""
     remedies = []
     for node, device, group in short:
         remedies.append(f"on {node.name}, enlarge " + (
@@ -244,14 +244,14 @@ def _no_room(reason: str, short: Sequence[Backing]) -> NoRoom:
 def _describe(device: Device) -> str:
     """Return the name and size of a device, and what else must grow with it."""
     parents = errors.listed([parent.name for parent in device.parents])
-    how = {"part": f", a partition of {parents}: use growpart, or 'partx -u' if it has grown",
-           "mpath": f", on each of its paths {parents}",
-           "lvm": ": use lvextend"}.get(device.kind, f", on {parents}" if parents else "")
-    return f"{device.name} ({size(device.limit)}{how})"
+    hint = {"part": f", a partition of {parents}: use growpart, or 'partx -u' if it has grown",
+            "mpath": f", on each of its paths {parents}",
+            "lvm": ": use lvextend"}.get(device.kind, f", on {parents}" if parents else "")
+    return f"{device.name} ({size(device.limit)}{hint})"
 
 
 def _steps(backing: Backing, goal: int) -> list[Step]:
-    """Return the steps that give one node's disk a size."""
+    """Return the steps that grow one node's disk to the goal."""
     node, device, group = backing
     if device.size >= goal:
         return []

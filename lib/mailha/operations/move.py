@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The site moves into the cluster: one transaction, run by a systemd unit on the original node.
+"""Migrate the site into the cluster: one transaction, in a systemd unit on the original node.
 
-So a lost connection does not end it, and systemd calls the way back however it ends, also after a
-power cut. Until the commit, the original data count, and every end of the unit starts the single
-server again. After the commit, the unit is started again until the cluster runs the site.
+So a lost connection does not end the migration, and systemd runs the rollback however the unit
+ends, even after a power cut. Until the commit, the original data are authoritative, and every exit
+of the unit starts the single server again. After the commit, systemd restarts the unit until the
+cluster runs the site.
 """
 
 from __future__ import annotations
@@ -35,10 +36,10 @@ UNIT_FILE = f"/etc/systemd/system/{UNIT}"
 LOG = f"{DIRECTORY}/move.log"
 
 CAUSE = f"{DIRECTORY}/cause"
-"""Why the last move has failed."""
+"""The file with the reason why the last migration failed."""
 
 EARLIER_PLAN = f"{DIRECTORY}/move"
-"""The plan of a move that an earlier release has begun."""
+"""The plan of a migration that an earlier release has started."""
 
 UNIT_TEXT = f"""\
 # Made by 'mailha setup', and removed when the move has ended.
@@ -65,17 +66,17 @@ WantedBy=multi-user.target
 """
 
 STANDBY_RETURNS = 120.0
-"""Seconds for which the way back waits for a standby that does not answer."""
+"""Seconds that the rollback waits for a standby that does not respond."""
 
 POLL = 0.5
 
 
 @dataclass
 class Plan:
-    """What the unit has to know.
+    """The input of the unit.
 
-    own, other: the addresses of the original node and of the standby. mark: what tells this setup
-    from earlier ones. network: the network mounts of the original node.
+    own, other: the addresses of the original node and of the standby. mark: identifies this setup.
+    network: the network mounts of the original node.
     """
 
     site: Site
@@ -90,7 +91,7 @@ class Plan:
 
     @classmethod
     def read(cls, machine: Machine) -> Plan:
-        """Return the plan of the move that is under way on this machine."""
+        """Return the plan of the migration that is in progress on this machine."""
         members = json.loads(machine.files.read(PLAN, contents.LARGEST))
         return cls(Site.from_json(members.pop("site")), **members)
 
@@ -100,7 +101,7 @@ class Plan:
 
 
 def steps(pair: Pair, plan: Plan) -> list[Step]:
-    """Return the steps of the move."""
+    """Return the steps of the migration."""
     active, standby, site = pair.active, pair.standby, pair.site
     copy, findings = data.Copy(), rehearsal.Findings()
     rows = programs.of_site(site.contents)
@@ -110,7 +111,7 @@ def steps(pair: Pair, plan: Plan) -> list[Step]:
         data.FirstCopy(pair, copy),
         *([drbd.WaitForMirror(active, pair)] if site.mirror else []),
         rehearsal.Baseline(pair, findings, plan.own, plan.network),
-        # The first copy of the configuration takes the time while clients are still served.
+        # The first copy of the configuration is slow, so it runs while clients are still served.
         configuration.CopyConfiguration(standby, pair),
         *([postfix.CopyQueueMounts(pair)] if programs.POSTFIX in rows else []),
         configuration.Configure(active, pair),
@@ -133,7 +134,7 @@ def steps(pair: Pair, plan: Plan) -> list[Step]:
         *watch_timer.timers(pair)]
 
 
-# The conversation, on either node
+# Called by `mailha setup`, on either node
 
 def begin(original: SiteNode, plan: Plan, *, debug: bool) -> None:
     """Start the unit on the original node. Raises errors.Failed."""
@@ -141,50 +142,50 @@ def begin(original: SiteNode, plan: Plan, *, debug: bool) -> None:
         original.run(f"rm -f {LOG} {CAUSE} {BEGUN} {STOPPED} {COMMITTED}")
         original.write(UNIT_FILE, UNIT_TEXT.format(options=" --debug" if debug else ""))
         original.run(f"systemctl daemon-reload; systemctl enable --quiet {UNIT}; sync")
-        # Last: without it the unit does nothing, and with it the next call counts on the unit.
+        # Write the plan last. The unit needs it, and the next run then assumes the unit exists.
         original.write(PLAN, plan.to_json(), 0o600)
         original.run(f"systemctl start {UNIT}")
 
 
 def is_under_way(node: SiteNode) -> bool:
-    """Return whether the site of a node is being moved. Raises errors.Failed."""
+    """Return True if the site of a node is being migrated. Raises errors.Failed."""
     if node.exists(EARLIER_PLAN):
-        raise errors.Failed(f"an earlier release of mailha has begun to move the mail of "
-                            f"{node.name}", remedy="install that release again, and call 'mailha "
-                            "setup' to finish the move")
+        raise errors.Failed(f"an earlier release of mailha has started to migrate the mail of "
+                            f"{node.name}", remedy="install that release again, and run 'mailha "
+                            "setup' to finish the migration")
     return node.exists(PLAN)
 
 
 def follow(original: SiteNode, show: Say) -> None:
-    """Show what the unit says until it has ended. Ctrl-C takes the move back if that is possible.
+    """Show the output of the unit until it ends.
 
-    Raises errors.Failed if the site has not moved, or not yet.
+    Raises errors.Failed if the migration has failed or is not finished yet.
     """
     log = _Log(original, show)
     try:
         original.run(f"[ ! -e {PLAN} ] || systemctl start --no-block {UNIT}")
         state = log.follow()
     except Unreachable as error:
-        raise Unreachable(error.reason, remedy=f"{original.name} finishes the move or takes it "
-                          "back by itself; 'mailha setup' shows which") from None
+        raise Unreachable(error.reason, remedy=f"{original.name} finishes the migration or rolls "
+                          "it back automatically; 'mailha setup' shows the result") from None
     if state == "ended" and original.exists(COMMITTED):
         return
-    cause = original.ask(f"cat {CAUSE}") or "the move was interrupted"
+    cause = original.ask(f"cat {CAUSE}") or "the migration was interrupted"
     if state == "ended":
         raise errors.Failed(f"{cause}. The single server runs on {original.name} as before")
-    raise errors.Failed(cause, remedy=f"{original.name} keeps trying, and 'mailha setup' shows how "
-                        "far it is")
+    raise errors.Failed(cause,
+                        remedy=f"{original.name} keeps trying; 'mailha setup' shows the progress")
 
 
 def cancel(original: SiteNode) -> str:
-    """End a move that is not committed; return what the state is then. Raises errors.Failed."""
+    """Roll back an uncommitted migration, and describe the result. Raises errors.Failed."""
     original.run(f"""[ -e {PLAN} ] || exit 0
 [ -e {COMMITTED} ] || systemctl stop {UNIT}
 [ ! -e {PLAN} ] || systemctl start --no-block {UNIT}""", timeout=3 * units.STOP)
     if not original.exists(PLAN):
         return "The site is in the cluster." if original.exists(COMMITTED) else \
             f"The single server runs on {original.name} as before."
-    return f"The move goes on by itself on {original.name}, and 'mailha setup' shows how far it is."
+    return f"The migration continues on {original.name}; 'mailha setup' shows the progress."
 
 
 class _Log:
@@ -196,7 +197,7 @@ class _Log:
         self._shown = 0
 
     def follow(self) -> str:
-        """Show new lines until the unit has ended or waits for its next start; return which."""
+        """Show new lines until the unit has ended or waits for a restart. Return its state."""
         has_run = False
         while True:
             state, *lines = self._original.run(
@@ -213,26 +214,26 @@ class _Log:
 
 
 def examine(machine: Machine) -> list[Finding]:
-    """Return what `mailha check` says of a move on this machine."""
+    """Return the finding of `mailha check` for a migration on this machine."""
     if not machine.files.exists(PLAN) or not machine.files.exists(STOPPED):
         return []
-    return [Finding("mail-moves", CRITICAL, f"{Plan.read(machine).site.title} is off: its mail is "
-                    "being moved onto the disks of the cluster", "No client gets mail until that "
-                    "is done.", "mailha setup     # shows how far it is, and goes on")]
+    return [Finding("mail-moves", CRITICAL, f"{Plan.read(machine).site.title} is stopped: its mail "
+                    "is being moved to the disks of the cluster", "No client gets mail until the "
+                    "migration is finished.", "mailha setup     # shows the progress, and resumes")]
 
 
 # The unit, on the original node
 
 def run(machine: Machine, say: Say) -> bool:
-    """Move the site, or finish a move that is committed; return whether that succeeded."""
+    """Migrate the site, or finish a committed migration. Return True on success."""
     plan = Plan.read(machine)
     pair = plan.pair(machine)
     try:
         if not machine.files.exists(COMMITTED):
             if machine.files.exists(BEGUN):
-                raise errors.Failed(f"{pair.active.name} restarted during the move")
+                raise errors.Failed(f"{pair.active.name} restarted during the migration")
             pair.active.write(BEGUN, "")
-            # An earlier way back may not have reached the standby.
+            # An earlier rollback may not have reached the standby.
             rehearsal.end(pair.standby, pair.site)
         runner.run(steps(pair, plan), say)
     except errors.MailhaError as error:
@@ -245,16 +246,16 @@ def run(machine: Machine, say: Say) -> bool:
 
 
 def _keep_copy(pair: Pair) -> None:
-    """Mark the copy as that of another setup, so that the next one asks before it erases it."""
+    """Mark the copy as another setup's, so that the next setup asks before erasing it."""
     for node in pair.nodes:
         if node.exists(contents.REHEARSAL):
             node.write(f"{pair.site.volumes[0].place}/{data.MOVED}", "rehearsal\n")
 
 
 def put_back(machine: Machine, say: Say) -> None:
-    """Start the single server again unless the move is committed. Raises errors.Failed.
+    """Roll back: start the single server again, unless the migration is committed.
 
-    It needs neither the cluster nor the standby.
+    This needs neither the cluster nor the standby. Raises errors.Failed.
     """
     if not machine.files.exists(PLAN) or machine.files.exists(COMMITTED):
         return
@@ -262,7 +263,7 @@ def put_back(machine: Machine, say: Say) -> None:
     say(f"{active.name}: go back to the single server")
     rehearsal.end(active, site)
     if machine.files.exists(STOPPED):
-        # What still runs may have read the changed configuration.
+        # Services that still run may have read the changed configuration.
         units.stop(active, site.contents.guarded)
         configuration.restore(active)
         units.unguard(active, site.contents.guarded)
@@ -279,13 +280,13 @@ def put_back(machine: Machine, say: Say) -> None:
 
     try:
         if not in_time(STANDBY_RETURNS, is_standby_stopped):
-            say(f"  warning: {standby.name} does not answer; if it still runs the rehearsal, "
+            say(f"  warning: {standby.name} does not respond; if it still runs the rehearsal, "
                 "restart it")
     finally:
         _remove(active)
 
 
 def _remove(node: SiteNode) -> None:
-    """Leave nothing of the unit but what it has said."""
+    """Remove the unit and its state files. The log stays."""
     node.run(f"rm -f {PLAN} {BEGUN} {STOPPED}; sync {DIRECTORY}\n"
              f"systemctl disable --quiet --no-reload {UNIT}; rm -f {UNIT_FILE}")

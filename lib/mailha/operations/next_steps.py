@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What an administrator does after `mailha setup`: a few lines that lead on."""
+"""The advice that `mailha setup` prints at its end."""
 
 from __future__ import annotations
 
@@ -27,7 +27,8 @@ def realm(machine: Machine) -> str:
 def advice(pair: Pair) -> list[tuple[str, str]]:
     """Return the next steps, each with a heading."""
     site, server = pair.site, survey.product(pair.site.contents.server)
-    sender = " Mail leaves from there, too: its reverse name and your SPF record must fit." \
+    sender = " Outgoing mail also uses this address, so its PTR record and your SPF record must " \
+        "match." \
         if site.mta and site.mta.agent != SERVICES_AGENT or programs.EXIM in programs.of_site(
             site.contents) else ""
     users = server.new_user if server else "as before, on the active node."
@@ -38,10 +39,10 @@ def advice(pair: Pair) -> list[tuple[str, str]]:
         ("Status:", "'mailha status' shows at any time whether mail flows, and whether the other "
                     "node can take over."),
         ("Test it:", f"'mailha drill' on {pair.standby.name}."),
-        ("DNS:", f"point the names of the mail server, the one in the MX record too, to {site.ip}."
+        ("DNS:", f"point the names of the mail server, including its MX name, to {site.ip}."
                  + sender),
         ("Users:", users),
         ("Changes:", f"make them on the active node, which is {pair.active.name} now. After you "
-                     "have installed a new service, call 'mailha setup' again."),
-        ("Every day:", f"'man {manual}' has updates, maintenance, and the way back."),
+                     "have installed a new service, run 'mailha setup' again."),
+        ("Every day:", f"'man {manual}' describes updates, maintenance, and how to undo setup."),
     ]

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A freshly installed machine takes the place of a node: what is refused, and the steps.
+"""Replace a node with a freshly installed machine: the checks and the steps.
 
-The node is out of service from the first step until the new machine has all that it needs. The
-record stays until then, so the next call resumes.
+The node is out of service from the first step until the new machine is complete. The record exists
+until then, so the next run can resume.
 """
 
 from __future__ import annotations
@@ -40,19 +40,20 @@ RECORD = f"{DIRECTORY}/replace.json"
 BY_HAND = "follow the runbook 'Replacing a node' in /usr/share/doc/mailha/docs/runbooks.md"
 
 JOBS = ("/etc/cron*", "/etc/anacrontab", "/var/spool/cron*")
-"""Not copied in a pair whose jobs do not move with the mail: they would run twice."""
+"""These are not copied if the pair's jobs do not move with the mail, since they would run twice."""
 
 Confirm = Callable[[str, str], None]
-"""Gets a doubt and a word. Raises errors.Failed unless the administrator types the word."""
+"""Gets a warning and a word. Raises errors.Failed unless the administrator types the word."""
 
 
 @dataclass
 class Replacement:
-    """What the administrator has agreed to.
+    """The replacement that the administrator has confirmed.
 
-    node: its name in the cluster. address, host_keys: of the new machine's SSH server. secrets:
-    see replacement.Revoke. bmc, plug, disks: the options. fencing: the new parameters of the
-    node's device. conflicts: see units.GuardStandby. softdog: whether it stands in for a watchdog.
+    node: its name in the cluster. address, host_keys: those of the new machine's SSH server.
+    secrets: see replacement.Revoke. bmc, plug, disks: the command-line options. fencing: the new
+    parameters of the node's device. conflicts: see units.GuardStandby. softdog: True if the machine
+    uses softdog.
     """
 
     node: str
@@ -68,7 +69,7 @@ class Replacement:
 
 
 class NewPair(NamedTuple):
-    """The surviving node and the new machine. is_whole: whether the whole site moves."""
+    """The surviving node and the new machine. is_whole: True if the whole site moves."""
 
     pair: Pair
     inventory: Inventory
@@ -76,31 +77,31 @@ class NewPair(NamedTuple):
 
 
 def read(machine: Machine) -> Replacement | None:
-    """Return the replacement that was begun on this node and is not finished."""
+    """Return the unfinished replacement of this node, if there is one."""
     return documents.read(machine, RECORD, Replacement)
 
 
 def require_possible(machine: Machine, view: View, node: str) -> Site:
-    """Return the site. Raises errors.Failed if this node cannot take a new machine in."""
+    """Return the site. Raises errors.Failed if this node cannot add a new machine."""
     situation, here = view.situation, view.situation.here
     if node == here:
-        raise errors.Failed(f"{node} is this node", remedy="call it on the node that stays")
+        raise errors.Failed(f"{node} is this node", remedy="run the command on the node that stays")
     if node in situation.status.online and not read(machine):
-        raise errors.Failed(f"{node} is online", remedy=f"'mailha maintenance on {node}', shut it "
-                            "down, and install the new machine with its name and addresses")
+        raise errors.Failed(f"{node} is online", remedy=f"run 'mailha maintenance on {node}', shut "
+                            "it down, and install the new machine with its name and addresses")
     if view.active != here:
-        raise errors.Failed(f"the mail does not run on {here}", remedy=f"switch the new {node} "
-                            "off, and call 'mailha takeover' first; 'mailha status' says more")
+        raise errors.Failed(f"{here} is not the active node", remedy=f"power off the new {node}, "
+                            "and run 'mailha takeover' first; 'mailha status' shows the details")
     site = model.read(local(machine))
-    own = watchdog.present(local(machine))
+    configured = watchdog.present(local(machine))
     reason = "has no config-sync" if not site.sync else \
         "has a watchdog that setup has not configured" \
-        if is_on(situation.cib, "have-watchdog") and own.kind == watchdog.NONE else \
+        if is_on(situation.cib, "have-watchdog") and configured.kind == watchdog.NONE else \
         "has a quorum device that setup has not configured" \
-        if quorum.parse_partial(situation.corosync).device_votes and not own.witness else \
-        f"has no fencing device for {node} alone" \
+        if quorum.parse_partial(situation.corosync).device_votes and not configured.witness else \
+        f"has no fencing device that fences only {node}" \
         if node not in site.fencing and (site.fencing or not site.watchdog) else \
-        f"has another DRBD resource than {drbd.FILE}" \
+        f"has a DRBD resource other than {drbd.FILE}" \
         if site.mirror and (site.mirror != drbd.NAME or node not in site.backing) else ""
     if reason:
         raise errors.Failed(f"nothing was changed, because this cluster {reason}", remedy=BY_HAND)
@@ -108,7 +109,7 @@ def require_possible(machine: Machine, view: View, node: str) -> Site:
 
 
 def is_off(machine: Machine, view: View, node: str) -> bool:
-    """Return whether the old machine was fenced, shut down, or confirmed to be off."""
+    """Return True if the old machine was fenced, shut down, or confirmed to be off."""
     return node in view.situation.status.online or node not in view.situation.status.lost \
         and pacemaker.node_states(machine, QUESTION).get(node.lower()) == pacemaker.OFF
 
@@ -121,12 +122,12 @@ def links(view: View, node: str) -> list[str]:
 
 
 def pair_with(site: Site, here: SiteNode, new: SiteNode) -> NewPair:
-    """Return the pair with all that the new machine gets. Raises errors.Failed."""
+    """Return the pair with everything that the new machine will get. Raises errors.Failed."""
     pair = Pair(site, here, new)
     extension = extend.plan(pair)
     if not extension.converts:
         return NewPair(pair, extension.survey.inventory, True)
-    # Only what has a resource moves. The list says what to copy, and is written nowhere.
+    # Only services with a resource move. These contents select what to copy, and are not saved.
     listed = extension.pair.site.contents
     listed = listed._replace(units=(), mounts={}, guarded=here.call(_guarded_units),
                              excluded=[*listed.excluded, *JOBS])
@@ -143,16 +144,16 @@ def _guarded_units(machine: Machine) -> dict[str, str]:
 
 
 def require_fresh(view: View, site: Site, nodes: Sequence[SiteNode], *, is_resumed: bool) -> None:
-    """Raise errors.Failed unless a machine can be the node. nodes: this one and the new one."""
+    """Raise errors.Failed unless the new machine is suitable. nodes: this node first."""
     here, new = nodes
     if (name := new.run("hostname -s")) != new.name:
-        raise errors.Failed(f"the machine at {new.address} is called {name}, and not {new.name}",
+        raise errors.Failed(f"the machine at {new.address} is named {name}, not {new.name}",
                             remedy=f"if it is the new machine: hostnamectl set-hostname {new.name}")
     preflight.require_tools(nodes)
     if not is_resumed and new.test(f"grep -q '<primitive' {corosync.CIB}/cib.xml"):
-        raise errors.Failed(f"{new.name} has the configuration of a cluster, so it is not freshly "
-                            "installed", remedy="if it is the old machine, call 'systemctl start "
-                            "corosync pacemaker' there")
+        raise errors.Failed(f"{new.name} has a cluster configuration, so it is not freshly "
+                            "installed", remedy="if it is the old machine, run 'systemctl start "
+                            "corosync pacemaker' on it")
     for link in links(view, site.standby):
         address = here.ask(f"getent ahosts {shlex.quote(link)}").partition(" ")[0]
         if not new.ask(f"ip -oneline address show to {shlex.quote(address)}"):
@@ -164,43 +165,44 @@ def require_fresh(view: View, site: Site, nodes: Sequence[SiteNode], *, is_resum
 
 
 def require_shared_disks(view: View, pair: Pair) -> None:
-    """Raise errors.Failed unless the new machine sees each shared disk. It only reads."""
+    """Raise errors.Failed unless the new machine sees each shared disk. Changes nothing."""
     # A volume that the cluster activates has no device on the standby.
     if any("lvm" in resource.type.lower() for resource in every(view.situation.cib)):
         return
     for device in (volume.device for volume in pair.site.volumes):
-        own, other = (node.ask(f"blkid -p -s UUID -o value {shlex.quote(device)}")
-                      for node in pair.nodes)
-        if own:
+        active_uuid, standby_uuid = (node.ask(f"blkid -p -s UUID -o value {shlex.quote(device)}")
+                                     for node in pair.nodes)
+        if active_uuid:
             disk.require_free([pair.standby], device)
-        if own and own != other:
+        if active_uuid and active_uuid != standby_uuid:
             raise errors.Failed(f"{device} on {pair.standby.name} is not the mail disk",
-                                remedy="give the mail disk this name there, as /etc/multipath.conf "
-                                       f"or iSCSI do on {pair.active.name}")
+                                remedy="give the mail disk this name on the new machine, as "
+                                       f"/etc/multipath.conf or iSCSI do on {pair.active.name}")
 
 
 def choose_disks(pair: Pair, named: Sequence[str], confirm: Confirm) -> list[str]:
-    """Return the new machine's disks for DRBD: those named, else those of the old machine.
+    """Return the new machine's disks for DRBD: the named ones, else those of the old machine.
 
-    Raises errors.Failed. It only reads.
+    Changes nothing. Raises errors.Failed.
     """
     new, sizes = pair.standby, replacement.backing_sizes(pair)
     chosen = list(named) or [
         device.split("/")[2] if os.path.basename(device) == disk.VOLUME else device
         for device in pair.site.backing[pair.site.standby]]
     if len(set(chosen)) != len(sizes):
-        raise errors.Failed(f"DRBD mirrors {len(sizes)} disks", remedy="give --disk for each")
+        raise errors.Failed(f"DRBD mirrors {len(sizes)} disks", remedy="give --disk once for each")
     if drbd.is_made(new, [disk.device(answer) for answer in chosen]):
         return chosen
     for answer, size in zip(chosen, sizes):
         device = disk.device(answer)
         if not disk.exists(new, device) and answer not in disk.volume_groups(new):
-            free = "; ".join(f"{name} ({what})" for name, what in disk.free(new).items())
+            free = "; ".join(f"{name} ({description})"
+                             for name, description in disk.free(new).items())
             raise errors.Failed(f"{new.name} has no disk or volume group {answer}", remedy=(
-                f"name one of {size >> 20} MiB with --disk; free there: {free or 'none'}"))
+                f"name a disk of {size >> 20} MiB with --disk; available: {free or 'none'}"))
         if (room := disk.room(new, answer)) < size:
-            raise errors.Failed(f"{answer} on {new.name} has {room >> 20} MiB, and the mail needs "
-                                f"{size >> 20}", remedy="name a larger one with --disk")
+            raise errors.Failed(f"{answer} on {new.name} has {room >> 20} MiB, but the mail needs "
+                                f"{size >> 20} MiB", remedy="name a larger disk with --disk")
         if disk.exists(new, device):
             replacement.require_other_disk(pair, device)
             disk.require_free([new], device)
@@ -214,66 +216,68 @@ def choose_disks(pair: Pair, named: Sequence[str], confirm: Confirm) -> list[str
 def choose_fencing(pair: Pair, address: str, plug: str, confirm: Confirm) -> dict[str, str]:
     """Return the new parameters of the node's fencing device. Raises errors.Failed.
 
-    It only reads the power: the test of a wrong address would switch off the mail.
+    This only queries the power. A fencing test with a wrong address could power off the active
+    node.
     """
     site, name = pair.site, pair.site.standby
     if not site.fencing:
         if address or plug:
             raise errors.Failed("only the watchdog fences this pair",
-                                remedy="leave out --bmc and --plug")
+                                remedy="omit --bmc and --plug")
         return {}
-    several, others = site.fencing[name], site.fencing.get(site.active, [])
+    devices, active_devices = site.fencing[name], site.fencing.get(site.active, [])
     values = {**({"ip": address} if address else {}),
               **({"pcmk_host_map": f"{name}:{plug}"} if plug else {})}
-    if values and len(several) > 1 or plug and not several[0].plug:
-        raise errors.Failed(f"the fencing of {name} ({fencing.place(several)}) cannot be changed "
-                            "in this way", remedy="change it with crm or pcs first")
-    for old, device in zip(several, _with(several, values)):
-        if device.place in [other.place for other in others]:
-            raise errors.Failed(f"{device.place} switches off {site.active}, and not {name}",
+    if values and len(devices) > 1 or plug and not devices[0].plug:
+        raise errors.Failed(f"the fencing of {name} ({fencing.place(devices)}) cannot be changed "
+                            "with these options", remedy="change it with crm or pcs first")
+    for old, device in zip(devices, _with_parameters(devices, values)):
+        if device.place in [active_device.place for active_device in active_devices]:
+            raise errors.Failed(f"{device.place} powers off {site.active}, not {name}",
                                 remedy="correct --bmc or --plug")
         try:
-            seen = fencing_changes.read_power(pair.active, device, has_moved=True)
+            learned = fencing_changes.read_power(pair.active, device, has_moved=True)
         except errors.Failed as error:
             raise errors.Failed(
-                f"the fencing device {device.place} does not show that {name} is on: "
-                f"{error.reason}", remedy="give it the user and password of the old one; name "
-                "a new address with --bmc, and a new outlet or virtual machine with --plug"
-                ) from None
-        values.update(seen)
+                f"the fencing device {device.place} does not report {name} as on: {error.reason}",
+                remedy="give the device the user and password of the old one; name a new address "
+                       "with --bmc, and a new outlet or virtual machine with --plug"
+            ) from None
+        values.update(learned)
         is_proven = not device.plug and fencing_changes.is_proven(
-            pair, device, next(iter(others), None))
+            pair, device, next(iter(active_devices), None))
         if device.place != old.place and not is_proven:
-            confirm(f"{device.place} answers, but nothing shows that it belongs to {name}. The "
-                    "test switches off the machine to which it belongs", plug or address)
-    return {key: value for key, value in values.items() if value != several[0].parameters.get(key)}
+            confirm(f"{device.place} responds, but mailha cannot verify that it belongs to {name}. "
+                    "The test powers off whichever machine it belongs to", plug or address)
+    return {key: value for key, value in values.items() if value != devices[0].parameters.get(key)}
 
 
 def choose_softdog(pair: Pair, confirm: Confirm) -> bool:
-    """Return whether the new machine gets softdog. Raises errors.Failed if sbd cannot run there."""
-    own, new = watchdog.present(pair.active), pair.standby
-    if own.kind == watchdog.NONE:
+    """Return True if the new machine gets softdog. Raises errors.Failed if sbd cannot run there."""
+    configured, new = watchdog.present(pair.active), pair.standby
+    if configured.kind == watchdog.NONE:
         return False
     watchdog.require_not_paused(pair.site, [new])
     require_usable(new)
-    if own.disk:
-        watchdog.require_same_disk(pair, own.disk)
+    if configured.disk:
+        watchdog.require_same_disk(pair, configured.disk)
     if needs_softdog(new) and not new.exists(MODULES):
-        confirm(f"{new.name} has no hardware watchdog. softdog is a timer of the kernel, and does "
-                "not reset a machine whose kernel hangs", "softdog")
+        confirm(f"{new.name} has no hardware watchdog. softdog is a kernel timer, and cannot reset "
+                "a machine whose kernel hangs", "softdog")
     return needs_softdog(new)
 
 
-def _with(several: Sequence[FencingDevice], values: dict[str, str]) -> list[FencingDevice]:
+def _with_parameters(devices: Sequence[FencingDevice],
+                     values: dict[str, str]) -> list[FencingDevice]:
     """Return the devices with new parameters."""
     parameters = dict(values)
     plug = parameters.pop("pcmk_host_map", "").partition(":")[2]
     return [replace(device, parameters={**device.parameters, **parameters},
-                    plug=plug or device.plug) for device in several]
+                    plug=plug or device.plug) for device in devices]
 
 
 def steps(machine: Machine, new_pair: NewPair, planned: Replacement) -> list[Step]:
-    """Return the steps."""
+    """Return the steps of the replacement."""
     pair, name = new_pair.pair, planned.node
     site, here, new = pair
     running, rows = model.configuration(here), programs.of_site(site.contents)
@@ -292,7 +296,7 @@ def steps(machine: Machine, new_pair: NewPair, planned: Replacement) -> list[Ste
             {fencing_changes.resource_of(here, site.fencing[name][0]): planned.fencing}))
     if site.fencing:
         result += [fencing.TryFencing(machine, new, {node.name: node for node in pair.nodes},
-                                      _with(site.fencing[name], planned.fencing)),
+                                      _with_parameters(site.fencing[name], planned.fencing)),
                    fencing_changes.RetryDevices(here)]
     testing, enabling = watchdog.replacement_steps(pair, planned.softdog)
     result += testing
@@ -312,22 +316,22 @@ def steps(machine: Machine, new_pair: NewPair, planned: Replacement) -> list[Ste
 class Finish(Step):
     """Remove the record, and the login on the new node."""
 
-    title = "remove the key for the login"
+    title = "remove the temporary SSH key"
 
     def __init__(self, pair: Pair) -> None:
         super().__init__(pair.active)
         self._pair = pair
 
     def done(self) -> bool:
-        """Return False: the record is there until this step."""
+        """Return False: the record exists until this step runs."""
         return False
 
     def apply(self) -> None:
-        """Remove them."""
+        """Remove the record and the key."""
         self.node.run(f"rm -f {RECORD}; sync {DIRECTORY}")
         leave(self._pair.nodes)
 
 
 def conflicts(new_pair: NewPair) -> list[str]:
-    """Return the new machine's own units that listen on a port of the site."""
+    """Return the new machine's units that listen on a port of the site."""
     return survey.conflicts(new_pair.inventory, survey.of_node(new_pair.pair.standby).inventory)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A switchover, and the maintenance of a node: their steps, and what they refuse."""
+"""Switchover, and maintenance of a node: the checks and the steps."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from mailha.steps.step import Step
 
 
 def look(machine: Machine) -> View:
-    """Return the view of this node. Raises errors.Failed without a cluster."""
+    """Return this node's view of the cluster. Raises errors.Failed if no cluster runs."""
     view = gather.look(machine)
     if isinstance(view, Finding):
         raise errors.Failed(view.found, remedy=view.remedy)
@@ -41,17 +41,17 @@ def other_than(view: View, node: str) -> str:
     """Return the other node of a pair. Raises errors.Failed in any other cluster."""
     others = [name for name in view.situation.status.nodes if name != node]
     if len(others) != 1:
-        raise errors.Failed(f"this cluster has {len(others) + 1} nodes, and is no pair",
-                            remedy="'mailha switchover NODE' names the target; use crm or pcs for "
-                                   "the rest")
+        raise errors.Failed(f"this cluster is not a pair: it has {len(others) + 1} nodes",
+                            remedy="name the target with 'mailha switchover NODE'; use crm or pcs "
+                                   "for other tasks")
     return others[0]
 
 
 def require_active(view: View) -> str:
-    """Return the node with the mail. Raises errors.Failed while it runs nowhere."""
+    """Return the active node. Raises errors.Failed if there is none."""
     if view.active is None:
-        raise errors.Failed(f"{view.service.title} runs on no node",
-                            remedy="'mailha status' says why")
+        raise errors.Failed(f"{view.service.title} is not running on any node",
+                            remedy="'mailha status' shows why")
     return view.active
 
 
@@ -61,7 +61,7 @@ def usual_target(view: View) -> str:
 
 
 def switchover(machine: Machine, view: View, target: str, ignored: Collection[str]) -> list[Step]:
-    """Return the steps that move the mail to a node."""
+    """Return the steps of a switchover to the target node."""
     has_sync = any(resource.agent == SYNC and view.active in view.situation.status.places.get(
         resource.identifier, ()) for resource in every(view.situation.cib))
     sync = [FinishSync(machine, view.active or "", view.situation.here)] \
@@ -72,7 +72,8 @@ def switchover(machine: Machine, view: View, target: str, ignored: Collection[st
 def maintenance_on(machine: Machine, view: View, node: str, ignored: Collection[str]) -> list[Step]:
     """Return the steps that take a node out of service.
 
-    The mail leaves by a switchover first: from a node in standby it would have no way back.
+    An active node first does a switchover. In standby mode it could not take the mail back if the
+    start failed on the other node.
     """
     leaving = switchover(machine, view, other_than(view, node), ignored) \
         if view.active == node else []
@@ -80,31 +81,31 @@ def maintenance_on(machine: Machine, view: View, node: str, ignored: Collection[
 
 
 def require_ready(machine: Machine, view: View, target: str, ignored: Collection[str]) -> None:
-    """Raise errors.Failed unless a node is to be trusted with the mail.
+    """Raise errors.Failed unless the target node is ready to run the mail.
 
-    For the node that has the mail already, only DRBD and config-sync count: the standby that
-    leaves must not keep an old copy.
+    If the target is already active, only DRBD and config-sync are checked, because the standby must
+    not leave with an old copy.
     """
     status = view.situation.status
     if target not in status.online or target in status.standby:
         raise errors.Failed(
             f"{target} is {'out of service' if target in status.online else 'not online'}, so the "
-            "mail would have no node", remedy=f"mailha maintenance off {target}"
-            if target in status.online else f"switch {target} on first")
+            "mail could not run anywhere", remedy=f"mailha maintenance off {target}"
+            if target in status.online else f"power on {target} first")
     topics = Topics.of(view.situation.cib, False)
     ignored = {*ignored, *watch_settings.read(machine)[0].ignored}
     for finding in sorted(safety.examine(machine, [], login=True).findings, key=topics.order):
         name = CONFIG_SYNC if topics.agents.get(finding.resource) == SYNC else finding.check
-        counts = name in (CONFIG_SYNC, "mirror-behind") or target != view.active and (
-            _endangers(topics, finding))
-        if counts and name not in ignored:
+        is_relevant = name in (CONFIG_SYNC, "mirror-behind") or target != view.active and (
+            _blocks_switchover(topics, finding))
+        if is_relevant and name not in ignored:
             override = "" if topics.blocks_takeover(finding) else f" (or --ignore {name})"
             raise errors.Failed(f"nothing was changed: {finding.found}", remedy=(
                 finding.node and f"on {finding.node}: ") + finding.remedy + override)
 
 
-def _endangers(topics: Topics, finding: Finding) -> bool:
-    """Return whether a finding speaks against a switchover, which needs no fencing and no vote."""
+def _blocks_switchover(topics: Topics, finding: Finding) -> bool:
+    """Return True if a finding blocks a switchover, which needs neither fencing nor a witness."""
     if topics.topic(finding) in (FENCING, WITNESS) or finding.check in ("two-node", "node-offline",
                                                                         "node-standby"):
         return finding.check == "fencing" and finding.level == CRITICAL

@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The steps that make two machines ready for the move of a site. The single server keeps running.
-"""
+"""The steps that prepare two machines for the migration. The single server keeps running."""
 
 from __future__ import annotations
 
@@ -22,10 +21,10 @@ from mailha.steps.users import CreateUsers
 
 
 def standby_steps(pair: Pair, inventory: Inventory, conflicts: Sequence[str] = ()) -> list[Step]:
-    """Return the steps that give the standby the software of the site.
+    """Return the steps that install the software of the site on the standby.
 
-    The guards come first, because a package enables its units. Then come the users, so that no
-    package takes an id that the site has given to another user.
+    The guards come first, because a package enables its units. The users come next, so that no
+    package takes a uid or gid that the site uses for another user.
     conflicts: see units.GuardStandby.
     """
     return [units.GuardStandby(pair, conflicts), CreateUsers(pair.standby, pair.active),
@@ -40,7 +39,7 @@ def cluster_steps(nodes: Sequence[SiteNode], links: Sequence[CommonNetwork]) -> 
 
 def fencing_steps(machine: Machine, site: Site, nodes: Sequence[SiteNode]
                   ) -> list[fencing.TryFencing]:
-    """Return the test of each node's fencing. This machine is first in nodes, and restarts last."""
+    """Return the fencing test of each node. nodes: this machine first; it restarts last."""
     by_name = {node.name: node for node in nodes}
     return [fencing.TryFencing(machine, node, by_name, site.fencing[node.name],
                                site.contents if node.name == site.active else None)
@@ -49,7 +48,7 @@ def fencing_steps(machine: Machine, site: Site, nodes: Sequence[SiteNode]
 
 def disk_steps(pair: Pair, nodes: Sequence[SiteNode], mark: str, mirror: Callable[[], str]
                ) -> list[Step]:
-    """Return the last steps before the move. mirror: returns the text of the DRBD resource."""
+    """Return the last steps before the migration. mirror: returns the DRBD resource definition."""
     site, server = pair.site, survey.product(pair.site.contents.server)
     mirroring = [*(volumes.CreateMirror(node, pair, mirror) for node in nodes),
                  volumes.StartMirror(pair)]
@@ -72,7 +71,7 @@ def prove(machine: Machine, here: SiteNode, site: Site) -> str:
         if finding.severity == verdict.DATA:
             raise errors.Failed(
                 f"this configuration would not be safe: {finding.story}",
-                remedy=finding.remedy or f"'mailha prove {cluster.DRAFT}' says more")
+                remedy=finding.remedy or f"'mailha prove {cluster.DRAFT}' shows the details")
     return f"Pacemaker's scheduler has simulated {report.single} faults of this configuration: " \
-        f"the data are never active on two nodes. After {report.single - report.hurt} of them " \
-        f"the mail comes back by itself; 'mailha prove {cluster.DRAFT}' names the others."
+        f"the data are never active on two nodes. The mail recovers automatically from " \
+        f"{report.single - report.hurt} of them; 'mailha prove {cluster.DRAFT}' lists the others."

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Before the mail has moved, all that setup has made can be taken back."""
+"""Undo a setup that has not yet migrated the site."""
 
 from __future__ import annotations
 
@@ -19,24 +19,26 @@ from mailha.steps.configuration import OVERWRITTEN
 from mailha.steps.state import COMMITTED
 
 OURS = "^# Made by 'mailha setup'"
-"""How a file begins that is nobody else's."""
+"""Matches the first line of a file that setup has written."""
 
 
 def undo(hosts: Sequence[SiteNode]) -> None:
-    """Take back cluster, mirrored disks and passwords. Raises errors.Failed if the mail has moved.
+    """Remove the cluster, DRBD and the passwords. Raises errors.Failed if the mail has moved.
 
-    A disk keeps its new file system, and the copy of the mail that may be there. The standby keeps
-    the users, packages and configuration that it has got, and with the latter its guards.
+    A disk keeps its new file system, and any copy of the mail on it. The standby keeps the users,
+    packages and configuration that it has received. If it has received the configuration, it also
+    keeps its guards.
     """
     for host in hosts:
         if move.is_under_way(host):
-            raise errors.Failed(f"{host.name} moves its mail", remedy="'mailha setup' shows how "
-                                f"far it is; 'systemctl stop {move.UNIT}' there ends it")
-        for sign, what in ((f"[ -e {COMMITTED} ]", "the mail has moved already"),
-                           (f"grep -q '<primitive' {corosync.CIB}/cib.xml",
-                            "the cluster has resources")):
-            if host.test(sign):
-                raise errors.Failed(f"on {host.name}: {what}",
+            raise errors.Failed(f"{host.name} is migrating its mail", remedy="'mailha setup' shows "
+                                f"the progress; 'systemctl stop {move.UNIT}' on {host.name} aborts "
+                                "the migration")
+        for test, reason in ((f"[ -e {COMMITTED} ]", "the mail has already moved"),
+                             (f"grep -q '<primitive' {corosync.CIB}/cib.xml",
+                              "the cluster has resources")):
+            if host.test(test):
+                raise errors.Failed(f"on {host.name}: {reason}",
                                     remedy="'mailha setup' finishes the pair; 'mailha setup "
                                            "--undo' then goes back to one machine")
     for host in hosts:

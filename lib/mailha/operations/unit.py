@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A task runs as a transient systemd unit, so that it survives the end of its terminal.
+"""Run a task as a transient systemd unit, so that it survives the loss of its terminal.
 
-A switchover ends every shell whose directory is on the mail's disk, and every SSH connection to
-the floating address. The command only starts the unit and shows its output.
+A switchover kills every shell whose working directory is on the mail disk, and ends every SSH
+connection to the floating address. So the command only starts the unit and shows its output.
 """
 
 from __future__ import annotations
@@ -28,21 +28,21 @@ DIRECTORY = "/run/mailha/task"
 LOG, RECORD = f"{DIRECTORY}/log", f"{DIRECTORY}/record.json"
 
 IN_UNIT = "--in-unit"
-"""The option with which the unit calls the command."""
+"""The option with which the unit runs the command."""
 
 SUCCEED = "--succeed"
-"""The option with which a node takes a task over. Every later release must keep it."""
+"""The option with which a node takes over a task. Every later release must keep it."""
 
 TIMEOUT, POLL = 30.0, 0.5
 
 
 class HandedOver(errors.Failed):
-    """The task has ended on this node, and goes on on the other one."""
+    """The task has ended on this node, and continues on the other node."""
 
 
 @dataclass
 class TaskRecord:
-    """The last task of this boot. arguments: of `mailha`. error: why it has ended early."""
+    """The last task since the boot. arguments: those of `mailha`. error: why it ended early."""
 
     arguments: list[str]
     is_done: bool = False
@@ -51,7 +51,7 @@ class TaskRecord:
 
 
 def running(machine: Machine) -> list[str]:
-    """Return the arguments of the task that is under way on this node; none without one."""
+    """Return the arguments of the task that is running on this node, [] if there is none."""
     state = machine.children.run(["systemctl", "is-active", UNIT], timeout=TIMEOUT,
                                  accept=range(256)).stdout.strip()
     record = documents.read(machine, RECORD, TaskRecord)
@@ -59,15 +59,15 @@ def running(machine: Machine) -> list[str]:
 
 
 def require_none_elsewhere(machine: Machine) -> None:
-    """Raise errors.Failed if a task is under way on another node."""
+    """Raise errors.Failed if a task is running on another node."""
     for node, command in pacemaker.attributes(machine, TASK, TIMEOUT).items():
         if node != pacemaker.own_name(machine, TIMEOUT):
-            raise errors.Failed(f"'mailha {command}' is under way on {node}",
-                                remedy="call that command there to see how far it is")
+            raise errors.Failed(f"'mailha {command}' is running on {node}",
+                                remedy=f"run the same command on {node} to see its progress")
 
 
 def start(machine: Machine, arguments: Sequence[str]) -> None:
-    """Start the unit. Raises errors.Failed, also if one runs already."""
+    """Start the unit. Raises errors.Failed, also if it is already running."""
     documents.write(machine, RECORD, TaskRecord(list(arguments)))
     machine.files.write_atomic(LOG, b"", 0o600)
     machine.children.run(
@@ -81,10 +81,10 @@ def start(machine: Machine, arguments: Sequence[str]) -> None:
 
 def work(machine: Machine, steps: Callable[[], Iterable[Step]], say: Say,
          explain: Callable[[errors.MailhaError], str] = str) -> None:
-    """Apply the steps, as the unit, and record the result. explain: words a failure."""
+    """Apply the steps inside the unit, and record the result. explain: formats an error."""
     record = documents.read(machine, RECORD, TaskRecord) or TaskRecord([])
     try:
-        # Of two tasks that begin at once, at least one sees the other. An undo may have no cluster.
+        # If two tasks start at once, at least one sees the other. An undo may have no cluster.
         with contextlib.suppress(errors.Failed):
             pacemaker.set_attribute(machine, TASK, "".join(record.arguments[:1]), TIMEOUT)
         require_none_elsewhere(machine)
@@ -97,19 +97,19 @@ def work(machine: Machine, steps: Callable[[], Iterable[Step]], say: Say,
     documents.write(machine, RECORD, record)
 
 
-def hand_over(machine: Machine, other: SiteNode, arguments: Sequence[str], fate: str) -> NoReturn:
-    """Start the task on the other node. Raises HandedOver, or errors.Failed.
+def hand_over(machine: Machine, other: SiteNode, arguments: Sequence[str], event: str) -> NoReturn:
+    """Start the task on the other node. Raises HandedOver or errors.Failed.
 
-    arguments: of `mailha`. fate: what happens to this node, as in "bob reboots".
+    arguments: those of `mailha`. event: what happens to this node, as in "bob reboots".
     """
     pacemaker.set_attribute(machine, TASK, "", TIMEOUT)
     other.run(shlex.join(["mailha", *arguments, SUCCEED]))
-    raise HandedOver(f"{fate} now, which ends this connection. Call 'mailha {arguments[0]}' on "
-                     f"{other.name} to follow the rest.")
+    raise HandedOver(f"{event} now, which ends this connection. Run 'mailha {arguments[0]}' on "
+                     f"{other.name} to follow the remaining steps.")
 
 
 def wait_for_predecessor(other: SiteNode) -> None:
-    """Wait until the unit that has handed the task over has removed its key, and has ended."""
+    """Wait until the unit that handed over the task has removed its key and ended."""
     in_time(TIMEOUT, lambda: not other.test(f"systemctl --quiet is-active {UNIT}"))
 
 
@@ -129,4 +129,4 @@ def follow(machine: Machine, show: Say) -> None:
     if record.is_handed_over:
         raise HandedOver(record.error)
     if not record.is_done:
-        raise errors.Failed(record.error or "the task was interrupted; call it again to go on")
+        raise errors.Failed(record.error or "the task was interrupted; run it again to continue")

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""An update of both nodes: what it refuses, and the order of its steps.
+"""Update the packages of both nodes: the checks, and the order of the steps.
 
 The standby gets everything first, so old software never opens newer data. The active node gets the
-site's packages while it is active, because only there do their scripts see the data. The plan
-comes from the present state of the nodes alone, so a second call goes on where the first one ended.
+site's packages while it is active, because their scripts need the data. The plan depends only on
+the current state of the nodes, so a second run continues where the first one ended.
 """
 
 from __future__ import annotations
@@ -31,38 +31,44 @@ from mailha.steps.step import Step
 from mailha.steps.updating import PauseSync, Reboot, RequireMail, TakeOut, WaitForSync
 from mailha.steps.upgrades import Download, Install, Offer
 
-BY_HAND = "update each node by hand, between 'mailha maintenance on' and 'off'"
+BY_HAND = "update each node by hand, between 'mailha maintenance on' and 'mailha maintenance off'"
 
 READY = 900.0
-"""Seconds for a standby that is back until it can take over, which includes DRBD's resync."""
+"""Seconds for a returning standby to become ready to take over, including the DRBD resync."""
 
 DIFFERENCES = (CONFIG_SYNC, "version-differs", "file-differs")
 """The findings that are normal while the nodes have different packages."""
 
 _disturbs_mail = matcher("""corosync* pacemaker* libqb kronosnet drbd* sbd dlm* open-iscsi
     multipath-tools network-manager ifupdown* netplan* watchdog""".split())
-"""The sources of packages that restart the cluster, the disks or the network. Only a node that is
-out of service gets them, and a reboot restarts them."""
+"""Matches source packages that restart the cluster, the disks or the network.
+
+A node gets them only while it is out of service, and is then rebooted.
+"""
 
 _serves_mail = matcher(["postfix", "exim4", "dovecot", "cyrus-imapd", "kopano*", "mariadb*",
                         "mysql*", "postgresql*", "openldap"])
-"""Sources whose services may be down from the beginning of apt's run to its end. On the active
-node they get a short run of their own."""
+"""Matches source packages whose services may be down for the whole apt run.
+
+On the active node they are installed in a short, separate run.
+"""
 
 _needs_boot = matcher(["linux-image*", "pve-kernel*", "proxmox-kernel*", "*-microcode", "libc6"])
 
 _is_unaffected = matcher(["ocf:mailha:*", "ocf:pacemaker:*", "ocf:linbit:*", "stonith:*", *(
     f"ocf:heartbeat:{name}" for name in ("Filesystem", "IP*", "LVM*", "SendArp", "Route", "MailTo",
                                          "ethmonitor", "iscsi", "Raid1", "mdraid", "crypt"))])
-"""The agents whose monitors do not fail when a package restarts its service."""
+"""Matches the agents whose monitors do not fail when a package restarts its service."""
 
 _DATABASES = {"slapd": "slapd", "mariadb-server": "MariaDB"}
-"""Packages that convert their data when one of the first two numbers changes."""
+"""Packages that convert their data when one of the first two version numbers changes."""
 
 
 class Member(NamedTuple):
-    """A node of the pair. name: in the cluster. is_paused: whether an update has paused its
-    config-sync."""
+    """A node of the pair.
+
+    name: its name in the cluster. is_paused: True if an update has paused its config-sync.
+    """
 
     name: str
     node: SiteNode
@@ -73,10 +79,10 @@ class Member(NamedTuple):
 class UpdatePlan(NamedTuple):
     """What one update does.
 
-    in_place: what the active node gets first. rest: what it gets then. needs_move: whether the mail
-    has to leave it before that. differing: the copied packages that differ between the nodes now.
-    new_release: the mail server's, if the administrator has approved one. sync: the resource of
-    config-sync, "" without one.
+    in_place: the packages that the active node gets first. rest: those that it gets afterwards.
+    needs_move: True if a switchover must come before the rest. differing: the packages with synced
+    configuration whose versions differ between the nodes now. new_release: the approved new release
+    of the mail server, if any. sync: the config-sync resource, "" if there is none.
     """
 
     view: View
@@ -91,7 +97,7 @@ class UpdatePlan(NamedTuple):
 
     @property
     def is_resumed(self) -> bool:
-        """True if an earlier call has left a pause, a node out of service, or a constraint."""
+        """True if an earlier run left a paused sync, a node out of service, or a constraint."""
         cib = self.view.situation.cib
         return self.active.is_paused or self.standby.is_paused \
             or updating.is_taken_out(cib, self.standby.name) \
@@ -106,14 +112,14 @@ class UpdatePlan(NamedTuple):
 
 
 def needs_reboot(offer: Offer, versions: Collection[str] | None = None) -> bool:
-    """Return whether a node is known to need a reboot after its update, or after a part of it."""
+    """Return True if a node is known to need a reboot after all or some of its updates."""
     return offer.asks_for_reboot or any(
         _needs_boot(name) or _disturbs_mail(offer.source(name))
         for name in (offer.pending if versions is None else versions))
 
 
 def require_supported(view: View) -> str:
-    """Return the other node. Raises errors.Failed for a cluster that this cannot update."""
+    """Return the other node. Raises errors.Failed if this command cannot update the cluster."""
     situation = view.situation
     other = roles.other_than(view, situation.here)
     if BLUEMIND in in_cluster(situation.cib).values():
@@ -121,11 +127,12 @@ def require_supported(view: View) -> str:
                             remedy="follow 'Updating BlueMind' in 'man mailha-bluemind'")
     members = {member.identifier for member in view.service.members}
     if any(server.identifier not in members for server in mail_servers(situation.cib)):
-        raise errors.Failed("this cluster has several mail servers, and so no standby",
+        raise errors.Failed("this cluster has several mail servers, so no node is the standby",
                             remedy=BY_HAND)
     if other not in situation.status.online:
-        raise errors.Failed(f"{other} is not online", remedy="wait for its boot, or switch it on; "
-                            f"if it is up, call 'systemctl start corosync pacemaker' on {other}")
+        raise errors.Failed(f"{other} is not online", remedy="wait until it has booted, or power "
+                            "it on; if it is up, run 'systemctl start corosync pacemaker' on "
+                            f"{other}")
     roles.require_active(view)
     return other
 
@@ -137,12 +144,12 @@ def require_tools(nodes: Sequence[SiteNode]) -> None:
             raise errors.Failed(f"{node.name} has no apt, and this command supports neither dnf "
                                 "nor zypper", remedy=BY_HAND)
         if not node.test("mailha update --help"):
-            raise errors.Failed(f"mailha on {node.name} is older, and has no command 'update'",
-                                remedy="install this release of mailha there first")
+            raise errors.Failed(f"mailha on {node.name} is too old: it has no command 'update'",
+                                remedy=f"install this release of mailha on {node.name} first")
 
 
 def plan(machine: Machine, view: View, other: SiteNode) -> UpdatePlan:
-    """Return the plan from the present package lists. Raises errors.Failed to refuse the update."""
+    """Return the plan for the current package lists. Raises errors.Failed to refuse the update."""
     situation, name = view.situation, roles.require_active(view)
     sync = next((resource.identifier for resource in every(situation.cib)
                  if resource.agent == SYNC), "")
@@ -154,20 +161,20 @@ def plan(machine: Machine, view: View, other: SiteNode) -> UpdatePlan:
         _refuse_conversions(member)
     server, new_release = _new_release(view, active, standby)
     offer = active.offer
-    copied = _copied(offer, contents.read(machine).machine
-                     if machine.files.exists(contents.FILE) else ())
-    shared = sorted(copied & {*standby.offer.installed, *standby.offer.pending})
+    synced = _synced_packages(offer, contents.read(machine).machine
+                              if machine.files.exists(contents.FILE) else ())
+    shared = sorted(synced & {*standby.offer.installed, *standby.offer.pending})
     _require_same_versions(active, standby, shared)
 
-    def waits(name: str) -> bool:
+    def must_wait(name: str) -> bool:
         return bool(_disturbs_mail(offer.source(name))) or offer.source(name) == server
 
     in_place = upgrades.with_dependencies(active.node, {
         name: version for name, version in offer.pending.items()
-        if name in copied and not waits(name)})
-    if needed := sorted(filter(waits, in_place)):
+        if name in synced and not must_wait(name)})
+    if needed := sorted(filter(must_wait, in_place)):
         raise errors.Failed(f"the site's packages need the new {errors.listed(needed)}, which "
-                            f"{active.name} cannot get while it has the mail", remedy=BY_HAND)
+                            f"{active.name} cannot install while it is active", remedy=BY_HAND)
     if in_place:
         _refuse_other_agents(view)
     return UpdatePlan(
@@ -179,11 +186,11 @@ def plan(machine: Machine, view: View, other: SiteNode) -> UpdatePlan:
         new_release, sync)
 
 
-def _copied(offer: Offer, staying: Collection[str]) -> set[str]:
-    """Return the packages whose configuration config-sync copies, with their siblings.
+def _synced_packages(offer: Offer, staying: Collection[str]) -> set[str]:
+    """Return the packages whose configuration config-sync copies, and others of the same source.
 
-    That includes the base system. If the active node got those packages only after a switchover,
-    config-sync would have replaced the standby's new files with the old ones, for good.
+    That includes the base system. If the active node got these packages only after a switchover,
+    config-sync would already have replaced the standby's new files with the old ones, permanently.
     """
     sources = {package.source for name, package in offer.installed.items()
                if kind_of(name, package.source) != MACHINE} \
@@ -194,11 +201,12 @@ def _copied(offer: Offer, staying: Collection[str]) -> set[str]:
 def _refuse_conversions(member: Member) -> None:
     """Raise errors.Failed for a new distribution, and for a database that converts its data."""
     offer = member.offer
-    present = offer.installed.get("base-files")
-    if present and offer.system and _distribution(offer.system) != _distribution(present.version):
+    installed = offer.installed.get("base-files")
+    if installed and offer.system \
+            and _distribution(offer.system) != _distribution(installed.version):
         raise errors.Failed(
             f"the repositories of {member.name} have a new distribution (base-files "
-            f"{present.version} would become {offer.system})",
+            f"{installed.version} would become {offer.system})",
             remedy=f"correct its sources in /etc/apt, or {BY_HAND}")
     servers = list(filter(matcher(["postgresql-[0-9]", "postgresql-[0-9][0-9]"]),
                           [*offer.installed, *offer.pending]))
@@ -216,23 +224,23 @@ def _refuse_conversions(member: Member) -> None:
 
 
 def _distribution(version: str) -> str:
-    """Return what names the distribution in a version of base-files: 12.4+deb12u5, 13ubuntu10."""
+    """Return the distribution's number in a base-files version: 12.4+deb12u5, 13ubuntu10."""
     return version.partition("ubuntu")[0] if "ubuntu" in version else re.split(r"\D", version)[0]
 
 
 def _new_release(view: View, active: Member, standby: Member) -> tuple[str, str]:
     """Return the source package and the name of an approved new release of the mail server.
 
-    Both are "" without a new release. Raises errors.Failed if it lacks the approval, which names
-    the installed version: so the administrator has to install it on the standby first.
+    Both are "" if there is no new release. Raises errors.Failed if the release is not approved. An
+    approval names the installed version, so the administrator must install it on the standby first.
     """
     resource = view.service.server
     product = in_cluster(view.situation.cib).get(resource)
     if product is None or product.package not in active.offer.installed:
         return "", ""
-    present = active.offer.installed[product.package]
-    new = Version(standby.offer.final(product.package) or present.version)
-    if not new.newer_release(Version(present.version)):
+    installed = active.offer.installed[product.package]
+    new = Version(standby.offer.final(product.package) or installed.version)
+    if not new.newer_release(Version(installed.version)):
         return "", ""
     title = f"{product.name} {new.software}"
     approval = re.search(r"(?m)^version (\S+)", standby.node.ask(
@@ -240,19 +248,20 @@ def _new_release(view: View, active: Member, standby: Member) -> tuple[str, str]
     if product.package in standby.offer.pending or not approval \
             or Version(approval[1]).release != new.release:
         raise errors.Failed(
-            f"{title} is a new release, which may convert the mail with no way back",
-            remedy=f"make a backup; on {standby.name} call 'apt install {product.package}', adapt "
-                   f"the configuration, and call 'mailha accept-version {resource}'; then call "
+            f"{title} is a new release, which may convert the mail irreversibly",
+            remedy=f"make a backup; on {standby.name} run 'apt install {product.package}', adapt "
+                   f"the configuration, and run 'mailha accept-version {resource}'; then run "
                    "'mailha update' again")
-    return present.source, title
+    return installed.source, title
 
 
 def _require_same_versions(active: Member, standby: Member, shared: Sequence[str]) -> None:
     for name in shared:
-        ours, theirs = active.offer.final(name), standby.offer.final(name)
-        if ours != theirs and (name in active.offer.pending or name in standby.offer.pending):
+        on_active, on_standby = active.offer.final(name), standby.offer.final(name)
+        if on_active != on_standby and (name in active.offer.pending
+                                        or name in standby.offer.pending):
             raise errors.Failed(
-                f"{name} would be {ours} on {active.name} and {theirs} on {standby.name}",
+                f"{name} would be {on_active} on {active.name} and {on_standby} on {standby.name}",
                 remedy=f"compare 'apt-cache policy {name}' and 'apt-mark showhold' on both nodes")
 
 
@@ -265,7 +274,7 @@ def _refuse_other_agents(view: View) -> None:
 
 
 def require_healthy(machine: Machine, planned: UpdatePlan, ignored: Collection[str]) -> None:
-    """Raise errors.Failed unless the standby could take over, as far as the update leaves it so."""
+    """Raise errors.Failed unless the standby could take over, ignoring an unfinished update."""
     if needs_reboot(planned.standby.offer) or planned.needs_move:
         witness.require_spare_vote(machine, "the update")
         updating.require_spare_vote(planned.active.node)
@@ -282,9 +291,9 @@ def arguments(ignored: Collection[str]) -> list[str]:
 
 def steps(machine: Machine, planned: UpdatePlan, ignored: Collection[str],
           asks_for_reboot: Callable[[Member], bool]) -> Iterator[Step]:
-    """Yield the steps. Each must be applied before the next one is taken.
+    """Yield the steps. The caller must apply each step before it takes the next one.
 
-    asks_for_reboot: whether the script of a package has asked for a reboot by now.
+    asks_for_reboot: returns True if a package script has requested a reboot by now.
     """
     view, active, standby = planned.view, planned.active, planned.standby
     service = view.service
@@ -352,7 +361,7 @@ class WaitForStandby(ClusterStep):
         self._ignored = [*ignored, *DIFFERENCES]
 
     def done(self) -> bool:
-        """Return False: apply() looks."""
+        """Return False: apply() does the check."""
         return False
 
     def apply(self) -> None:
@@ -378,39 +387,39 @@ class WaitForStandby(ClusterStep):
         for resource in every(view.situation.cib):
             name = resource.value("drbd_resource")
             if resource.agent == mirrors.AGENT and mirrors.newest(view.situation.cib, name):
-                raise errors.Failed(f"the constraint {mirrors.constraint(name)} bars its copy",
+                raise errors.Failed(f"the constraint {mirrors.constraint(name)} blocks its copy",
                                     remedy=f"see 'drbdadm status {name}'")
 
 
 class HandOver(ClusterStep):
-    """Let the other node go on, because a node cannot watch its own reboot."""
+    """Hand the task over to the other node, because a node cannot watch its own reboot."""
 
     def __init__(self, machine: Machine, other: SiteNode, ignored: Collection[str]) -> None:
         super().__init__(machine)
-        self.title = f"reboot; the update goes on on {other.name}"
+        self.title = f"reboot; the update continues on {other.name}"
         self._other = other
         self._ignored = ignored
 
     def done(self) -> bool:
-        """Return whether nothing asks for a reboot."""
+        """Return True if no reboot is required."""
         return not self.node.exists(upgrades.REBOOT_FLAG)
 
     def apply(self) -> None:
-        """Start the unit there. Raises unit.HandedOver, or errors.Failed."""
+        """Start the unit on the other node. Raises unit.HandedOver or errors.Failed."""
         unit.hand_over(self._machine, self._other, arguments(self._ignored),
                        f"{self.node.name} reboots")
 
 
 def explain(machine: Machine, error: errors.MailhaError) -> str:
-    """Return a failure with what runs where, and what to type."""
+    """Format an error, with the state of both nodes and the next command."""
     try:
         view = roles.look(machine)
     except errors.Failed:
-        return f"{error}. The update has stopped; 'mailha status' says what runs."
+        return f"{error}. The update has stopped; 'mailha status' shows what runs."
     status = view.situation.status
     state = [f"{view.service.title} runs on {view.active or 'no node'}", *(
         f"{name} is out of service, so no failover is possible" if name in status.standby
         else f"{name} is {'in service' if name in status.online else 'not online'}"
         for name in status.nodes if name != view.active)]
-    return f"{error}. The update has stopped: {', and '.join(state)}. Remove the cause, and call " \
+    return f"{error}. The update has stopped: {', and '.join(state)}. Fix the cause, and run " \
         "'mailha update' again."

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """One run of the timer: probe the mail on the active node, send alerts, write the metrics.
 
-The active node sends the alerts. If the mail runs nowhere, the first node of the cluster sends
-them. A node that sees neither sends its own, so a split cluster may send two.
+The active node sends the alerts. If there is none, the first online node sends them. A node that
+sees no cluster sends its own alerts, so a split cluster may send an alert twice.
 """
 
 from __future__ import annotations
@@ -29,16 +29,18 @@ from mailha.status.report import StatusReport
 from mailha.status.topics import GRACE, OF_THE_ACTIVE_NODE, Topics
 
 FAULT_TO_START = 300.0
-"""Seconds from a fault on the other node to the start here, within which that is a failover."""
+"""A start on this node counts as a failover within this many seconds of a fault on the other."""
 
 MOST_WAITING = 20
-"""Alerts that are kept while no path accepts them; the latest ones."""
+"""How many unsent alerts are kept. The oldest ones are dropped."""
 
 Log = Callable[[str], None]
 
 
 def run(machine: Machine, log: Log) -> None:
-    """Do it all. A part that fails is logged, and does not stop the alerts. Raises errors.Failed.
+    """Run the probe, the alerts and the metrics. Raises errors.Failed.
+
+    An error in the probe is logged, and does not stop the alerts.
     """
     settings, _ = watch_settings.read(machine)
     view = gather.look(machine)
@@ -59,7 +61,7 @@ def run(machine: Machine, log: Log) -> None:
 
 
 def _record_failover(machine: Machine, view: View) -> None:
-    """Record that the mail has come to this node after a fault of the other one."""
+    """Record a failover if this node became active after a fault of the other node."""
     status, here = view.situation.status, view.situation.here
     since, last = view.service.since(status), history.last_failover(machine)
     if since is None or last and last.time >= since:
@@ -84,47 +86,47 @@ def _alert(machine: Machine, settings: WatchSettings, view: View | Finding, repo
            topics: Topics, log: Log) -> None:
     record = records.load(machine)
     if _is_sender(view):
-        seen = _seen(machine, view, report, topics, record.ledger)
-        decision = states.decide(record.ledger, record.runs, seen, machine.clock.monotonic(),
+        observation = _observe(machine, view, report, topics, record.ledger)
+        decision = states.decide(record.ledger, record.runs, observation, machine.clock.monotonic(),
                                  report.time)
         if decision:
             log(f"alert: {decision.subject}")
             record.outbox = [*record.outbox[1 - MOST_WAITING:], _compose(decision, report)]
     else:
         record.runs.clear()
-    # Saved first: a run that is killed while it sends must not lose the alert.
+    # Save first: a run that is killed while it sends must not lose the alert.
     records.save(machine, record)
     if record.outbox:
         _send(machine, settings, record, log)
         records.save(machine, record)
 
 
-def _seen(machine: Machine, view: View | Finding, report: StatusReport, topics: Topics,
-          ledger: states.Ledger) -> states.Seen:
-    """Return a report as the decision about alerts needs it."""
+def _observe(machine: Machine, view: View | Finding, report: StatusReport, topics: Topics,
+             ledger: states.Ledger) -> states.Seen:
+    """Convert a status report to the input of states.decide()."""
     topics = topics._replace(
         is_updating="update" in pacemaker.attributes(machine, pacemaker.TASK, QUESTION).values())
     problems = topics.problems([finding for finding in report.findings
                                 if finding.check != parts.ALERT_FAILED])
-    all_well = f"{parts.how_mail_flows(report)} on {report.mail.node}"
+    summary = f"{parts.how_mail_flows(report)} on {report.mail.node}"
     if report.takeover.state == result.OK:
-        all_well += f", and {report.takeover.text}"
+        summary += f", and {report.takeover.text}"
     if isinstance(view, Finding):
-        return states.Seen(problems, False, all_well)
+        return states.Seen(problems, False, summary)
     compared = comparison.read(machine)
-    is_whole = view.is_serving and report.flow.time is not None \
+    is_complete = view.is_serving and report.flow.time is not None \
         and not any(test.has_failed and not test.is_confirmed for test in report.flow.tests) \
         and compared is not None and compared.holds(report.time, view.layout)
     status = view.situation.status
     if report.unknown or set(status.nodes) != set(status.online):
-        # What was found on a node has not ended because that node does not answer.
-        present = {problem.topic for problem in problems}
-        problems += [states.Problem(topic, known.severity, known.headline, is_fading=True)
-                     for topic, known in ledger.reported.items()
-                     if topic not in (*present, *OF_THE_ACTIVE_NODE)]
-    fencing = next(((moment, f"{node} was fenced at {parts.when(moment, report.time)}; {all_well}")
+        # A problem on a node is not resolved just because that node does not respond.
+        current = {problem.topic for problem in problems}
+        problems += [states.Problem(topic, reported.severity, reported.headline, is_fading=True)
+                     for topic, reported in ledger.reported.items()
+                     if topic not in (*current, *OF_THE_ACTIVE_NODE)]
+    fencing = next(((moment, f"{node} was fenced at {parts.when(moment, report.time)}; {summary}")
                     for moment, node in view.fencings() if report.time - moment < GRACE), None)
-    return states.Seen(problems, is_whole, all_well, fencing)
+    return states.Seen(problems, is_complete, summary, fencing)
 
 
 def _compose(decision: states.Decision, report: StatusReport) -> Alert:
@@ -132,20 +134,20 @@ def _compose(decision: states.Decision, report: StatusReport) -> Alert:
     body = [*(f"Resolved: {headline}." for headline in decision.ended),
             *[""] * bool(decision.ended), *text.lines(report, reasons=True), "",
             f"Sent by {report.node} at {when}. On either node, as root:",
-            "    mailha status       the present state, and what to do",
+            "    mailha status       the current state, and what to do",
             "    mailha why          failovers and restarts, and their causes"]
     return Alert(decision.subject, "\n".join(body) + "\n", decision.state, report.node)
 
 
 def _send(machine: Machine, settings: WatchSettings, record: AlertRecord, log: Log) -> None:
-    """Send what waits, in order, until one alert is not accepted."""
+    """Send the queued alerts in order, and stop at the first one that fails."""
     while record.outbox:
         try:
             for failure in delivery.send(machine, settings, record.outbox[0]):
                 log(str(failure))
         except errors.Failed as error:
             if record.error != str(error):
-                log(f"an alert cannot be sent, and is tried again each minute: {error}")
+                log(f"cannot send an alert, retrying every minute: {error}")
             record.error = str(error)
             return
         del record.outbox[0]

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A pair switches fencing by the watchdog on or off: what is refused, and the order of the steps.
+"""Turn watchdog fencing on or off: the checks, and the order of the steps.
 
-The order keeps every state in between safe:
-- Pacemaker relies on the watchdogs only while both are tested, and sbd holds both.
-- sbd without a disk runs only while the pair has a witness.
-- A node is stopped only while the mail is on the other one, which needs one switchover.
+The order keeps every intermediate state safe:
+- Pacemaker relies on the watchdogs only while both are tested and held by sbd.
+- sbd runs without a disk only while the pair has a witness.
+- A node is stopped only while it is the standby. That needs one switchover.
 """
 
 from __future__ import annotations
@@ -33,10 +33,10 @@ KINDS = (NONE, WITNESS, DISK)
 
 @dataclass
 class Watchdog:
-    """What a pair is to have.
+    """The watchdog settings of a pair.
 
-    kind: one of KINDS. witness: its address. authority: its CA. disk: the one for sbd. softdog: the
-    nodes for which the administrator has accepted the kernel's timer.
+    kind: one of KINDS. witness: its address. authority: its CA. disk: the sbd disk. softdog: the
+    nodes for which the administrator has accepted softdog.
     """
 
     kind: str = NONE
@@ -47,7 +47,7 @@ class Watchdog:
 
 
 def present(node: SiteNode) -> Watchdog:
-    """Return what setup has configured on a node, or has begun to."""
+    """Return the settings that setup has configured on a node, even if only in part."""
     settings, host = watchdog.settings(node), witness.address(node)
     if settings and settings.disks:
         return Watchdog(DISK, disk=settings.disks[0])
@@ -55,25 +55,26 @@ def present(node: SiteNode) -> Watchdog:
 
 
 def require_not_paused(site: Site, nodes: Sequence[SiteNode]) -> None:
-    """Raise errors.Failed if only a watchdog would keep a virtual machine from a shared disk."""
+    """Raise errors.Failed if only a watchdog would fence a virtual machine on a shared disk."""
     for node in nodes if not site.mirror and not site.fencing else ():
         if corosync.is_virtual(node):
             raise errors.Failed(
-                f"{node.name} is a virtual machine on a shared disk. Its watchdog stands still "
-                "while it is paused, and it destroys mail when it resumes",
-                remedy="let the hypervisor fence it, with the watchdog behind that; or use DRBD")
+                f"{node.name} is a virtual machine on a shared disk. Its watchdog stops while it "
+                "is paused, so it can destroy mail when it resumes",
+                remedy="fence it through the hypervisor, with the watchdog as the last resort; or "
+                       "use DRBD")
 
 
 def require_own(nodes: Sequence[SiteNode], kind: str) -> None:
-    """Raise errors.Failed for an sbd that setup has not made, or for another kind."""
+    """Raise errors.Failed for an sbd that setup has not configured, or that is of another kind."""
     for node in nodes:
-        own = present(node).kind
+        configured = present(node).kind
         if not watchdog.settings(node) and watchdog.is_running(node):
             raise errors.Failed(f"{node.name} runs an sbd that setup has not configured",
-                                remedy="disable it, and reboot that node as the standby")
-        if NONE not in (own, kind) and own != kind:
-            raise errors.Failed(f"{node.name} has the watchdog with a {own}",
-                                remedy=f"switch that off first ('watchdog: {NONE}')")
+                                remedy="disable it, and reboot that node while it is the standby")
+        if NONE not in (configured, kind) and configured != kind:
+            raise errors.Failed(f"{node.name} already has a watchdog with a {configured}",
+                                remedy=f"turn that off first ('watchdog: {NONE}')")
 
 
 def require_possible(machine: Machine, pair: Pair, kind: str) -> None:
@@ -84,23 +85,24 @@ def require_possible(machine: Machine, pair: Pair, kind: str) -> None:
     for node in pair.nodes:
         votes = quorum.parse_partial(node.run(f"cat {corosync.FILE}"))
         if not witness.address(node) and (votes.device_votes or not votes.two_node):
-            raise errors.Failed(f"{node.name} has a quorum that setup has not configured",
+            raise errors.Failed(f"{node.name} has quorum settings that setup has not configured",
                                 remedy=f"setup needs 'two_node: 1' in {corosync.FILE}, and no "
                                        "quorum device")
     if is_on(running, "maintenance-mode") \
             or 'managed="false"' in pair.active.run("crm_mon -1r --output-as=xml"):
-        raise errors.Failed("Pacemaker does not manage all resources, and would not move them",
-                            remedy="'mailha check' says how to end that")
+        raise errors.Failed("some resources are unmanaged, so Pacemaker would not move them",
+                            remedy="'mailha check' shows how to fix that")
     if kind == NONE and pair.site.watchdog and not all(
             render.power_devices(running, node) for node in running.members()):
-        raise errors.Failed("the watchdog is all that fences these nodes", remedy="add a fencing "
-                            "device for each node first; 'mailha setup --undo' ends the pair")
+        raise errors.Failed("the watchdog is the only fencing of these nodes",
+                            remedy="add a fencing device for each node first, or remove the "
+                                   "cluster with 'mailha setup --undo'")
     if kind != NONE and not pair.site.watchdog:
         if devices.uses_watchdog(running) or any(
                 not level.get("target") or level.get("index") == render.LAST_RESORT
                 for level in running.section("fencing-topology")):
             raise errors.Failed("setup cannot add the watchdog to this fencing topology",
-                                remedy="let each level name its node, and leave level "
+                                remedy="give each level a target node, and leave level "
                                        f"{render.LAST_RESORT} free")
         if all(present(node).kind == NONE for node in pair.nodes):
             view = roles.look(machine)
@@ -108,30 +110,30 @@ def require_possible(machine: Machine, pair: Pair, kind: str) -> None:
 
 
 def disk_trouble(site: Site, nodes: Sequence[SiteNode], device: str) -> str:
-    """Return why a disk cannot be that of sbd, "" if it can. Raises errors.Failed if it is in use.
-    """
+    """Return the problem with an sbd disk, "" if there is none. Raises errors.Failed if in use."""
     if not re.fullmatch(r"/dev/[\w./:+@-]+", device):
-        return "that is no device"
+        return "that is not a device"
     if re.fullmatch(r"/dev/(sd|vd|xvd|nvme|dm-)[a-z0-9]+", device):
         return "that name can change at a boot; use one in /dev/disk/by-id or /dev/mapper"
     for node in nodes:
-        if _below(node, [device]) & _below(node, [volume.device for volume in site.volumes]):
-            return "that is the disk of the mail, or a part of it; sbd needs a disk of its own"
+        if _device_numbers(node, [device]) & _device_numbers(node, [volume.device
+                                                                    for volume in site.volumes]):
+            return "that is the mail disk, or a part of it; sbd needs a separate disk"
         if len(node.ask(f"lsblk --noheadings --list --output NAME {device}").splitlines()) > 1:
             return f"{node.name} has partitions or volumes on that disk"
     disk.require_free(nodes, device)
     return ""
 
 
-def _below(node: SiteNode, names: Sequence[str]) -> set[str]:
-    """Return the numbers of some devices, and of all devices below them."""
+def _device_numbers(node: SiteNode, names: Sequence[str]) -> set[str]:
+    """Return the major:minor numbers of these devices, and of all devices below them."""
     return set(node.ask("\n".join(
         f"printf '%d:%d\\n' $(stat -L -c '0x%t 0x%T' {name}); lsblk --noheadings --list --inverse "
         f"--output MAJ:MIN {name} || :" for name in map(shlex.quote, names))).split()) - {"0:0"}
 
 
 def with_watchdog(site: Site, planned: Watchdog) -> Site:
-    """Return the site as it is going to be."""
+    """Return the site with the planned watchdog."""
     return replace(site, watchdog="" if planned.kind == NONE else planned.kind,
                    sbd_disk=planned.disk)
 
@@ -147,40 +149,40 @@ def _install(node: SiteNode, planned: Watchdog) -> list[Step]:
 
 def _switch(machine: Machine, site: Site, nodes: Sequence[SiteNode], planned: Watchdog, *,
             switchover: Callable[[], list[Step]] | None) -> list[Step]:
-    """Return the steps on the nodes, in the order of nodes.
+    """Return the steps that change the watchdog on both nodes, in the order of nodes.
 
-    switchover: returns the steps that move the mail to the first node; None in a new pair.
+    switchover: returns the steps of a switchover to the first node; None in a new pair.
     """
     first, second = nodes
 
-    def require_idle(node: SiteNode) -> None:
+    def require_standby(node: SiteNode) -> None:
         corosync.require_both(nodes)
         other = second if node is first else first
         if switchover and model.locate(other, site.server[-1].name) != _cluster_name(site, other):
-            raise errors.Failed(f"the mail no longer runs on {other.name}, so {node.name} is not "
-                                "stopped", remedy="call 'mailha setup' again")
+            raise errors.Failed(f"{other.name} is no longer the active node, so {node.name} was "
+                                "not stopped", remedy="run 'mailha setup' again")
 
     def require_spare(node: SiteNode) -> None:
-        require_idle(node)
+        require_standby(node)
         require_spare_vote(machine, f"the reset of {node.name}")
 
-    def trial(node: SiteNode) -> Step:
+    def watchdog_test(node: SiteNode) -> Step:
         is_original = not switchover and node.name == site.active
         return watchdog.TryWatchdog(node, require_spare, site.contents if is_original else None)
 
-    def waited(*steps: Step) -> list[Step]:
-        """Return the steps, and a wait for the cluster behind each open one."""
+    def with_waits(*steps: Step) -> list[Step]:
+        """Return the steps, with a wait for the cluster after each one that is not done."""
         return [part for step in steps
                 for part in [step, *[watchdog.WaitForBoth(nodes)] * (not step.done())]]
 
     def in_turn(last: Step, *later: Step) -> list[Step]:
-        """Return the last step of the first node, and those of the second one."""
+        """Return the last step of the first node, a switchover, and the second node's steps."""
         if not switchover or all(step.done() for step in later):
-            return waited(last, *later)
-        return [last, watchdog.WaitForBoth(nodes, site.mirror), *switchover(), *waited(*later)]
+            return with_waits(last, *later)
+        return [last, watchdog.WaitForBoth(nodes, site.mirror), *switchover(), *with_waits(*later)]
 
     if planned.kind == NONE:
-        return [*in_turn(*(watchdog.StopSbd(node, require_idle) for node in nodes)),
+        return [*in_turn(*(watchdog.StopSbd(node, require_standby) for node in nodes)),
                 witness.RemoveVote(nodes), *map(watchdog.RemoveSettings, nodes)]
     has_witness = planned.kind == WITNESS
     return [
@@ -188,10 +190,10 @@ def _switch(machine: Machine, site: Site, nodes: Sequence[SiteNode], planned: Wa
         witness.GetCertificate(machine, nodes, planned.witness, planned.authority) if has_witness
         else watchdog.CreateDisk(nodes, planned.disk),
         *(watchdog.WriteSettings(node, _cluster_name(site, node), planned.disk) for node in nodes),
-        *map(corosync.DelayBoot, nodes), *waited(trial(first)),
+        *map(corosync.DelayBoot, nodes), *with_waits(watchdog_test(first)),
         *[witness.AddVote(nodes, planned.witness, site.volumes[0].place)] * has_witness,
-        *in_turn(watchdog.StartSbd(first, require_idle), trial(second),
-                 watchdog.StartSbd(second, require_idle))]
+        *in_turn(watchdog.StartSbd(first, require_standby), watchdog_test(second),
+                 watchdog.StartSbd(second, require_standby))]
 
 
 def new_pair_steps(machine: Machine, site: Site, nodes: Sequence[SiteNode], planned: Watchdog
@@ -206,7 +208,7 @@ def new_pair_steps(machine: Machine, site: Site, nodes: Sequence[SiteNode], plan
 
 
 def steps(machine: Machine, pair: Pair, planned: Watchdog) -> list[Step]:
-    """Return the steps for a running pair. The mail moves once at most, also after a resumption."""
+    """Return the steps for a running pair. They need at most one switchover, even if resumed."""
     site, nodes = pair.site, (pair.standby, pair.active)
     on_nodes = _switch(machine, site, nodes, planned, switchover=lambda: roles.switchover(
         machine, roles.look(machine), site.standby, ()))
@@ -228,9 +230,10 @@ def replacement_steps(pair: Pair, softdog: bool) -> tuple[list[Step], list[Step]
 
 
 def require_same_disk(pair: Pair, device: str) -> None:
-    """Raise errors.Failed unless a new machine sees the disk of sbd. It only reads."""
-    own, other = (node.ask(f"dd if={shlex.quote(device)} bs=4096 count=1 iflag=direct status=none "
-                           "| head -c 512 | sha256sum") for node in pair.nodes)
-    if own != other:
-        raise errors.Failed(f"{device} on {pair.standby.name} is not the disk of sbd",
+    """Raise errors.Failed unless a new machine sees the sbd disk. Changes nothing."""
+    command = f"dd if={shlex.quote(device)} bs=4096 count=1 iflag=direct status=none " \
+        "| head -c 512 | sha256sum"
+    active_digest, standby_digest = (node.ask(command) for node in pair.nodes)
+    if active_digest != standby_digest:
+        raise errors.Failed(f"{device} on {pair.standby.name} is not the sbd disk",
                             remedy=f"give that disk the name that it has on {pair.active.name}")

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The third machine of a pair: it runs corosync-qnetd, and signs the certificate of each pair.
 
-Nothing here needs Pacemaker. corosync-qnetd tells clusters apart only by their names, and would
-give one vote to two pairs with the same name. So the nodes of each name are recorded.
+Nothing here needs Pacemaker. corosync-qnetd identifies a cluster only by its name, and would give a
+single vote to two pairs with the same name. So the nodes of each name are recorded.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ UNIT = "corosync-qnetd"
 DATABASE = "/etc/corosync/qnetd/nssdb"
 
 CLUSTERS = "/var/lib/mailha/witness"
-"""Has a file for each cluster, with its nodes."""
+"""A directory with one file for each cluster, which lists its nodes."""
 
 LIFETIME = 24 * 3600
 """Seconds for which the key of a setup is accepted."""
 
 LARGEST = 1 << 14
-"""Bytes of a request for a certificate."""
+"""The maximum size of a certificate request in bytes."""
 
 
 def _certificate(cluster: str) -> str:
@@ -44,33 +44,34 @@ def _comment(cluster: str) -> str:
 
 
 def require_name(cluster: str) -> None:
-    """Raise errors.Failed for a text that cannot be the name of a cluster."""
+    """Raise errors.Failed for an invalid cluster name."""
     if not CLUSTER_NAME.fullmatch(cluster):
-        raise errors.Failed(f"'{cluster}' is no name of a cluster",
+        raise errors.Failed(f"'{cluster}' is not a valid cluster name",
                             remedy="copy the whole line that 'mailha setup' shows")
 
 
 def require_possible(machine: Machine, cluster: str, nodes: Sequence[str]) -> None:
     """Raise errors.Failed unless this machine can be the witness. nodes: each as NAME=ADDRESS."""
-    own = set(map(canonical, machine.sockets.local_addresses()))
+    local_addresses = set(map(canonical, machine.sockets.local_addresses()))
     for name, _, address in (node.partition("=") for node in nodes):
-        if canonical(address) in own:
+        if canonical(address) in local_addresses:
             raise errors.Failed(f"this machine is {name}, a node of the pair, and its vote would "
-                                "fail together with that node", remedy="call it on a third machine")
+                                "fail together with that node",
+                                remedy="run the command on a third machine")
     record = f"{CLUSTERS}/{cluster}"
-    known = machine.files.read(record).decode().split() if machine.files.exists(record) else []
-    if known != sorted(nodes) and (known or machine.files.exists(_certificate(cluster))):
+    recorded = machine.files.read(record).decode().split() if machine.files.exists(record) else []
+    if recorded != sorted(nodes) and (recorded or machine.files.exists(_certificate(cluster))):
         raise errors.Failed(
             f"this witness serves another cluster with the name '{cluster}'"
-            f"{' (' + ' '.join(known) + ')' if known else ''}, and would treat both as one",
-            remedy=f"use another machine; if that cluster has no witness any more, call 'mailha "
+            f"{' (' + ' '.join(recorded) + ')' if recorded else ''}, and would treat both as one",
+            remedy="use another machine; if that cluster no longer uses this witness, run 'mailha "
                    f"witness --remove {cluster}' first")
 
 
 def start(machine: Machine) -> None:
     """Install corosync-qnetd, and start it now and at each boot. Raises errors.Failed.
 
-    One that runs is not restarted: another pair may depend on its vote at this moment.
+    A running daemon is not restarted, because another pair may depend on its vote right now.
     """
     here = local(machine)
     if not here.test(f"command -v {UNIT}"):
@@ -80,7 +81,7 @@ SYSTEMCTL_SKIP_SYSV=1 systemctl enable --quiet {UNIT}; sync; systemctl start {UN
 
 
 def admit(machine: Machine, cluster: str, nodes: Sequence[str], key: str, program: str) -> None:
-    """Record the cluster, and let a key call serve() for it. program: the path of `mailha`."""
+    """Record the cluster, and authorize a key to run serve(). program: the path of `mailha`."""
     machine.files.make_directory(CLUSTERS.rpartition("/")[0])
     machine.files.make_directory(CLUSTERS)
     machine.files.write_atomic(f"{CLUSTERS}/{cluster}", f"{' '.join(sorted(nodes))}\n".encode())
@@ -101,14 +102,14 @@ def serve(machine: Machine, cluster: str, request: str, body: str) -> str:
     except (binascii.Error, ValueError):
         binary = b""
     if subject(binary) != cluster:
-        raise errors.Failed(f"this is no request for a certificate of the cluster '{cluster}'")
+        raise errors.Failed(f"this is not a certificate request for the cluster '{cluster}'")
     return local(machine).run(f"""request=$(mktemp); trap 'rm -f $request' EXIT
 base64 -d >$request; corosync-qnetd-certutil -s -c $request -n {cluster} >&2
 base64 {_certificate(cluster)}""", stdin=base64.b64encode(binary).decode())
 
 
 def subject(request: bytes) -> str:
-    """Return the common name in a request (PKCS #10, DER); "" unless that is its whole subject."""
+    """Return the common name in a request (PKCS #10, DER), "" if the subject has other parts."""
     # Two sequences, the version, then: sequence, set, sequence, the OID 2.5.4.3, a string.
     match = re.match(rb"(?s)\x30\x82..\x30\x82..\x02\x01\x00\x30(.)\x31(.)\x30(.)"
                      rb"\x06\x03\x55\x04\x03[\x0c\x13](.)", request)
@@ -120,14 +121,14 @@ def subject(request: bytes) -> str:
 
 
 def remove(machine: Machine, cluster: str) -> None:
-    """Free the name of a cluster. Raises errors.Failed while one of its nodes is connected."""
+    """Remove a cluster from this witness. Raises errors.Failed while it is connected."""
     paths = [f"{CLUSTERS}/{cluster}", _certificate(cluster)]
     if not any(map(machine.files.exists, paths)):
         raise errors.Failed(f"this witness has no cluster '{cluster}'",
                             remedy=f"'ls {CLUSTERS}' shows the names")
     if f'Cluster "{cluster}":' in local(machine).ask("corosync-qnetd-tool -l"):
         raise errors.Failed(f"the cluster '{cluster}' is connected to this witness",
-                            remedy="switch its watchdog off first: mailha setup --change")
+                            remedy="turn its watchdog off first: mailha setup --change")
     peers.authorize(machine, lambda line: line.endswith(_comment(cluster)), [])
     for path in paths:
         machine.files.remove(path)
