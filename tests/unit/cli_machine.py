@@ -30,7 +30,7 @@ def call(where: FakeMachine, *argv: str) -> Said:
     out, err = io.StringIO(), io.StringIO()
     code = perform(argv, where, Terminal(out, err))  # type: ignore[arg-type]
     said = Said(code, out.getvalue(), err.getvalue())
-    assert "Traceback" not in said.err and "defect" not in said.err, said.err
+    assert "Traceback" not in said.err and "internal error" not in said.err, said.err
     assert all(line.startswith("mailha: ") for line in said.err.splitlines()), said.err
     assert said.err == "" or said.err.endswith("\n")
     return said

@@ -119,7 +119,7 @@ def on_bob(monkeypatch):
 
 def test_the_standby_ends_with_0(on_bob):
     assert on_bob(status(active="alice"), "--stop", "--", "false") == (
-        0, "The mail is on alice, so bob makes no backup.\n", "")
+        0, "The active node is alice, so bob makes no backup.\n", "")
 
 
 @pytest.mark.parametrize("seen, arguments, code, words", [
@@ -127,7 +127,7 @@ def test_the_standby_ends_with_0(on_bob):
     (status(active="alice", online=["bob"]), ["--", "true"], 125, "mounted on no node"),
     (status(), ["--", "no-such-program"], 125, "install it on both nodes"),
     (status(others='<resource id="imapd" managed="false"/>'), ["--stop", "--", "true"], 125,
-     "does not manage 'imapd'"),
+     "'imapd' is unmanaged"),
     (status(), [], 2, "COMMAND' is missing"), (status(), ["--"], 2, "COMMAND' is missing"),
     (status(), ["--stop", "true", "--dry-run"], 2, "COMMAND' is missing")])
 def test_a_backup_that_cannot_be_made_fails_before_any_change(on_bob, seen, arguments, code, words):
@@ -190,6 +190,6 @@ def test_a_program_that_succeeds_while_the_disk_leaves_is_no_backup(tmp_path, mo
         return operation.Backup(machine, plan, lambda line: None).run(command)
 
     assert run("test", "-e") == 1 and not is_guarded
-    with pytest.raises(errors.Failed, match="aborted, because Pacemaker stops 'lib' on bob"):
+    with pytest.raises(errors.Failed, match="aborted, because Pacemaker is stopping 'lib' on bob"):
         run("touch")
     assert not is_guarded

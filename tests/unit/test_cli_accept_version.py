@@ -38,8 +38,9 @@ def test_the_installed_version_is_accepted_and_what_follows_is_said() -> None:
     assert (said.code, said.err) == (0, "") and accepted(where) == VERSION
     text = " ".join(said.out.split())
     assert f"Accepted: Kopano {VERSION}" in text
-    assert "not known here: '/var/lib/kopano' is no mount point" in text
-    assert "upgrades the database. There is no way back" in text and "'mailha backup'" in text
+    assert "unknown on this node: '/var/lib/kopano' is no mount point" in text
+    assert "upgrades the database. After that, no node can go back" in text \
+        and "'mailha backup'" in text
     assert "\n     mailha switchover --ignore version-differs --ignore config-sync\n" in said.out
     assert f"Install {VERSION} on the other nodes as well" in text
     assert "\n     crm_resource --cleanup -r mail\n" in said.out
@@ -144,7 +145,7 @@ def test_a_name_that_cannot_be_meant_is_refused_with_those_that_can(
 
 def test_a_cluster_without_a_mail_server_says_so() -> None:
     said = call(node(FILESYSTEM), "accept-version", "mail")
-    assert said.code == 1 and "none that is run by one of 'ocf:mailha:" in said.err
+    assert said.code == 1 and "no resource uses one of 'ocf:mailha:" in said.err
 
 
 def test_a_parameter_that_is_wrong_in_the_cluster_is_named() -> None:
@@ -169,8 +170,8 @@ def test_a_node_without_a_cluster_can_be_prepared_with_a_warning() -> None:
     said = call(where, "accept-version", "mail")
     assert said.code == 0 and accepted(where) == VERSION
     assert said.err.startswith("mailha: warning: cannot read the local CIB")
-    assert "nobody can say whether there is a resource 'mail'" in said.err
-    assert "taken for one of Kopano, which alone is installed" in said.err
+    assert "cannot verify that the resource 'mail' exists" in said.err
+    assert "it runs Kopano, the only installed product" in said.err
     assert where.clock.monotonic() - begin < 10.0
 
 
@@ -179,9 +180,9 @@ def test_without_a_cluster_and_with_two_mail_servers_somebody_has_to_say_which()
     where.children.answer([*packages._DPKG, "bm-core"], stdout=b"installed 4.9.2-1\n")
     said = call(where, "accept-version", "mail")
     assert said.code == 1 and accepted(where) == "" and said.out == ""
-    assert "Kopano and BlueMind are installed here; say it with --product" in said.err
+    assert "Kopano and BlueMind are installed here; give --product" in said.err
     said = call(where, "accept-version", "--product", "bluemind", "mail")
-    assert said.code == 0 and "taken for one of BlueMind, as --product says" in said.err
+    assert said.code == 0 and "it runs BlueMind, as given by --product" in said.err
     assert accepted(where) == "4.9.2-1" and "BlueMind 4.9.2-1" in said.out
     assert call(where, "accept-version", "--product", "exchange", "mail").code == 2
 
@@ -189,7 +190,7 @@ def test_without_a_cluster_and_with_two_mail_servers_somebody_has_to_say_which()
 def test_the_cluster_knows_best_what_a_resource_runs() -> None:
     where = node(kopano("mail"))
     said = call(where, "accept-version", "--product", "cyrus", "mail")
-    assert said.code == 1 and "the cluster runs 'mail' by ocf:mailha:kopano" in said.err
+    assert said.code == 1 and "'mail' uses the agent ocf:mailha:kopano" in said.err
     assert call(where, "accept-version", "--product", "kopano", "mail").code == 0
 
 
@@ -212,7 +213,7 @@ def test_an_approval_is_shown_and_compared_with_what_is_installed() -> None:
         "No version is accepted for 'mail' on this node.\n")
     call(where, "accept-version", "mail")
     said = call(where, "accept-version", "--show", "mail")
-    assert said.code == 0 and VERSION in said.out and "It is the Kopano that is" in said.out
+    assert said.code == 0 and VERSION in said.out and "This version of Kopano is" in said.out
     where.children.answer(["dpkg-query"], stdout=b"installed 11.1.0-1\n")
     said = call(where, "accept-version", "--show", "mail")
     assert VERSION in said.out and "But Kopano 11.1.0-1 is installed" in said.out

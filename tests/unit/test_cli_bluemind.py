@@ -61,7 +61,7 @@ def test_guards_are_put_on_before_the_software_is_there() -> None:
     assert said.code == 0, said.err
     assert {"bm-core.service", "bm-cyrus-imapd.service", "bm-keycloak.service",
             "postfix.service"} <= set(guarded(where))
-    assert "guarded as soon as it is there" in " ".join(said.out.split())
+    assert "guarded as soon as it is installed" in " ".join(said.out.split())
 
 
 def test_guards_are_put_on_the_services_that_are_named() -> None:
@@ -76,7 +76,7 @@ def test_guards_are_put_on_the_services_that_are_named() -> None:
 def test_without_a_cluster_what_is_installed_counts() -> None:
     where = node()
     said = call(where, "guards", "on", "mail")
-    assert said.code == 0 and "taken for one of BlueMind" in said.err
+    assert said.code == 0 and "assuming that it runs BlueMind" in said.err
     assert "bm-core.service" in guarded(where)
 
 
@@ -111,7 +111,7 @@ def test_an_older_version_is_accepted_only_for_restored_data(data: Path) -> None
     assert said.code == 1 and "accept-version --restored mail" in said.err
     assert not where.files.names(release.DIRECTORY)
     said = call(where, "accept-version", "--restored", "mail")
-    assert said.code == 0 and "4.8.9-1 may start" in said.out and "4.9.2-1" in said.out
+    assert said.code == 0 and "4.8.9-1 may open" in said.out and "4.9.2-1" in said.out
     assert where.call(release.restored, "mail") is True
     assert call(where, "accept-version", "--show", "mail").out.count("4.8.9-1") == 1
     assert call(where, "accept-version", "--withdraw", "mail").code == 0

@@ -72,7 +72,7 @@ def test_on_writes_the_guards_before_the_software_is_there() -> None:
     """What a package starts at its installation would otherwise run once beside the cluster."""
     where = node(kopano("mail"), units=False)
     said = call(where, "guards", "on", "mail")
-    assert said.code == 0 and "guarded as soon as it is there" in said.out
+    assert said.code == 0 and "guarded as soon as it is installed" in said.out
     where.systemd.add("kopano-server.service", FakeUnit())
     assert not starts(where, "server")
 
@@ -115,7 +115,7 @@ def test_on_never_touches_what_somebody_else_has_written() -> None:
     text = "[Service]\nNice=5\n"
     path = put(where, "kopano-server.service", text)
     said = call(where, "guards", "on", "mail")
-    assert said.code == 1 and path in said.err and "no guard of mailha's" in said.err
+    assert said.code == 1 and path in said.err and "not a mailha guard" in said.err
     assert where.files.content[path] == text.encode() and len(guarded(where)) == 1
 
 
@@ -135,7 +135,7 @@ def test_on_takes_over_from_a_resource_that_is_gone() -> None:
     where = node(kopano("mail"))
     put(where, "kopano-gateway.service", guards.text("old", SERVICE))
     said = call(where, "guards", "on", "mail")
-    assert said.code == 0 and "guarded, before for 'old'" in said.out
+    assert said.code == 0 and "guarded, previously for 'old'" in said.out
     assert guarded(where)["kopano-gateway.service"] == MARK + "mail"
 
 
@@ -148,7 +148,7 @@ def test_on_needs_systemd() -> None:
     where = node(kopano("mail"))
     where.systemd.is_running = False
     said = call(where, "guards", "on", "mail")
-    assert said.code == 1 and "systemd does not run here" in said.err and not guarded(where)
+    assert said.code == 1 and "systemd is not running" in said.err and not guarded(where)
 
 
 def test_on_ends_when_systemd_is_silent() -> None:
@@ -204,7 +204,7 @@ def test_on_asks_for_the_services_where_a_rule_decides() -> None:
             'value="server"/></instance_attributes></primitive>')
     where = node(kopano("mail", services="gateway").replace("</primitive>", rule))
     said = call(where, "guards", "on", "mail")
-    assert said.code == 1 and "depends on a rule" in said.err and "--services" in said.err
+    assert said.code == 1 and "depend on a rule" in said.err and "--services" in said.err
     assert call(where, "guards", "on", "mail", "--services", "gateway").code == 0
 
 
@@ -289,7 +289,7 @@ def test_off_for_an_unknown_resource_says_whose_guards_there_are() -> None:
     said = call(where, "guards", "off", "mial")
     assert said.code == 0 and len(guarded(where)) == 4
     assert "'mial'; there are guards of 'leaves', 'mail'." in " ".join(said.out.split())
-    assert "nor of any other" in call(node(), "guards", "off", "mail").out
+    assert "or of any other" in call(node(), "guards", "off", "mail").out
 
 
 def test_off_takes_the_guards_of_a_clone_s_instances_too() -> None:
@@ -302,7 +302,7 @@ def test_off_says_when_a_condition_is_left_in_another_file() -> None:
     where = both(node())
     put(where, "kopano-server.service", guards.text("mail", SERVICE), "50-copied.conf")
     said = call(where, "guards", "off", "mail")
-    assert said.code == 0 and "its condition stands in another file" in " ".join(said.out.split())
+    assert said.code == 0 and "another file has the same condition" in " ".join(said.out.split())
 
 
 def test_off_says_when_systemd_has_not_taken_note() -> None:
@@ -319,7 +319,7 @@ def test_off_all_takes_every_guard_and_nothing_else() -> None:
     assert (said.code, said.err) == (0, "") and where.systemd.reloads == 1
     assert guarded(where) == {"kopano-gateway.service": "[Service]"}
     said = call(where, "guards", "off", "--all")
-    assert said.code == 0 and said.out == "No unit on this node carries a guard.\n"
+    assert said.code == 0 and said.out == "No unit on this node has a guard.\n"
 
 
 def test_off_all_works_without_systemd_and_without_the_cluster() -> None:
@@ -369,8 +369,8 @@ def test_show_tells_of_every_guard() -> None:
         "kopano-gateway.service": ["?", "not in force", "disabled", "-"]}
     text = " ".join(said.out.split())
     assert "its TimeoutStopSec=infinity is not in force: see 'systemctl cat kopano-spooler" in text
-    assert "there is no such unit (systemd: not-found)" in text
-    assert "is masked" in text and "is never touched" in text
+    assert "the unit does not exist (systemd: not-found)" in text
+    assert "is masked" in text and "is never changed" in text
 
 
 def test_show_tells_of_a_guard_that_was_written_and_not_loaded() -> None:
@@ -388,7 +388,7 @@ def test_show_tells_why_a_unit_does_not_start_and_what_to_disable() -> None:
     text = call(where, "guards", "show").out
     said = " ".join(text.split())
     assert "starts only while its resource is active on this node" in said
-    assert "Where 'crm_mon -1r' shows it started on no node:" in said
+    assert "If 'crm_mon -1r' shows it as stopped on all nodes," in said
     assert "'crm resource start leaves'" in said and "'pcs resource enable leaves'" in said
     assert "\n    systemctl disable kopano-server.service\n" in text
 
@@ -407,7 +407,7 @@ def test_show_waits_for_a_silent_systemd_once() -> None:
     begin = where.clock.monotonic()
     said = call(where, "guards", "show")
     assert said.code == 0 and where.clock.monotonic() - begin < 15.0
-    assert "did not answer in time" in said.out and "systemd does not answer" in said.out
+    assert "did not answer in time" in said.out and "systemd does not respond" in said.out
 
 
 def test_show_without_systemd() -> None:

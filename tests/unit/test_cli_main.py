@@ -52,17 +52,18 @@ def test_a_wrong_command_line_is_said_in_one_line_with_code_2(
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     said = call(node(kopano("mail")), *argv)
     assert said.code == 2 and said.out == ""
-    assert said.err.count("\n") == 1 and "--help' shows how it is used" in said.err
+    assert said.err.count("\n") == 1 and "; see 'mailha" in said.err
 
 
 @pytest.mark.parametrize("argv, words", [
-    (["frobnicate"], f"'frobnicate' is not one of {', '.join(COMMANDS)}, help; 'mailha --help'"),
-    (["help", "me"], f"'me' is not one of {', '.join(COMMANDS)}, help; 'mailha --help'"),
+    (["frobnicate"],
+     f"'frobnicate' is not one of {', '.join(COMMANDS)}, help; see 'mailha --help'"),
+    (["help", "me"], f"'me' is not one of {', '.join(COMMANDS)}, help; see 'mailha --help'"),
     (["help", "sync", "me"], "'me' is not one of pair, status, diff, push, pause, resume, "
-                             "accept-generation, kept, restore; 'mailha sync --help'"),
-    (["help", "storage", "me"], "'me' means nothing here; 'mailha storage --help'"),
-    (["guards"], "on|off|show is missing; 'mailha guards --help'"),
-    (["guards", "maybe"], "'maybe' is not one of on, off, show; 'mailha guards --help'")])
+                             "accept-generation, kept, restore; see 'mailha sync --help'"),
+    (["help", "storage", "me"], "unexpected argument 'me'; see 'mailha storage --help'"),
+    (["guards"], "on|off|show is missing; see 'mailha guards --help'"),
+    (["guards", "maybe"], "'maybe' is not one of on, off, show; see 'mailha guards --help'")])
 def test_a_wrong_word_is_answered_with_the_right_ones(argv: List[str], words: str) -> None:
     assert call(node(), *argv).err.startswith(f"mailha: {words}")
 
@@ -79,8 +80,7 @@ def test_an_option_that_is_not_known_leads_to_the_help_of_what_it_was_given_to(
         argv: List[str], place: str) -> None:
     [wrong] = [word for word in argv if word.startswith("-")]
     said = call(node(), *argv)
-    assert (said.code, said.err) == (2, f"mailha: '{wrong}' means nothing here; '{place} --help' "
-                                        "shows how it is used\n")
+    assert (said.code, said.err) == (2, f"mailha: unknown option '{wrong}'; see '{place} --help'\n")
 
 
 @pytest.mark.parametrize("words", [[], *([name] for name in COMMANDS), ["guards", "on"],
@@ -124,7 +124,7 @@ def test_what_changes_something_needs_root(argv: List[str],
     where = node(kopano("mail"))
     before = dict(where.files.content)
     said = call(where, *argv)
-    assert (said.code, said.out) == (1, "") and "only root" in said.err and "sudo" in said.err
+    assert (said.code, said.out) == (1, "") and "needs root" in said.err and "sudo" in said.err
     assert where.files.content == before and where.systemd.reloads == 0
 
 
@@ -148,8 +148,8 @@ def test_a_defect_is_one_line_that_says_where(monkeypatch: pytest.MonkeyPatch) -
     err = io.StringIO()
     where: Any = node()
     assert perform(["accept-version", "--show", "mail"], where, Terminal(None, err)) == 1
-    assert re.fullmatch(r"mailha: defect of mailha: ZeroDivisionError at .*: a line and another; "
-                        r"report it .*\n", err.getvalue())
+    assert re.fullmatch(r"mailha: internal error: ZeroDivisionError at .*: a line and another; "
+                        r"please report this bug to the authors of mailha\n", err.getvalue())
 
 
 @given(st.lists(st.one_of(st.sampled_from(["guards", "accept-version", "on", "off", "show", "--all",
@@ -159,7 +159,7 @@ def test_no_command_line_ends_in_a_traceback(argv: List[str]) -> None:
     out, err = io.StringIO(), io.StringIO()
     where: Any = node()
     code = perform(argv, where, Terminal(out, err))
-    assert code in (0, 1, 2) and "defect" not in err.getvalue()
+    assert code in (0, 1, 2) and "internal error" not in err.getvalue()
     assert bool(err.getvalue()) == (code != 0) or "warning" in err.getvalue()
 
 
@@ -184,8 +184,8 @@ def test_a_full_disk_behind_stdout_is_said_and_cuts_nothing_short() -> None:
     err = io.StringIO()
     where: Any = node()
     assert perform(["guards", "show"], where, Terminal(Full(), err)) == 1
-    assert err.getvalue() == ("mailha: it is done, but stdout could not be written: No space left "
-                              "on device\n")
+    assert err.getvalue() == ("mailha: the command succeeded, but cannot write to stdout: No "
+                              "space left on device\n")
 
 
 def test_a_terminal_without_unicode_is_served() -> None:

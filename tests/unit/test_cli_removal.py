@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 from cli_machine import activate, call, guarded, kopano, node
 
-from mailha.cli import removal
+from mailha.operations import removal
 from mailha.site import watch_settings
 
 FENCE = '<primitive id="fence_bob" class="stonith" type="fence_ipmi"/>'
@@ -60,7 +60,7 @@ def test_the_guards_go_with_the_package() -> None:
 
 def test_a_cluster_that_fences_with_our_agents_keeps_the_package() -> None:
     said = call(node(FENCE), "removal")
-    assert said.code == 1 and "fence_bob" in said.err and "could not fence" in said.err
+    assert said.code == 1 and "fence_bob" in said.err and "could no longer fence" in said.err
     assert "crm cluster stop" in said.err and "pcs cluster stop" in said.err
     assert call(node(OTHER), "removal").code == 0
 

@@ -26,7 +26,7 @@ def newest(name):
 @pytest.fixture
 def alone(node, monkeypatch):  # noqa: F811
     """Return alice after a boot without bob."""
-    monkeypatch.setattr(takeover, "_answers", lambda *_: False)
+    monkeypatch.setattr(takeover, "_responds", lambda *_: False)
     node.children.answer(pacemaker.MONITOR, stdout=b"""<r><summary>
 <current_dc with_quorum="false"/></summary><nodes><node name="alice" online="true"/>
 <node name="bob" online="false" unclean="true"/></nodes></r>""")
@@ -37,12 +37,12 @@ def alone(node, monkeypatch):  # noqa: F811
 
 @pytest.mark.parametrize("state, constraint, option, words", [
     ("Consistent", newest("alice"), [], ""),
-    ("Consistent", "", [], "nothing proves"),
-    ("UpToDate", "", [], "nothing proves"),
-    ("Consistent", newest("bob"), [], "is older than that of bob"),
-    ("Outdated", newest("alice"), [], "is older than that of bob"),
+    ("Consistent", "", [], "may be older"),
+    ("UpToDate", "", [], "may be older"),
+    ("Consistent", newest("bob"), [], "is older than the copy on bob"),
+    ("Outdated", newest("alice"), [], "is older than the copy on bob"),
     ("Outdated", "", ["--accept-data-loss"], ""),
-    ("Inconsistent", newest("alice"), ["--accept-data-loss"], "no whole file system")])
+    ("Inconsistent", newest("alice"), ["--accept-data-loss"], "file system is incomplete")])
 def test_a_copy_of_drbd_must_be_proven_to_be_the_newest(alone, state, constraint, option, words):
     alone.children.answer(QUERY, stdout=configuration(resources=DEVICES + MAIL + MIRROR,
                                                       constraints=constraint))
@@ -52,10 +52,10 @@ def test_a_copy_of_drbd_must_be_proven_to_be_the_newest(alone, state, constraint
 
 
 def test_a_takeover_is_refused_while_any_address_of_the_other_node_answers(alone, monkeypatch):
-    monkeypatch.setattr(takeover, "_answers", lambda _, address, port: (address, port) == (
+    monkeypatch.setattr(takeover, "_responds", lambda _, address, port: (address, port) == (
         "192.0.2.50", 25))
     said = call(alone, "takeover", "--yes")
-    assert said.code == 1 and "bob may still run: 192.0.2.50 answers" in said.err
+    assert said.code == 1 and "bob may still be running: 192.0.2.50 responds" in said.err
 
 
 def test_a_switchover_names_the_option_that_overrides_a_doubt(node):  # noqa: F811

@@ -25,7 +25,7 @@ from mailha.steps import alerts, cluster, watch_timer
 
 SITE = sample_sites.site()
 ADMIN, PROBE, URL = "admin@example.com", "probe@town.example", "https://chat.example/s3cret"
-RELAY = f"tell: {ADMIN}\nalert-relay: smtp.example.net\n"
+RELAY = f"alert-to: {ADMIN}\nalert-relay: smtp.example.net\n"
 LOGIN = "alert-user: town\nalert-password: s3cret\n"
 MAILBOX = f"test-mailbox: {PROBE}\ntest-password: s3cret\n"
 WITH_RELAY = WatchSettings(alert_to=ADMIN, alert_relay="smtp.example.net")
@@ -110,7 +110,7 @@ def test_the_defaults_start_the_timer_and_write_no_settings(pair, answers):
     ([ADMIN, "smtp.example.net", "town", "s3cret", "", ""], WITH_LOGIN),
     (RELAY + LOGIN, WITH_LOGIN),
     ([URL, ""], WatchSettings(alert_webhook=URL)),
-    (f"tell: {URL}", WatchSettings(alert_webhook=URL)),
+    (f"alert-to: {URL}", WatchSettings(alert_webhook=URL)),
     (f"{RELAY}alert-webhook: {URL}", replace(WITH_RELAY, alert_webhook=URL)),
     (["", PROBE, "", "s3cret"], WITH_MAILBOX),
     (f"{MAILBOX}test-user: probe", replace(WITH_MAILBOX, test_user="probe"))])
@@ -118,7 +118,7 @@ def test_both_nodes_get_the_answers_and_no_secret_is_anywhere_else(pair, capsys,
     said = pair.set_up(answers)
     assert [node.settings for node in pair.nodes] == [settings] * 2
     assert pair.ran("mailha alert test --here") == [settings.has_alerts] * 2
-    assert "s3cret" not in said + capsys.readouterr().out + questions._remembered(pair.machine)
+    assert "s3cret" not in said + capsys.readouterr().out + questions._read_remembered(pair.machine)
     assert pair.ran("s3cret") == [False, False]
 
 
@@ -142,7 +142,7 @@ def test_the_default_skips_the_test_mailbox_after_a_refused_password(pair):
 
 
 def test_a_password_that_the_file_would_change_is_asked_again(pair):
-    assert "blank at either end" in pair.set_up(["", PROBE, "", "s3cret ", ""])
+    assert "begins or ends with a space" in pair.set_up(["", PROBE, "", "s3cret ", ""])
 
 
 @pytest.mark.parametrize("relayhost, proposed", [
@@ -156,10 +156,10 @@ def test_an_outside_relayhost_is_proposed(pair, capsys, relayhost, proposed):
 
 
 @pytest.mark.parametrize("answers, trouble", [
-    *((f"tell: {ADMIN}\nalert-relay: {relay}", "is a part of this cluster") for relay in (
+    *((f"alert-to: {ADMIN}\nalert-relay: {relay}", "is part of this cluster") for relay in (
         "alice", "192.0.2.11:587", SITE.ip, "localhost", "[::1]:25", "mx.town.example")),
-    ("alert-relay: smtp.example.net", "'alert-relay' needs 'tell'"),
-    (f"tell: {ADMIN}\n{LOGIN}", "'alert-user' needs 'alert-relay'"),
+    ("alert-relay: smtp.example.net", "'alert-relay' needs 'alert-to'"),
+    (f"alert-to: {ADMIN}\n{LOGIN}", "'alert-user' needs 'alert-relay'"),
     (f"{RELAY}alert-user: town", "'alert-user' needs 'alert-password'"),
     ("alert-from: a@example.com", "'alert-from' needs 'alert-relay'"),
     ("test-password: s3cret", "'test-password' needs 'test-mailbox'"),
@@ -167,8 +167,8 @@ def test_an_outside_relayhost_is_proposed(pair, capsys, relayhost, proposed):
     (f"test-mailbox: {PROBE}\ntest-password: wrong", "the login failed"),
     ("test-mailbox: probe\ntest-password: s3cret", "needs an email address"),
     ("alert-webhook: http://chat.example/s3cret", "not an https URL"),
-    (f"tell: {URL}\nalert-webhook: {URL}2", "different URLs"),
-    ("tell: admin", "no email address")])
+    (f"alert-to: {URL}\nalert-webhook: {URL}2", "different URLs"),
+    ("alert-to: admin", "no email address")])
 def test_a_wrong_answer_is_refused_before_any_change(pair, answers, trouble):
     pair.active.says["ahosts -- mx.town.example"] = f"{SITE.ip} STREAM mx.town.example"
     with pytest.raises(errors.Failed, match=trouble) as raised:
@@ -202,7 +202,7 @@ def test_a_new_node_gets_the_settings_of_the_other_one(pair):
 @pytest.mark.parametrize("answers, settings", [
     ("alert-relay: smtp.example.org", replace(WITH_RELAY, alert_relay="smtp.example.org")),
     ("alert-password: new", replace(WITH_LOGIN, alert_password="new")),
-    ("tell: new@example.com", replace(WITH_LOGIN, alert_to="new@example.com")),
+    ("alert-to: new@example.com", replace(WITH_LOGIN, alert_to="new@example.com")),
     ("alert-relay: none", WatchSettings())])
 def test_an_answer_changes_a_setting_and_another_relay_gets_no_password(pair, answers, settings):
     pair.has(WITH_LOGIN)
@@ -231,9 +231,9 @@ def test_the_alert_of_pacemaker_stays_until_the_test_passes_on_both_nodes(pair):
 
 def test_old_answers_demand_no_login_and_setup_says_what_is_missing(pair):
     pair.recipient = ADMIN
-    assert not pair.goes_on(f"tell: {ADMIN}")
+    assert not pair.goes_on(f"alert-to: {ADMIN}")
     assert "Without 'alert-relay'" in pair.said and "enable --now mailha-watch.timer" in pair.said
-    assert pair.goes_on(f"tell: {ADMIN}", can_log_in=True) and pair.goes_on(MAILBOX)
+    assert pair.goes_on(f"alert-to: {ADMIN}", can_log_in=True) and pair.goes_on(MAILBOX)
 
 
 def test_a_running_pair_is_offered_what_it_lacks(pair):

@@ -71,7 +71,7 @@ def test_without_a_disk_setup_says_what_to_do_and_ends(monkeypatch, capsys):
     disks = disk_questions.Disks(terminal.standard(), questions.Questions(machine, None),
                                  [Bare("alice"), Bare("bob")], [None], "")
     with pytest.raises(errors.Failed, match="nothing was changed.*free space in a volume group"):
-        disks.choose(Bare("alice"), "cyrus", ["/var/spool/cyrus"], [], settled=False)
+        disks.choose(Bare("alice"), "cyrus", ["/var/spool/cyrus"], [], reuse=False)
     assert "no free disk, partition or volume group on alice and bob" in " ".join(
         capsys.readouterr().out.split())
 
@@ -101,7 +101,7 @@ def test_a_disk_with_data_takes_a_second_answer(monkeypatch, answers, typed, tro
                                  hosts, [None], "")
 
     def choose():
-        return disks.choose(hosts[0], "cyrus", ["/var/lib/cyrus"], [], settled=False)
+        return disks.choose(hosts[0], "cyrus", ["/var/lib/cyrus"], [], reuse=False)
 
     if trouble:
         with pytest.raises(errors.Failed, match=trouble):

@@ -12,7 +12,6 @@ import pytest
 from fake_machine import FakeMachine
 
 import sample_sites
-from mailha.cli import setup
 from mailha.cluster.fence_agents import (CONTROLLER, KEY, SETUP_OFFERS, SetupOffer, method_of,
                                          setup_offer)
 from mailha.common import errors
@@ -23,6 +22,7 @@ from mailha.fencing.ipmi import WRONG_PROOF, Login
 from mailha.node.machine import Machine
 from mailha.operations.setup import fencing_steps
 from mailha.setup.fencing_questions import FencingQuestions
+from mailha.setup.new_pair import NewPairSetup
 from mailha.site import devices, render
 from mailha.site.node import SiteNode
 from mailha.steps import bmc, fencing
@@ -135,10 +135,10 @@ class Site:
     def set_up(self, answers):
         """Answer from a file, and let each machine restart."""
         found = self.questions(answers).choose()
-        call = setup.Setup(self.machine, Terminal(sys.stdout, sys.stderr),
-                           questions.Questions(self.machine, questions.parse(answers)))
+        call = NewPairSetup(self.machine, Terminal(sys.stdout, sys.stderr),
+                            questions.Questions(self.machine, questions.parse(answers)))
         for step in fencing_steps(self.machine, sample_sites.site(fencing=found), self.hosts):
-            call._try_fencing(step)
+            call._test_fencing(step, is_local=False)
         return found
 
 
@@ -194,10 +194,10 @@ def test_the_password_is_in_no_question_to_the_device_and_for_root_alone(site):
 def test_what_virtual_machines_are_not_protected_from_is_said_first(site):
     site.install("fence_pve")
     site.questions(PROXMOX).choose()
-    assert "when a host dies together with its virtual machine" in site.said
+    assert "not protected against the failure of a host" in site.said
     assert "'mailha takeover'" in site.said
     site.questions(PROXMOX.replace("two", "one")).choose()
-    assert "both run on one host" in site.said
+    assert "machines run on one host" in site.said
 
 
 def test_exchanged_machines_are_found_and_not_restarted_twice(site):
@@ -228,7 +228,7 @@ def test_two_power_supplies_are_one_level(site):
                         "fence-password: x\nfence-plug.alice: 3\nfence-plug.bob: 4 4\n")
     assert [(each["action"], each["ip"][-2:]) for each in site.asked][4:8] == [
         ("off", "31"), ("off", "32"), ("on", "31"), ("on", "32")]
-    assert "hang on one power strip" not in site.said
+    assert "connected to one PDU" not in site.said
     assert {level.get("target"): level.get("devices")
             for level in configured(found)[0].iter("fencing-level")} == {
         "alice": "fence_alice,fence_alice_2", "bob": "fence_bob,fence_bob_2"}
@@ -293,14 +293,15 @@ def test_quotes_around_a_password_are_named_when_the_device_fails(site):
     site.install("fence_pve")
     with pytest.raises(errors.Failed):
         site.questions(PROXMOX.replace("101", "999")).choose()
-    assert "quotes and '#' in fence-password count as a part of the password" in site.said
+    assert "quotes and '#' in fence-password are part of the password" in site.said
 
 
 def test_who_has_nothing_that_fences_learns_what_to_get_and_nothing_is_changed(site, monkeypatch):
     monkeypatch.setattr("sys.stdin", io.StringIO("ssh\nfence_scsi\nnone\n"))
-    with pytest.raises(questions.Hopeless, match="Nothing was changed; servers: enable the BMC"):
+    with pytest.raises(questions.Hopeless,
+                       match="Nothing was changed; on physical servers, enable the BMC"):
         site.questions().choose()
-    assert site.said.count("that is none of them") == 2
+    assert site.said.count("that method is unknown") == 2
     assert not list((site.root / "etc/mailha").iterdir())
     # And the next call asks again.
     monkeypatch.setattr("sys.stdin", io.StringIO(""))

@@ -68,9 +68,10 @@ def addressed(name, address, says=()):
 @pytest.mark.parametrize("socket, files, words", [
     ("0.0.0.0:389", {}, ""), ("127.0.0.1:389", {}, ""), ("203.0.113.100:389", {}, ""),
     ("/run/slapd/ldapi", {}, ""),
-    ("203.0.113.12:389", {}, "slapd.service listens on 203.0.113.12:389, an address of bob alone"),
+    ("203.0.113.12:389", {},
+     "slapd.service listens on 203.0.113.12:389, an address that only bob has"),
     ("0.0.0.0:389", {"/etc/sogo/sogo.conf": "203.0.113.12"},
-     "/etc/sogo/sogo.conf has 203.0.113.12.*add 203.0.113.11")])
+     "/etc/sogo/sogo.conf contains 203.0.113.12.*add 203.0.113.11")])
 def test_a_service_that_is_bound_to_the_address_of_one_node_is_refused(socket, files, words):
     pair = Pair(sample_sites.site(), addressed("bob", "203.0.113.12", {"bound_files": files}),
                 addressed("alice", "203.0.113.11"))
@@ -94,7 +95,7 @@ def test_a_setting_is_bound_to_a_node_if_it_has_only_that_nodes_address(tmp_path
 
 
 @pytest.mark.parametrize("of_standby, stays, words", [
-    ("nas:/mail", [], ""), (NO, ["/mnt/nas"], ""), (NO, [], "/mnt/nas, and alice has not")])
+    ("nas:/mail", [], ""), (NO, ["/mnt/nas"], ""), (NO, [], "/mnt/nas on bob, but not on alice")])
 def test_a_network_mount_that_the_standby_lacks_is_refused(of_standby, stays, words):
     pair = Pair(None, ScriptedNode("bob", {"findmnt": "nas:/mail"}),
                 ScriptedNode("alice", {"findmnt": of_standby}))
@@ -108,7 +109,7 @@ def exceptions(text):
     """Return what stays, what runs on both nodes and what also moves, by a file of answers."""
     units = [FoundUnit(f"{name}.service", package=name.lower()) for name in ("rspamd", "Backup")]
     return tuple(inventory_screen.ask(answers(text), ScriptedNode("bob", {"/gone": NO}),
-                                      Inventory(units), settled=False))
+                                      Inventory(units), reuse=False))
 
 
 @pytest.mark.parametrize("text, stays, both, moves", [
@@ -116,19 +117,19 @@ def exceptions(text):
     ("machine: Backup, /mnt/usb/\nmove: /usr/share/web", ["Backup", "/mnt/usb"], [],
      ["/usr/share/web"]),
     # Of earlier releases
-    ("neighbour.Backup.service: stays\nneighbour.rspamd.service: both", ["Backup.service"],
+    ("service.Backup.service: stays\nservice.rspamd.service: both", ["Backup.service"],
      ["rspamd.service"], []),
-    ("neighbour./etc/cron.d/news: stays", ["/etc/cron.d/news"], [], []),
-    ("neighbour./etc/cron.d/Backup: stays", ["/etc/cron.d/Backup"], [], []),
-    ("neighbour.rspamd.service: mail /var/lib/web", [], [], ["/var/lib/web"]),
-    ("neighbour.rspamd.service: mail\nneighbour.removed.service: both", [], [], [])])
+    ("service./etc/cron.d/news: stays", ["/etc/cron.d/news"], [], []),
+    ("service./etc/cron.d/Backup: stays", ["/etc/cron.d/Backup"], [], []),
+    ("service.rspamd.service: mail /var/lib/web", [], [], ["/var/lib/web"]),
+    ("service.rspamd.service: mail\nservice.removed.service: both", [], [], [])])
 def test_answers_of_this_and_of_earlier_releases_name_the_exceptions(text, stays, both, moves):
     assert exceptions(text) == (stays, both, moves)
 
 
 @pytest.mark.parametrize("text, words", [
     ("machine: rspam", "bob has no 'rspam'"), ("machine: /gone", "bob has no '/gone'"),
-    ("move: /var", "/var is no directory of a service"), ("move: /srv/gone", "no directory")])
+    ("move: /var", "/var is not a directory of a service"), ("move: /srv/gone", "not a directory")])
 def test_a_typo_in_an_exception_is_refused(text, words):
     with refused(words):
         exceptions(text)

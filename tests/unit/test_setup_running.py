@@ -27,7 +27,7 @@ bmc-user: fencing
 bmc-password: s3cret
 fence-ip: 192.0.2.31 192.0.2.32
 fence-plug.alice: 3 3
-tell: admin@example.com
+alert-to: admin@example.com
 """
 
 
@@ -49,12 +49,13 @@ def compare(answers, recipient="admin@example.com", dry_run=False, settings=""):
 
 
 def test_the_answers_that_made_a_pair_change_nothing():
-    assert compare(AS_SET_UP + "neighbour.backup.service: stays\n") == ("", [])
+    assert compare(AS_SET_UP + "service.backup.service: stays\n") == ("", [])
 
 
 @pytest.mark.parametrize("line", [
-    "bmc.alice: 192.0.2.7", "disk: drbd", "fence-plug.alice: 4", "fencing: proxmox", "tell: nobody",
-    "machine: zabbix-agent", "neighbour.web.service: stays"])
+    "bmc.alice: 192.0.2.7", "disk: drbd", "fence-plug.alice: 4", "fencing: proxmox",
+    "alert-to: none",
+    "machine: zabbix-agent", "service.web.service: stays"])
 def test_an_answer_that_cannot_be_applied_is_an_error(line):
     with pytest.raises(errors.Failed, match=f"'{line.partition(':')[0]}' cannot be applied"):
         compare(f"{AS_SET_UP}{line}\n")
@@ -68,7 +69,7 @@ def test_only_an_answer_that_differs_from_the_pair_is_a_change(line, is_change):
     machine = FakeMachine()
     changes = ChangeQuestions(machine, Terminal(None, None), questions.Questions(
         machine, questions.parse(f"{AS_SET_UP}{line}\n")))
-    changes.take(sample_sites.site(), ScriptedNode("bob", {"bmc-password": "s3cret"}), ask=False)
+    changes.collect(sample_sites.site(), ScriptedNode("bob", {"bmc-password": "s3cret"}), ask=False)
     assert changes.is_wanted == is_change
 
 
@@ -83,8 +84,21 @@ def test_tell_was_ignored_in_a_running_pair(before):
 def test_old_answers_do_not_bring_back_the_alert_that_a_relay_has_replaced():
     relay = "alert-to: admin@example.com\nalert-relay: smtp.example.net\n"
     assert compare(AS_SET_UP, "", settings=relay) == ("", [])
-    with pytest.raises(errors.Failed, match="'tell' cannot be applied: alerts go to"):
-        compare("tell: nobody", "", settings=relay)
+    with pytest.raises(errors.Failed, match="'alert-to' cannot be applied: alerts go to"):
+        compare("alert-to: none", "", settings=relay)
+
+
+def test_old_answer_names_work_in_a_running_pair():
+    old = AS_SET_UP.replace("alert-to:", "tell:") + "neighbour.backup.service: stays\n"
+    assert compare(old) == ("", [])
+    assert compare(old, "")[1] == ["admin@example.com"]
+    assert compare("tell: nobody", "") == ("", [])
+
+
+@pytest.mark.parametrize("line", ["tell: nobody", "neighbour.web.service: stays"])
+def test_an_error_names_the_answer_by_its_old_name_if_the_file_does(line):
+    with pytest.raises(errors.Failed, match=f"'{line.partition(':')[0]}' cannot be applied"):
+        compare(line)
 
 
 def test_the_command_for_a_new_user_never_has_an_empty_realm():

@@ -56,7 +56,8 @@ def asked(text, site=None, agreed=(), **says):
 
 def test_the_price_is_said(capsys):
     assert asked(WITH_WITNESS).choose() == Watchdog("witness", "192.0.2.13")
-    assert "resets itself, also with healthy mail" in " ".join(capsys.readouterr().out.split())
+    assert "resets itself, even if its mail services are healthy" in " ".join(
+        capsys.readouterr().out.split())
 
 
 @pytest.mark.parametrize("typed, given", [
@@ -93,10 +94,10 @@ def test_virtual_machines_on_a_shared_disk_never_get_the_watchdog_alone(capsys):
     (WITH_WITNESS, {"nowayout": "1"}, "cannot be disarmed"),
     (WITH_WITNESS, {"is-active": ""}, "runs an sbd that setup has not configured"),
     (WITH_WITNESS, {"getent ahosts": "203.0.113.100"}, "must be a third machine"),
-    ("watchdog: disk\nsbd-disk: /dev/mapper/b", {"/etc/corosync": VOTING}, "switch that off first"),
-    ("watchdog: disk", {}, "sbd-disk: there is no answer"),
+    ("watchdog: disk\nsbd-disk: /dev/mapper/b", {"/etc/corosync": VOTING}, "turn that off first"),
+    ("watchdog: disk", {}, "sbd-disk: the answer is missing"),
     ("watchdog: disk\nsbd-disk: /dev/sdb", {}, "can change at a boot"),
-    ("watchdog: disk\nsbd-disk: /dev/mapper/b", {"MAJ:MIN": "8:16"}, "the disk of the mail"),
+    ("watchdog: disk\nsbd-disk: /dev/mapper/b", {"MAJ:MIN": "8:16"}, "is the mail disk"),
     ("watchdog: disk\nsbd-disk: /dev/mapper/b", {"blkid -p -o": "xfs"}, "/dev/mapper/b holds xfs")])
 def test_refusals(answers, says, refusal):
     with pytest.raises(errors.Failed, match=refusal):

@@ -98,7 +98,7 @@ def test_without_a_reboot_the_mail_stays_where_it_is(pair, name):
     pair.offer({"postfix": "3.7.11-1", name: "9:9"})
     steps, text = pair.plan()
     assert steps[2:] == [*STANDBY, *BACK, *IN_PLACE, *IN_PLACE]
-    assert f"restart: postfix alice gets last: {name} Reboot: none" in text
+    assert f"restart): postfix alice gets last: {name} Reboot: none" in text
 
 
 @pytest.mark.parametrize("name", ["pacemaker", "libqb100", "linux-image-6.1.0-99-amd64"])
@@ -218,8 +218,8 @@ def test_the_switchover_waits_until_drbd_no_longer_bars_the_standby(pair, monkey
 
 def test_a_failure_says_what_runs_and_what_to_type(pair):
     assert update.explain(pair.machine, errors.Failed("it broke")) == (
-        "it broke. The update has stopped: Cyrus runs on alice, and bob is in service. Remove the "
-        "cause, and call 'mailha update' again.")
+        "it broke. The update has stopped: Cyrus runs on alice, and bob is in service. Fix the "
+        "cause, and run 'mailha update' again.")
 
 
 def test_a_task_that_was_handed_over_has_not_failed(pair):

@@ -1,12 +1,15 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The administrator's tool, ``mailha``: one module for each subcommand.
+"""The administrator's tool, ``mailha``: the options and the output of each subcommand.
 
-A subcommand is the module of its name, with three names in it: declare(parser), which gives the
-parser its arguments; needs_root(options), whether only root may do that; and
-run(machine, terminal, options), which does it, returns if it succeeded and raises one of
-mailha.common.errors if not; a number that it returns is the exit code. One that answers a question
-has a
-fourth, TROUBLE: its exit code for all that keeps it from an answer, so that 1 is the answer "no"
-(:mod:`mailha.console.terminal`). :mod:`mailha.cli.main` knows which there are and turns what they
-raise into one line and an exit code.
+Each subcommand is the module of the same name, with three functions:
+
+declare(parser)                  adds the arguments to the parser
+needs_root(options)              returns True if only root may run it
+run(machine, terminal, options)  runs it; returns None or the exit code, or raises an error of
+                                 mailha.common.errors
+
+A subcommand that answers a question exits with 1 for "no" (see console.terminal). It also defines
+TROUBLE, its exit code for all errors.
+
+mailha.cli.main lists the subcommands, and turns their errors into one line and an exit code.
 """

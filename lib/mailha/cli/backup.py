@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha backup``: run the administrator's backup program on all that moves."""
+"""``mailha backup``: run the administrator's backup program on all data of the site."""
 
 from __future__ import annotations
 
@@ -9,23 +9,24 @@ import shlex
 import shutil
 
 from mailha.agent.values import Invalid
-from mailha.cli import main, task
+from mailha.cli import main
 from mailha.common import errors
 from mailha.console import questions
 from mailha.console.terminal import Terminal
 from mailha.node.commands import ending
 from mailha.node.machine import Machine
-from mailha.operations import backup, roles
+from mailha.operations import backup, roles, task
 from mailha.operations.backup import BackupPlan
 from mailha.site.backup import node_with_disks, resources
 from mailha.site.node import local
 from mailha.steps import cluster
 
 DESCRIPTION = """\
-Dump the databases, and run COMMAND with further arguments: the directories
-that move with the mail, the configuration, and the dumps. COMMAND gets your
-environment. It reads the files while they are in use, unless you give --stop.
-On the standby nothing happens. A failover or switchover aborts the backup."""
+Dump the databases, and run COMMAND with these paths as additional arguments:
+the site's data directories, the configuration, and the dumps. COMMAND gets
+your environment. It reads the files while they are in use, unless you give
+--stop. On the standby nothing happens. A failover or switchover aborts the
+backup."""
 
 EPILOG = """\
 examples:
@@ -33,26 +34,26 @@ examples:
   mailha backup -- restic backup --host mail --one-file-system
 
 exit code:
-  0    COMMAND has succeeded, or this node is the standby
-  125  mailha has failed, or has aborted COMMAND
+  0    COMMAND succeeded, or this node is the standby
+  125  mailha failed, or aborted COMMAND
   130  interrupted
-  any other one is that of COMMAND, or 2 for a wrong command line"""
+  any other code is that of COMMAND, or 2 for a usage error"""
 
 TROUBLE = 125
-"""As for env(1) and timeout(1). Backup programs use the low numbers for warnings."""
+"""The same as in env(1) and timeout(1). Backup programs use the low codes for warnings."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
-    """Give the parser its arguments."""
+    """Add the arguments to the parser."""
     parser.usage = "%(prog)s [OPTION ...] -- COMMAND [ARGUMENT ...]"
     parser.add_argument("--stop", action="store_true",
                         help="stop the services while COMMAND runs; users get no mail meanwhile")
     parser.add_argument("--no-dump", metavar="NAME", action="append", default=[],
-                        help="do not dump this database of the plan; may be repeated")
+                        help="do not dump this database (see --dry-run); may be repeated")
     parser.add_argument("--dry-run", action="store_true",
                         help="show the plan and the paths, and change nothing")
     parser.add_argument("--yes", action="store_true",
-                        help="do not ask before --stop; only a terminal is asked")
+                        help="do not confirm --stop; the question is asked only on a terminal")
     parser.add_argument("program", nargs=argparse.REMAINDER, metavar="COMMAND",
                         help="the backup program and its arguments")
 
@@ -65,17 +66,17 @@ def needs_root(options: argparse.Namespace) -> bool:
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> int:
     """Make the backup, and return the exit code of its program. Raises errors.Failed."""
     command = main.remainder(options.program)
-    # Else "mailha backup PROGRAM --dry-run" would stop the mail.
+    # Without the "--", "mailha backup PROGRAM --dry-run" could stop the mail.
     if options.program[:1] != ["--"] and command or not command and not options.dry_run:
-        raise Invalid("'-- COMMAND' is missing; 'mailha backup --help' shows how it is used")
+        raise Invalid("'-- COMMAND' is missing; see 'mailha backup --help'")
     view = roles.look(machine)
     needed = resources(view.situation.cib, view.service.server)
     node = node_with_disks(view.situation.status, needed.disks)
     if node != view.situation.here:
-        terminal.say(f"The mail is on {node}, so {view.situation.here} makes no backup.")
+        terminal.say(f"The active node is {node}, so {view.situation.here} makes no backup.")
         return 0
     if command and not shutil.which(command[0]):
-        raise errors.Failed(f"there is no program '{command[0]}' on {node}",
+        raise errors.Failed(f"cannot find the program '{command[0]}' on {node}",
                             remedy="install it on both nodes, or give its full path")
     plan = backup.plan(machine, view, needed, stop=options.stop)
     plan = plan._replace(databases=[database for database in plan.databases
@@ -94,14 +95,14 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
     if options.stop:
         terminal.line(f"{node}: start the services")
         cluster.settle(local(machine))
-        # A mail server that the administrator had stopped stays so.
+        # A mail server that the administrator had stopped stays stopped.
         if view.active:
             task.conclude(machine, terminal)
     return code if code >= 0 else 128 - code
 
 
 def _show(terminal: Terminal, plan: BackupPlan, command: list[str]) -> None:
-    """Show the plan. The arguments of the program are left out: one may be a secret."""
+    """Show the plan. The program's arguments are omitted, because one may be a secret."""
     for database in plan.databases:
         terminal.line(f"{plan.node}: dump {database.name} to {database.file}")
     if plan.stopped:

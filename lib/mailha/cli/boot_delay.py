@@ -12,11 +12,11 @@ from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 
 DESCRIPTION = f"""\
-Wait after a boot until the other node has had the time to report the fencing of this one. A node
-that joins sooner stops its Pacemaker. The time is Corosync's token and consensus and
-{boot.REPORT:.0f} s more, 17 s with the defaults, and counts from the start of systemd. With sbd,
-stonith-watchdog-timeout or the msgwait of its disk is added. Later it returns at once.
-{boot.UNIT} calls this."""
+After a boot, wait until the other node has had time to report the fencing of this node. If a node
+joins sooner, its Pacemaker stops. The delay is Corosync's token and consensus timeouts plus
+{boot.REPORT:.0f} s (17 s with the defaults), counted from the start of systemd. With sbd,
+stonith-watchdog-timeout or the msgwait of the sbd disk is added. Once the delay has passed, the
+command returns immediately. {boot.UNIT} runs this command."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
@@ -24,12 +24,12 @@ def declare(parser: argparse.ArgumentParser) -> None:
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Return whether only root may do it."""
+    """Return False: any user may run it."""
     return False
 
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    """Wait."""
+    """Wait for the rest of the delay."""
     try:
         corosync = text_files.decode(machine.files.read(COROSYNC))
     except OSError:

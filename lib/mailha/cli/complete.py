@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha complete``: the words that may follow on a command line, as the parsers know them."""
+"""``mailha complete``: shell completion, derived from the argument parsers."""
 
 from __future__ import annotations
 
@@ -14,38 +14,38 @@ from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 
 DESCRIPTION = """\
-List the commands, verbs, options or nodes that complete the last word of a command line. bash calls
-it for the Tab key."""
+List the commands, verbs, options or nodes that complete the last word of a command line. bash runs
+this for the Tab key."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
-    """Give the parser its arguments."""
+    """Add the arguments to the parser."""
     parser.usage = "%(prog)s [-h] -- WORD ..."
     parser.add_argument("words", nargs=argparse.REMAINDER, metavar="WORD",
-                        help="what follows 'mailha'; the last word may be empty")
+                        help="the words after 'mailha'; the last one may be empty")
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Return False."""
+    """Return False: any user may run it."""
     return False
 
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Print one word on each line."""
-    *before, begun = main.remainder(options.words) or [""]
+    *before, prefix = main.remainder(options.words) or [""]
     # bash splits "--option=value" into three words.
-    for word in _candidates(machine, [word for word in before if word != "="], begun):
-        if word.startswith(begun):
+    for word in _candidates(machine, [word for word in before if word != "="], prefix):
+        if word.startswith(prefix):
             terminal.line(word)
 
 
-def _candidates(machine: Machine, before: Sequence[str], begun: str) -> list[str]:
-    """Return all words that may follow some others. begun: the beginning of that word."""
+def _candidates(machine: Machine, before: Sequence[str], prefix: str) -> list[str]:
+    """Return all words that may follow the words `before`. prefix: what is typed of the word."""
     if "--" in before:
         return []
     parser, _ = main.parser(before)
     is_help = before[:1] == ["help"]
-    option, given = None, 0
+    option, position = None, 0
     for word in before[is_help:]:
         if option is not None:
             option = None
@@ -55,7 +55,7 @@ def _candidates(machine: Machine, before: Sequence[str], begun: str) -> list[str
             option = next((action for action in parser.arguments
                            if word in action.option_strings and action.nargs != 0), None)
         else:
-            given += 1
+            position += 1
     if is_help:
         return list(parser.below)
     if option is not None:
@@ -63,13 +63,13 @@ def _candidates(machine: Machine, before: Sequence[str], begun: str) -> list[str
     shown = [action for action in parser.arguments if action.help != argparse.SUPPRESS]
     options = [name for action in shown for name in action.option_strings if name.startswith("--")]
     positionals = [action for action in parser.arguments if not action.option_strings]
-    if begun.startswith("-") or not positionals:
+    if prefix.startswith("-") or not positionals:
         return options
-    return _values(machine, positionals[given]) if given < len(positionals) else []
+    return _values(machine, positionals[position]) if position < len(positionals) else []
 
 
 def _values(machine: Machine, action: argparse.Action) -> list[str]:
-    """Return the values that an argument may have; none if it may have any."""
+    """Return the valid values of an argument, or [] if it accepts any value."""
     if action.metavar != "NODE":
         return list(action.choices or ())
     try:

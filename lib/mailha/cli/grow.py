@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha grow``: enlarge the mail's disk while mail runs."""
+"""``mailha grow``: enlarge the mail disk without downtime."""
 
 from __future__ import annotations
 
@@ -7,35 +7,36 @@ import argparse
 import contextlib
 
 from mailha.agent.values import Invalid
-from mailha.cli import task
+from mailha.cli import arguments
 from mailha.cluster import pacemaker
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.operations import grow, unit
+from mailha.operations import grow, task, unit
 from mailha.site import access, model
 from mailha.site.node import TIMEOUT, local
 
 DESCRIPTION = """\
-Enlarge the mail's disk while mail runs: the logical volumes below DRBD, DRBD,
-and the file system. It also takes up the new part of a shared or virtual disk
-that you have enlarged. It never edits a partition, and never shrinks. If there
-is no room, it says what to enlarge. It works on either node."""
+Enlarge the mail disk without downtime: the logical volumes below DRBD, DRBD
+itself, and the file system. The command also uses the new space of a shared or
+virtual disk that you have enlarged. It never edits a partition, and never
+shrinks a disk. If there is no room, it says what to enlarge. It works on
+either node."""
 
 EPILOG = """\
 examples:
-  mailha grow                     by all the room that both nodes have
+  mailha grow                     by all the space that both nodes have
   mailha grow +50G                by 50 GiB
   mailha grow /var/vmail 200G     one of several disks, to 200 GiB"""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
-    """Give the parser its arguments."""
+    """Add the arguments to the parser."""
     parser.add_argument("directory", nargs="?", metavar="DIRECTORY",
                         help="a directory on the disk (default: all disks that have room)")
     parser.add_argument("size", nargs="?", metavar="SIZE",
-                        help="for logical volumes: the new size in M, G or T, or with '+' what is "
-                             "added (default: all that both volume groups have free)")
-    task.declare(parser)
+                        help="for logical volumes: the new size in M, G or T, or +SIZE to add "
+                             "space (default: all the space that is free in both volume groups)")
+    arguments.add_task_options(parser)
 
 
 def needs_root(options: argparse.Namespace) -> bool:
@@ -49,7 +50,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     directories = [word for word in words if word.startswith("/")]
     requests = [grow.Request.parse(word) for word in words if word not in directories]
     if len(directories) > 1 or len(requests) > 1:
-        raise Invalid("name one directory and one size at most")
+        raise Invalid("name at most one directory and one size")
     if task.is_resumed(machine, terminal, options):
         return
     request = next(iter(requests), None)
@@ -58,8 +59,8 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
             here = local(machine)
             site = model.read(here)
             volumes = grow.choose(site.volumes, "".join(directories), request)
-            own = pacemaker.own_name(machine, TIMEOUT)
-            other = next(name for name in site.nodes if name != own)
+            own_name = pacemaker.own_name(machine, TIMEOUT)
+            other = next(name for name in site.nodes if name != own_name)
             return grow.plan([here, logins.enter_context(access.other_node(machine, other))],
                              volumes, request)
 
@@ -68,7 +69,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
             return
         steps, remarks = plan()
     if not steps:
-        terminal.say("The disk has this size already.")
+        terminal.say("The disk already has this size.")
     elif task.is_agreed(terminal, options, " ".join(
-            ["The disk grows while mail runs. It cannot shrink again.", *remarks]), steps):
+            ["The disk grows without downtime. It cannot shrink again.", *remarks]), steps):
         task.launch(machine, terminal, ["grow", *words])

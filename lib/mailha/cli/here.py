@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha here``: is this the node with the mail? For cron lines, timers and backups."""
+"""``mailha here``: is this the active node? For cron jobs, timers and backups."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from mailha.node.machine import Machine
 from mailha.services import contents, guards, records
 
 DESCRIPTION = """\
-End with 0 on the node with the mail, and with 1 on the other one. It prints
-nothing, and also works while Pacemaker does not run."""
+Exit with 0 on the active node, and with 1 on the standby. The command prints
+nothing, and also works while Pacemaker is not running."""
 
 EPILOG = """\
 examples:
@@ -20,43 +20,43 @@ examples:
   ExecCondition=/usr/sbin/mailha here         (systemctl edit certbot.service)
 
 exit code:
-  0  the mail is here           1  it is not
-  2  the command line is wrong
-  3  it cannot be said: no resource of mailha has ever run on this node"""
+  0  this is the active node    1  it is not
+  2  usage error
+  3  unknown: no resource of mailha has ever run on this node"""
 
 TROUBLE = 3
-"""The exit code where there is no answer."""
+"""The exit code if the answer is unknown."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
-    """Give the parser its arguments."""
+    """Add the arguments to the parser."""
     parser.add_argument("resource", nargs="?", metavar="RESOURCE", default="",
-                        help="the resource of the mail server; needed where the nodes have "
-                             "several, and each may be on another one")
+                        help="the resource of the mail server; needed if the cluster has several "
+                             "that can run on different nodes")
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Tell whether only root may do it."""
+    """Return False: any user may run it."""
     return False
 
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> int:
-    """Return 0 if the resource, or any, is active here, and 1 if not.
+    """Return 0 if the resource (by default, any resource) is active on this node, else 1.
 
-    Raises errors.Failed where nothing on this node says that there is such a resource.
+    Raises errors.Failed if this node does not know the resource.
     """
     name = options.resource
     if machine.files.exists(records.path_of(name)) if name \
-            else any(not each.startswith(".") for each in machine.files.names(records.DIRECTORY)):
+            else any(not entry.startswith(".") for entry in machine.files.names(records.DIRECTORY)):
         return 0
     # The units of a resource have guards on each node that may run it.
-    guarded = {guards.owner(machine, each[:-len(".d")])
-               for each in machine.files.names(guards.DIRECTORY) if each.endswith(".d")} - {""}
+    guarded = {guards.owner(machine, entry[:-len(".d")])
+               for entry in machine.files.names(guards.DIRECTORY) if entry.endswith(".d")} - {""}
     if name in guarded if name else guarded:
         return 1
     # Backups and certbot go on after 'mailha setup --undo'.
     if machine.files.exists(contents.SINGLE_FILE):
         return 0
     raise errors.Failed(f"no resource {f'{name} ' if name else ''}of mailha is known on this node",
-                        remedy="name one that 'mailha guards show' lists; 'mailha guards on' makes "
-                               "it known on a node where it has never run")
+                        remedy="name a resource that 'mailha guards show' lists; on a node where "
+                               "it has never run, run 'mailha guards on' first")

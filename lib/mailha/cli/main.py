@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""From the command line of ``mailha`` to its exit code.
+"""Parse the command line of ``mailha``, run the subcommand, and return its exit code.
 
-0: done. 1: it could not be done; one line on stderr says why, and what to do. 2: the command line
-is wrong. 130: interrupted. For a subcommand that answers a question, 0 is "yes", 1 is "no", and 3
-says that there is no answer.
+0: success. 1: failure; one line on stderr gives the reason and the remedy. 2: usage error. 130:
+interrupted. For a subcommand that answers a question, 0 is "yes", 1 is "no", and 3 is an error.
 """
 
 from __future__ import annotations
@@ -25,37 +24,37 @@ from mailha.node.machine import Machine
 
 GROUPS = {
     "every day": {
-        "status": "show if mail flows, and if the other node can take over",
-        "check": "say if this cluster is safe now, and how to repair it",
-        "backup": "dump the databases, and run your backup program on the mail",
-        "here": "end with 0 on the node with the mail, for cron jobs"},
+        "status": "show whether mail flows and the standby can take over",
+        "check": "check that the cluster is safe, and show how to fix it",
+        "backup": "dump the databases, and run your backup program",
+        "here": "exit with 0 on the active node, for cron jobs"},
     "planned work": {
-        "switchover": "move the mail to the other node",
-        "maintenance": "take a node out of service, and back",
-        "update": "update the packages of both nodes, and reboot them if needed",
-        "grow": "enlarge the mail's disk while mail runs",
-        "drill": "test a failover: cut the power of the node with the mail",
-        "accept-version": "allow a new release to upgrade the data"},
-    "when something has failed": {
-        "takeover": "start the mail on a node that is alone",
-        "replace": "take a new machine into the pair in the place of a node",
-        "mailboxes": "open the mailboxes of Cyrus that a power cut has closed",
+        "switchover": "move the mail services to the other node",
+        "maintenance": "take a node out of service, or put it back",
+        "update": "update the packages of both nodes, and reboot if needed",
+        "grow": "enlarge the mail disk without downtime",
+        "drill": "test a failover by powering off the active node",
+        "accept-version": "allow a new release of the mail server to upgrade the data"},
+    "after a failure": {
+        "takeover": "start the mail services while the other node is dead",
+        "replace": "replace a node with a new machine",
+        "mailboxes": "repair Cyrus mailboxes that a power cut has damaged",
         "sync": "compare, copy and restore the configuration of the nodes"},
     "setting up": {
-        "setup": "make a pair of two machines; change its addresses; undo it",
+        "setup": "make two machines a pair, change its settings, or undo it",
         "witness": "prepare a third machine as the witness of a pair",
         "alert": "send a test alert from both nodes",
-        "storage": "show if each path of Cyrus is on suitable storage",
-        "guards": "let only the cluster start the units of a resource"},
-    "for every Pacemaker cluster": {
-        "why": "say what happened in this cluster, and what caused it",
-        "prove": "simulate every failure of a Pacemaker cluster"},
+        "storage": "check that each Cyrus directory is on suitable storage",
+        "guards": "allow only the cluster to start the units of a resource"},
+    "for any Pacemaker cluster": {
+        "why": "explain what happened in the cluster, and why",
+        "prove": "simulate every failure of a cluster configuration"},
     "for systemd and packages": {
-        "watch": "probe the mail's path and send alerts",
+        "watch": "probe the mail flow, and send alerts",
         "boot-delay": "keep Corosync from starting too soon after a boot",
         "removal": "prepare this node for the removal of the package",
-        "complete": "list the words that may follow, for the Tab key of bash"}}
-"""The purpose of each subcommand, which is the module of its name in this package."""
+        "complete": "list completions for the Tab key of bash"}}
+"""The purpose of each subcommand. Each one is the module of the same name in this package."""
 
 COMMANDS = sorted(name for group in GROUPS.values() for name in group)
 
@@ -64,22 +63,19 @@ DEFAULT = "status"
 SUCCESS, FAILED, WRONG_USAGE, INTERRUPTED = 0, 1, 2, 130
 
 DESCRIPTION = """\
-The administrator's tool of mailha, the Pacemaker agents for mail servers.
-Without a command it shows the status."""
+Set up and operate a highly available mail server on Pacemaker.
+Without a command, mailha shows the status."""
 
-EPILOG = "'mailha help COMMAND' shows how a command is used."
+EPILOG = "Run 'mailha help COMMAND' for the usage of a command."
 
 
-# What argparse says of the two commonest slips, in English; of others its words are good enough.
+# The two most common errors of argparse, which we reword. Its other messages are clear enough.
 _CHOICE = re.compile(r"argument .+?: invalid choice: (.+) \(choose from (.+)\)")
 _MISSING = re.compile(r"the following arguments are required: (.+)")
 
 
 class _Parser(argparse.ArgumentParser):
-    """A parser that complains in one line, and does not guess what an abbreviation may mean.
-
-    below: the parsers of what may follow, by name: commands, or the verbs of one.
-    """
+    """A parser that reports an error in one line, and accepts no abbreviated options."""
 
     def __init__(self, **options: object) -> None:
         options.setdefault("allow_abbrev", False)
@@ -89,9 +85,9 @@ class _Parser(argparse.ArgumentParser):
 
     @property
     def below(self) -> Mapping[str, _Parser]:
-        """Return what may follow: a command, or a verb of one."""
-        found: Mapping[str, _Parser] = self._verbs.choices if self._verbs else {}
-        return found
+        """The parsers of the subcommands, or of the verbs of a subcommand, by name."""
+        parsers: Mapping[str, _Parser] = self._verbs.choices if self._verbs else {}
+        return parsers
 
     @property
     def arguments(self) -> Sequence[argparse.Action]:
@@ -99,55 +95,57 @@ class _Parser(argparse.ArgumentParser):
         return self._actions
 
     def add_subparsers(self, **options: Any) -> Any:
-        """Have commands, or verbs."""
+        """Add subcommands or verbs, and remember them."""
         self._verbs = super().add_subparsers(**options)
         return self._verbs
 
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
-        """Refuse what is not known here, and not one level above.
+        """Reject unknown arguments in this parser.
 
-        argparse leaves that to the uppermost parser, whose help is of no help.
+        argparse leaves that to the top-level parser, whose help does not cover the subcommand.
         """
         self._given = args
-        found, unknown = super().parse_known_args(args, namespace)
+        options, unknown = super().parse_known_args(args, namespace)
         if unknown:
-            self.error(f"'{' '.join(unknown)}' means nothing here")
-        return found, unknown
+            self.error(f"unknown option '{unknown[0]}'" if unknown[0].startswith("-")
+                       else f"unexpected argument '{' '.join(unknown)}'")
+        return options, unknown
 
     def error(self, message: str) -> NoReturn:
-        """End with the code for a wrong command line."""
-        said = " ".join(message.split())
-        choice, missing = _CHOICE.fullmatch(said), _MISSING.fullmatch(said)
+        """Raise _UsageError."""
+        problem = " ".join(message.split())
+        choice, missing = _CHOICE.fullmatch(problem), _MISSING.fullmatch(problem)
         if choice:
-            said = f"{choice[1]} is not one of " + choice[2].replace("'", "")
+            problem = f"{choice[1]} is not one of " + choice[2].replace("'", "")
         elif missing:
-            # What is wrong comes before what is missing: it may have been meant for that.
-            wrong = [word for word in self._given if word.startswith("-") and word.strip("-")
-                     and word.partition("=")[0] not in self._option_string_actions]
-            said = f"'{wrong[0]}' means nothing here" if wrong else f"{missing[1]} is missing"
-        raise _WrongUsage(f"{said}; '{self.prog} --help' shows how it is used")
+            # Report an unknown option first: it may be a misspelling of the missing argument.
+            unknown = [word for word in self._given if word.startswith("-") and word.strip("-")
+                       and word.partition("=")[0] not in self._option_string_actions]
+            problem = f"unknown option '{unknown[0]}'" if unknown else f"{missing[1]} is missing"
+        raise _UsageError(f"{problem}; see '{self.prog} --help'")
 
     def named(self, words: Sequence[str]) -> _Parser:
-        """Return the parser of a command, or of a verb of one. Raises _WrongUsage."""
-        found = self
+        """Return the parser of a subcommand, or of one of its verbs. Raises _UsageError."""
+        current = self
         for word in words:
-            if word not in found.below:
-                known = ", ".join(found.below)
-                found.error(f"'{word}' is not one of {known}" if known
-                            else f"'{word}' means nothing here")
-            found = found.below[word]
-        return found
+            if word not in current.below:
+                names = ", ".join(current.below)
+                current.error(f"'{word}' is not one of {names}" if names
+                              else f"unexpected argument '{word}'")
+            current = current.below[word]
+        return current
 
 
-class _WrongUsage(Exception):
-    """The command line means nothing; the text says why."""
+class _UsageError(Exception):
+    """The command line is invalid."""
 
 
 def parser(argv: Sequence[str], program: str = "") -> tuple[_Parser, dict[str, _Parser]]:
-    """Return the parser of the command line, and that of each subcommand by name.
+    """Return the top-level parser, and the parser of each subcommand by name.
 
-    argv: the command line. Only what stands in it is loaded: all subcommands together take longer
-    than what most of them do. program: the name of a program that has the first one alone.
+    argv: the command line. Only the subcommands that it names are imported, because importing all
+    of them takes longer than running most of them.
+    program: the name of a standalone program that offers only the subcommand argv[0].
     """
     top = _Parser(prog="mailha", usage="mailha [-h] [--version] [COMMAND ...]",
                   description=f"{DESCRIPTION}\n\n{_overview()}", epilog=EPILOG,
@@ -157,18 +155,19 @@ def parser(argv: Sequence[str], program: str = "") -> tuple[_Parser, dict[str, _
                                   help=argparse.SUPPRESS)
     parsers: dict[str, _Parser] = {}
     for name in COMMANDS:
-        made = parsers[name] = commands.add_parser(name, prog=program or None)
+        subparser = parsers[name] = commands.add_parser(name, prog=program or None)
         if name in (argv[:1] if program else argv):
             module = importlib.import_module(f"mailha.cli.{name.replace('-', '_')}")
-            made.description = module.DESCRIPTION
-            if hasattr(module, "EPILOG"):       # its lines stay as they are
-                made.epilog = module.EPILOG.replace(f"mailha {name}", program or f"mailha {name}")
-                made.formatter_class = argparse.RawDescriptionHelpFormatter
-            module.declare(made)
-            if made.below:
-                made.epilog = f"'mailha help {name} VERB' shows how one of them is used."
-            made.set_defaults(run=module.run, needs_root=module.needs_root,
-                              trouble=getattr(module, "TROUBLE", FAILED))
+            subparser.description = module.DESCRIPTION
+            if hasattr(module, "EPILOG"):       # keep its line breaks
+                subparser.epilog = module.EPILOG.replace(f"mailha {name}", program
+                                                         or f"mailha {name}")
+                subparser.formatter_class = argparse.RawDescriptionHelpFormatter
+            module.declare(subparser)
+            if subparser.below:
+                subparser.epilog = f"Run 'mailha help {name} VERB' for the usage of a verb."
+            subparser.set_defaults(run=module.run, needs_root=module.needs_root,
+                                   trouble=getattr(module, "TROUBLE", FAILED))
     help_parser = commands.add_parser("help", usage="mailha help [-h] [COMMAND [VERB]]")
     help_parser.add_argument("topic", nargs="*", metavar="COMMAND [VERB]",
                              help=f"one of {', '.join(COMMANDS)}, and a verb if it has verbs")
@@ -190,20 +189,20 @@ def _overview() -> str:
 
 
 def main(argv: Sequence[str] | None = None, program: str = "") -> NoReturn:
-    """Do what the command line asks for, and end the process. argv: without the program."""
+    """Run the command line, and exit the process. argv: without the program name."""
     terminal.open_standard_files()
     code = perform(sys.argv[1:] if argv is None else argv, Machine(), terminal.standard(), program)
     for stream in (sys.stdout, sys.stderr):
         try:
             stream.flush()
         except (OSError, ValueError, AttributeError):
-            pass        # closed, or nobody reads it: the answer is in the exit code
-    # The interpreter's own end would complain, in many lines, about a stdout that is gone.
+            pass        # closed, or without a reader: the exit code still has the result
+    # A normal exit of the interpreter would print a long error about a closed stdout.
     os._exit(code)
 
 
 def perform(argv: Sequence[str], machine: Machine, screen: Terminal, program: str = "") -> int:
-    """Do what the command line asks for and return the exit code. Never raises."""
+    """Run the command line, and return the exit code. Never raises."""
     trouble, code = FAILED, None
     screen.program = program or screen.program
     try:
@@ -215,10 +214,10 @@ def perform(argv: Sequence[str], machine: Machine, screen: Terminal, program: st
         else:
             trouble = options.trouble
             if options.needs_root(options) and os.geteuid() != 0:
-                raise errors.NotRoot(f"only root may do this, and you have the id {os.geteuid()}",
+                raise errors.NotRoot(f"this command needs root, but your uid is {os.geteuid()}",
                                      remedy="use sudo")
             code = options.run(machine, screen, options)
-    except _WrongUsage as error:
+    except _UsageError as error:
         screen.error(str(error))
         return WRONG_USAGE
     except SystemExit as end:       # --help and --version
@@ -231,15 +230,15 @@ def perform(argv: Sequence[str], machine: Machine, screen: Terminal, program: st
         return FAILED if isinstance(error, Negative) else trouble
     except KeyboardInterrupt as error:
         screen.error("interrupted")
-        for words in error.args:
-            screen.say(str(words))
+        for text in error.args:
+            screen.say(str(text))
         return INTERRUPTED
-    # The one place that may catch everything: an administrator can do nothing with a traceback.
+    # The only place that may catch everything: a traceback does not help an administrator.
     except Exception as error:
-        screen.error(f"defect of mailha: {type(error).__name__} at {defect.place_of(error)}: "
-                     f"{error}; report it to the authors of mailha")
+        screen.error(f"internal error: {type(error).__name__} at {defect.place_of(error)}: "
+                     f"{error}; please report this bug to the authors of mailha")
         return trouble
     if screen.failure:
-        screen.error(f"it is done, but stdout could not be written: {screen.failure}")
+        screen.error(f"the command succeeded, but cannot write to stdout: {screen.failure}")
         return trouble
     return code or SUCCESS

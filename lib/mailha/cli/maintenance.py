@@ -1,41 +1,41 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha maintenance``: take a node out of service, and back."""
+"""``mailha maintenance``: take a node out of service, or put it back."""
 
 from __future__ import annotations
 
 import argparse
 
-from mailha.cli import switchover, task
+from mailha.cli import arguments, switchover
 from mailha.cluster import witness
 from mailha.common import errors
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.operations import replace, roles
+from mailha.operations import replace, roles, task
 from mailha.status.gather import View
 from mailha.steps.roles import SetService
 
 DESCRIPTION = """\
-'on' takes a node out of service, so that you can update, repair or reboot it. If it has the mail,
-a switchover comes first. 'off' takes it back; the mail stays where it is. No failover is possible
-in between: 'mailha status' and a daily alert remind you of that."""
+'on' takes a node out of service, so that you can update, repair or reboot it. If it is the active
+node, a switchover comes first. 'off' puts the node back in service, as the standby. No failover is
+possible in between; 'mailha status' and a daily alert remind you of that."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
-    """Give the parser its arguments."""
+    """Add the arguments to the parser."""
     parser.add_argument("verb", choices=("on", "off"), metavar="on|off")
     parser.add_argument("node", nargs="?", metavar="NODE", help="default for 'on': this node; for "
                         "'off': each node that is out of service")
     switchover.declare_ignore(parser)
-    task.declare(parser)
+    arguments.add_task_options(parser)
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Return True: it gives orders to Pacemaker."""
+    """Return True: it controls Pacemaker."""
     return True
 
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    """Do what the verb says. Raises errors.Failed."""
+    """Start or end the maintenance. Raises errors.Failed."""
     if not task.is_resumed(machine, terminal, options):
         (_on if options.verb == "on" else _off)(machine, terminal, options, roles.look(machine))
 
@@ -46,7 +46,7 @@ def _on(machine: Machine, terminal: Terminal, options: argparse.Namespace, view:
 
     def introduce() -> str:
         if node in view.situation.status.standby:
-            return f"{node} is out of service already."
+            return f"{node} is already out of service."
         roles.require_active(view)
         if node in view.situation.status.online:
             witness.require_spare_vote(machine, f"work on {node}")
@@ -69,16 +69,17 @@ def _off(machine: Machine, terminal: Terminal, options: argparse.Namespace, view
     nodes = [roles.node_named(view, options.node)] if options.node else status.standby
 
     def introduce() -> str:
-        if begun := replace.read(machine):
-            raise errors.Failed(f"the new {begun.node} is not complete, and could not serve",
-                                remedy=f"mailha replace {begun.node}")
+        if unfinished := replace.read(machine):
+            raise errors.Failed(f"the new {unfinished.node} is not completely set up",
+                                remedy=f"mailha replace {unfinished.node}")
         for node in nodes:
             if node not in status.online:
-                raise errors.Failed(f"{node} is not online yet", remedy="wait for its boot; if it "
-                                    f"is up, call 'systemctl start corosync pacemaker' on {node}")
+                raise errors.Failed(f"{node} is not online yet", remedy="wait until it has booted; "
+                                    "if it is up, run 'systemctl start corosync pacemaker' on "
+                                    f"{node}")
         waiting = [node for node in nodes if node in status.standby]
-        return f"{errors.listed(waiting)} may run the mail again." if waiting \
-            else f"{options.node or 'Each node'} is in service already."
+        return f"{errors.listed(waiting)} will be in service again." if waiting \
+            else f"{options.node or 'Each node'} is already in service."
 
     task.perform(machine, terminal, options, ["maintenance", "off", *filter(None, [options.node])],
                  lambda: [SetService(machine, node, in_service=True) for node in nodes], introduce)

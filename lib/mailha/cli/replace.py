@@ -1,17 +1,17 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha replace``: take a freshly installed machine into the pair."""
+"""``mailha replace``: replace a node with a freshly installed machine."""
 
 from __future__ import annotations
 
 import argparse
 
-from mailha.cli import joining, task
+from mailha.cli import arguments
 from mailha.common import errors
 from mailha.console import questions
 from mailha.console.terminal import Terminal
 from mailha.node import documents
 from mailha.node.machine import Machine
-from mailha.operations import preflight, replace, roles, unit
+from mailha.operations import joining, preflight, replace, roles, task, unit
 from mailha.operations.replace import Replacement
 from mailha.setup import running_pair
 from mailha.site import access, model
@@ -22,18 +22,18 @@ from mailha.steps.step import Step
 from mailha.sync import peers
 
 DESCRIPTION = """\
-Take a new machine into the pair in the place of NODE, while the mail runs. Call it on the node that
-stays. First install the new machine with the same system, name and addresses as the old one, with
-the package mailha, and with the shared disk or a free disk for DRBD. It then gets the users,
-packages and configuration, is restarted once to test its fencing, and joins. The old machine's keys
-stop working."""
+Replace NODE with a new machine, without downtime. Run the command on the node that stays. First
+install the new machine with the same operating system, name and addresses as the old one, with the
+mailha package, and with the shared disk or a free disk for DRBD. The new machine then gets the
+users, packages and configuration, is restarted once to test its fencing, and joins the cluster. The
+old machine's keys stop working."""
 
-TERMINAL = "call it in a terminal"
+TERMINAL = "run the command in a terminal"
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
-    """Give the parser its arguments."""
-    parser.add_argument("node", metavar="NODE", help="the node that is replaced")
+    """Add the arguments to the parser."""
+    parser.add_argument("node", metavar="NODE", help="the node to replace")
     parser.add_argument("--bmc", metavar="ADDRESS", default="",
                         help="the new address of its BMC, or of another fencing device")
     parser.add_argument("--plug", metavar="NAME", default="",
@@ -41,7 +41,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--disk", metavar="DEVICE", action="append", default=[],
                         help="with DRBD: its disk, partition or volume group, which is erased "
                              "(default: the same name as before); once for each mirrored disk")
-    task.declare(parser)
+    arguments.add_task_options(parser)
 
 
 def needs_root(options: argparse.Namespace) -> bool:
@@ -54,23 +54,23 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     if options.in_unit:
         unit.work(machine, lambda: _steps(machine), terminal.line)
     elif not task.is_resumed(machine, terminal, options):
-        _converse(machine, terminal, options, _look(machine))
+        _ask_and_start(machine, terminal, options, _read_view(machine))
 
 
-def _look(machine: Machine) -> View:
+def _read_view(machine: Machine) -> View:
     try:
         return roles.look(machine)
     except errors.Failed as error:
         if peers.peers(machine):
             raise
-        raise errors.Failed(error.reason, remedy="call 'mailha replace' on the node that has the "
-                            "mail, and not on the new machine") from None
+        raise errors.Failed(error.reason, remedy="run 'mailha replace' on the active node, not on "
+                            "the new machine") from None
 
 
 def _steps(machine: Machine) -> list[Step]:
     planned, here = replace.read(machine), local(machine)
     if planned is None:
-        raise errors.Failed(f"{replace.RECORD} is missing", remedy="call 'mailha replace' again")
+        raise errors.Failed(f"{replace.RECORD} is missing", remedy="run 'mailha replace' again")
     return replace.steps(machine, replace.pair_with(
         model.read(here), here, _new_machine(machine, planned)), planned)
 
@@ -79,18 +79,18 @@ def _new_machine(machine: Machine, planned: Replacement) -> SiteNode:
     return SiteNode(machine, planned.node.partition(".")[0], planned.address)
 
 
-def _converse(machine: Machine, terminal: Terminal, options: argparse.Namespace, view: View
-              ) -> None:
-    def confirm(doubt: str, word: str) -> None:
-        terminal.warn(doubt)
-        if not options.dry_run and questions.read(f"type '{word}' to go on: ", TERMINAL) != word:
+def _ask_and_start(machine: Machine, terminal: Terminal, options: argparse.Namespace, view: View
+                   ) -> None:
+    def confirm(warning: str, word: str) -> None:
+        terminal.warn(warning)
+        if not options.dry_run and questions.read(f"type '{word}' to continue: ", TERMINAL) != word:
             raise errors.Failed(f"that is not '{word}', so nothing was changed")
 
     node, here = roles.node_named(view, options.node), local(machine)
     site = replace.require_possible(machine, view, node)
     if options.disk and not site.mirror:
-        raise errors.Failed("this pair has no DRBD", remedy="leave out --disk")
-    planned, is_resumed = _begin(machine, view, node)
+        raise errors.Failed("this pair does not use DRBD", remedy="omit --disk")
+    planned, is_resumed = _load_record(machine, view, node)
     new = _new_machine(machine, planned)
     joining.log_in(machine, terminal, planned.address,
                    lambda: not options.yes and questions.agrees("is it done", TERMINAL))
@@ -110,7 +110,7 @@ def _converse(machine: Machine, terminal: Terminal, options: argparse.Namespace,
     is_off = replace.is_off(machine, view, node)
     if not is_off:
         confirm(f"the old {node} was never fenced. If it still runs, both nodes may write to the "
-                "mail's disk. Go on only if you have seen that it is off for good", node)
+                "mail disk. Continue only if you have checked that it is permanently off", node)
     terminal.items(changes)
     if not task.is_agreed(terminal, options, _introduction(new_pair, planned),
                           replace.steps(machine, new_pair, planned)):
@@ -120,24 +120,25 @@ def _converse(machine: Machine, terminal: Terminal, options: argparse.Namespace,
     introduce(here, new)
     documents.write(machine, replace.RECORD, planned)
     task.launch(machine, terminal, ["replace", node])
-    terminal.say(f"Test the new {node} at a quiet hour: mailha switchover. The old disk has the "
-                 "passwords of the fencing devices, the alerts and the site: erase it.")
+    terminal.say(f"Test the new {node} at a quiet time with 'mailha switchover'. Erase the old "
+                 "disk: it has the passwords of the fencing devices, the alerts and the site.")
     if site.watchdog == model.WITNESS:
         terminal.warn(f"never boot the old {node} again: the witness cannot revoke its "
                       "certificate, and could give it the vote")
 
 
-def _begin(machine: Machine, view: View, node: str) -> tuple[Replacement, bool]:
-    """Return the record for the machine that has the node's address, and whether it was begun."""
+def _load_record(machine: Machine, view: View, node: str) -> tuple[Replacement, bool]:
+    """Return the record for the machine at the node's address, and True if it is being resumed."""
     address = replace.links(view, node)[0]
     keys = access.scan(machine, address)
     if not keys:
-        raise errors.Failed(f"no SSH server answers at {address}", remedy="install the new machine "
-                            f"with the name and the addresses of {node}, and start sshd there")
+        raise errors.Failed(f"cannot connect to the SSH server at {address}",
+                            remedy="install the new machine with the name and the addresses of "
+                                   f"{node}, and start its sshd")
     access.trust(machine, address, keys)
-    begun = replace.read(machine)
-    if begun and begun.host_keys == keys:
-        return begun, True
+    unfinished = replace.read(machine)
+    if unfinished and unfinished.host_keys == keys:
+        return unfinished, True
     return Replacement(node, address, keys, replacement.digests(local(machine))), False
 
 
@@ -146,6 +147,6 @@ def _introduction(new_pair: replace.NewPair, planned: Replacement) -> str:
         f"{peers.fingerprint(planned.host_keys[0])}, becomes {planned.node}. It is restarted " \
         f"{'for each test of its fencing' if new_pair.pair.site.watchdog else 'once'}. " \
         f"The mail keeps running on {new_pair.pair.active.name}."
-    return text if new_pair.is_whole else f"{text} In this pair only what has a resource moves " \
-        f"with the mail: {planned.node} gets no cron jobs, and runs the other services with its " \
-        "own empty data. 'mailha setup' converts the pair."
+    return text if new_pair.is_whole else f"{text} In this pair only services that have a " \
+        f"cluster resource move with the mail: {planned.node} gets no cron jobs, and runs the " \
+        "other services with empty data. 'mailha setup' converts the pair."

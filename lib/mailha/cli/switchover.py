@@ -1,42 +1,42 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha switchover``: move the mail to the other node."""
+"""``mailha switchover``: move the mail services to the other node."""
 
 from __future__ import annotations
 
 import argparse
 
-from mailha.cli import task
+from mailha.cli import arguments
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.operations import roles
+from mailha.operations import roles, task
 
 DESCRIPTION = """\
-Move the mail to the other node, and return when it flows there. Users are disconnected for a
-moment, and no message is lost. It refuses a node that could not serve. If the start fails there,
-the mail comes back. It works on either node, and leaves no constraint."""
+Move the mail services to the other node, and wait until mail flows there. Users are disconnected
+for a moment, and no message is lost. The command refuses a node that is not ready. If the start
+fails on that node, the services move back. It works on either node, and leaves no constraint."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
-    """Give the parser its arguments."""
+    """Add the arguments to the parser."""
     parser.add_argument("node", nargs="?", metavar="NODE",
-                        help="where the mail is to run (default: on the standby)")
+                        help="the node that becomes active (default: the standby)")
     declare_ignore(parser)
-    task.declare(parser)
+    arguments.add_task_options(parser)
 
 
 def declare_ignore(parser: argparse.ArgumentParser) -> None:
-    """Give the parser the option that overrides a refusal."""
+    """Add the option that overrides a refusal."""
     parser.add_argument("--ignore", metavar="NAME", action="append", default=[],
-                        help="begin despite the finding with this name; may be repeated")
+                        help="start despite the finding with this name; may be repeated")
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Return True: it gives orders to Pacemaker."""
+    """Return True: it controls Pacemaker."""
     return True
 
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    """Move the mail. Raises errors.Failed."""
+    """Do the switchover. Raises errors.Failed."""
     if task.is_resumed(machine, terminal, options):
         return
     view = roles.look(machine)
@@ -44,7 +44,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
 
     def introduce() -> str:
         if view.active == target:
-            return f"The mail runs on {target} already."
+            return f"{target} is already the active node."
         roles.require_ready(machine, view, target, options.ignore)
         return f"{view.service.title} moves from {roles.require_active(view)} to {target}. " \
             "Users are disconnected until it has started there."

@@ -1,34 +1,34 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha takeover``: start the mail on a node that is alone."""
+"""``mailha takeover``: start the mail services on a node that is alone."""
 
 from __future__ import annotations
 
 import argparse
 
-from mailha.cli import task
+from mailha.cli import arguments
 from mailha.common import errors
 from mailha.console import questions
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.operations import roles, takeover, unit
+from mailha.operations import roles, takeover, task, unit
 from mailha.steps import runner
 from mailha.steps.takeover import FenceOther
 
 DESCRIPTION = """\
-Start the mail on this node, when the other one has died together with its BMC, or did not boot.
-The other node is fenced if that is possible. Otherwise you must see that it is off, and type its
-name; --yes never does that for you. It refuses while the other node answers anywhere."""
+Start the mail services on this node when the other node has died together with its BMC, or did not
+boot. The other node is fenced if possible. Otherwise you must check that it is off, and type its
+name; --yes does not skip that. The command refuses while the other node responds in any way."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
-    """Give the parser its arguments."""
-    parser.add_argument(takeover.ACCEPT, action="store_true", help="use this node's copy of DRBD "
+    """Add the arguments to the parser."""
+    parser.add_argument(takeover.ACCEPT, action="store_true", help="use this node's DRBD copy "
                         "although the other node may have newer mail")
-    task.declare(parser)
+    arguments.add_task_options(parser)
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Return True: it gives orders to Pacemaker and Corosync."""
+    """Return True: it controls Pacemaker and Corosync."""
     return True
 
 
@@ -47,29 +47,29 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     doubt = takeover.doubt_about_data(machine, view, other)
     if doubt and not options.accept_data_loss:
         raise errors.Failed(f"{doubt}, so mail may be missing", remedy=f"start {other} if you can; "
-                            f"if it is dead for good: mailha takeover {takeover.ACCEPT}")
+                            f"if it is lost, run: mailha takeover {takeover.ACCEPT}")
 
     def confirm() -> None:
         _explain(terminal, other)
-        if questions.read(f"type '{other}' to confirm that it is off: ", "call it in a terminal"
-                          ).lower() != other.lower():
-            raise errors.Failed("that is not its name, so nothing was started")
+        if questions.read(f"type '{other}' to confirm that it is off: ",
+                          "run the command in a terminal").lower() != other.lower():
+            raise errors.Failed(f"that is not '{other}', so nothing was started")
         takeover.require_alone(machine, roles.look(machine), other)
 
     fencing = FenceOther(machine, other, confirm)
-    loss = f" What only {other} has is missing then. When {other} returns, DRBD keeps both " \
-        "copies apart: see 'man mailha-drbd', Split brain." if doubt else ""
-    if task.is_agreed(terminal, options, f"{here} is to run the mail without {other}.{loss}",
+    loss = f" Mail that only {other} has will be missing. When {other} returns, DRBD keeps the " \
+        "two copies separate: see 'man mailha-drbd', Split brain." if doubt else ""
+    if task.is_agreed(terminal, options, f"{here} will run the mail without {other}.{loss}",
                       [fencing, *takeover.steps(machine, view)]):
         runner.run([fencing], terminal.line)
         task.launch(machine, terminal, ["takeover"])
 
 
 def _explain(terminal: Terminal, other: str) -> None:
-    terminal.say(f"{other} cannot be switched off. If it still runs, both nodes write to the "
-                 "mail's disk, and destroy it. One of these must be true:")
+    terminal.say(f"{other} cannot be fenced. If it is still running, both nodes will write to the "
+                 "mail disk and destroy it. One of these must be true:")
     terminal.items([
-        ("  -", f"You have pulled all plugs of {other}, or see that it has no power."),
-        ("  -", "You have switched off all of its outlets, and have read that they are off."),
-        ("  -", f"The hypervisor or the storage says that {other} is off, or has no access.")])
-    terminal.say("No answer to ping or SSH proves nothing, and neither does a black screen.")
+        ("  -", f"You have unplugged all power cables of {other}, or see that it has no power."),
+        ("  -", "You have turned off all its outlets, and the PDU reports them as off."),
+        ("  -", f"The hypervisor reports {other} as off, or the storage denies it access.")])
+    terminal.say("It is not enough that ping or SSH fail, or that the screen is black.")

@@ -1,85 +1,75 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The resource that a command line names, as the cluster's configuration knows it.
+"""Look up the resource that a command line names in the CIB.
 
-The tool has to work before there is a cluster, too: an administrator prepares a node. Where the CIB
-cannot be read, the name is taken as it is, with a warning that it was not checked.
+The tool must also work before there is a cluster, while an administrator prepares a node. If the
+CIB cannot be read, the name is accepted with a warning.
 """
 
 from __future__ import annotations
 
-import argparse
-from typing import Sequence
+from typing import Callable, Sequence
 
 from mailha.agent.values import Invalid, Name
 from mailha.cluster import cib
 from mailha.cluster.cib import Cib, CibUnreadable
 from mailha.common import errors
-from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.products.catalog import installed
 from mailha.products.product import ManagedResource, Product
 
 CIB_TIMEOUT = 6.0
-"""Seconds; enough for two tries on a node that is busy, and short where no cluster runs."""
+"""Seconds; enough for two attempts on a busy node, and still short if no cluster runs."""
 
 PACKAGES_TIMEOUT = 10.0
-"""Seconds for the databases of packages to say whether a product is installed."""
+"""Seconds to query the package database for an installed product."""
 
 
-def declare_product(parser: argparse.ArgumentParser, products: Sequence[Product]) -> None:
-    """Give a parser the option that says which of the products a resource runs."""
-    parser.add_argument("--product", metavar="PRODUCT",
-                        choices=[product.agent.name for product in products],
-                        help="what RESOURCE runs, one of %(choices)s; needed only without a "
-                             "cluster, if several of them are installed")
+def find(machine: Machine, name: str, product_name: str | None, products: Sequence[Product],
+         warn: Callable[[str], None]) -> ManagedResource:
+    """Return the resource with this name, which may also be the name of a clone instance.
 
-
-def find(machine: Machine, terminal: Terminal, name: str, product: str | None,
-         products: Sequence[Product]) -> ManagedResource:
-    """Return the resource of a name, which may be that of a clone's instance.
-
-    product: what the option --product says. products: what it may run. Warns if the CIB cannot be
-    read. Raises errors.Failed for what is no name, is no resource, runs none of the products, or
-    not the one that --product says; and where the product is not known.
+    product_name: the value of --product. products: the products that the resource may run.
+    Raises errors.Failed if the name is invalid or unknown, if the resource runs a different
+    product, or if its product cannot be determined.
     """
     check_name(name)
-    said = next((each for each in products if each.agent.name == product), None)
+    requested = next((product for product in products if product.agent.name == product_name), None)
     try:
         configuration = cib.read(machine, CIB_TIMEOUT)
     except CibUnreadable as error:
-        taken, why = (said, "it is taken for one of {}, as --product says") if said is not None \
-            else (_only_one(machine, error), "it is taken for one of {}, which alone is installed")
-        terminal.warn(f"{error.reason}; so nobody can say whether there is a resource '{name}', "
-                      f"and {why.format(taken.name)}")
-        return ManagedResource(name, taken)
+        assumed = _only_installed(machine, error) if requested is None else requested
+        reason = "the only installed product" if requested is None else "as given by --product"
+        warn(f"{error.reason}; cannot verify that the resource '{name}' exists, and assuming that "
+             f"it runs {assumed.name}, {reason}")
+        return ManagedResource(name, assumed)
+    agents = [product.type for product in products]
     resource = cib.find(configuration, name)
     if resource is None:
-        raise unknown(configuration, name, [each.type for each in products])
-    found = next((each for each in products if each.type == resource.agent), None)
-    if found is None:
-        raise errors.Failed(f"'{resource.identifier}' is run by {resource.agent}, which is no mail "
-                            "server of mailha's",
-                            remedy=_choice(configuration, [each.type for each in products]))
-    if said not in (None, found):
-        raise errors.Failed(f"--product says {product}, but the cluster runs "
-                            f"'{resource.identifier}' by {resource.agent}",
-                            remedy="leave --product out")
-    return ManagedResource(resource.instance(name), found, configuration, resource)
+        raise unknown(configuration, name, agents)
+    actual = next((product for product in products if product.type == resource.agent), None)
+    if actual is None:
+        raise errors.Failed(f"'{resource.identifier}' uses the agent {resource.agent}, which is "
+                            "not a mail server agent of mailha",
+                            remedy=_suggest(configuration, agents))
+    if requested not in (None, actual):
+        raise errors.Failed(f"--product is {product_name}, but '{resource.identifier}' uses the "
+                            f"agent {resource.agent}", remedy="omit --product")
+    return ManagedResource(resource.instance(name), actual, configuration, resource)
 
 
-def _only_one(machine: Machine, error: CibUnreadable) -> Product:
-    """Return the one product that is installed here. Raises errors.Failed if there are more."""
-    here = installed(machine, PACKAGES_TIMEOUT)
-    if len(here) == 1:
-        return here[0]
-    names = " and ".join(product.name for product in here) or "no mail server"
-    raise errors.Failed(f"{error.reason}, so nobody can say what the resource runs; {names} "
-                        f"{'are' if here else 'is'} installed here",
-                        remedy="say it with --product, or start the cluster on this node")
+def _only_installed(machine: Machine, error: CibUnreadable) -> Product:
+    """Return the only installed product. Raises errors.Failed for none or several."""
+    products = installed(machine, PACKAGES_TIMEOUT)
+    if len(products) == 1:
+        return products[0]
+    names = " and ".join(product.name for product in products) or "no mail server"
+    raise errors.Failed(f"{error.reason}, so the product of the resource is unknown; {names} "
+                        f"{'are' if products else 'is'} installed here",
+                        remedy="give --product, or start the cluster on this node")
 
 
 def check_name(name: str) -> None:
-    """Raise errors.Failed for what cannot be the name of a resource."""
+    """Raise errors.Failed for an invalid resource name."""
     try:
         Name().parse(name)
     except Invalid as error:
@@ -87,27 +77,28 @@ def check_name(name: str) -> None:
 
 
 def unknown(configuration: Cib, name: str, agents: Sequence[str]) -> errors.Failed:
-    """Return the error for a name that no resource has; it may be that of a group or a clone.
+    """Return the error for an unknown resource name, which may be the name of a group or clone.
 
-    agents: the types of those resources that could have been meant.
+    agents: the agents of the resources to suggest instead.
     """
-    inside = [each for each in cib.every(configuration) if name in each.containers]
-    if inside:
+    contained = [resource for resource in cib.every(configuration) if name in resource.containers]
+    if contained:
         element = configuration.by_id(name)
         kind = "group" if element is not None and element.tag == "group" else "clone"
-        members = ", ".join(each.identifier for each in inside)
-        meant = [each.identifier for each in inside if each.agent in agents]
+        members = ", ".join(resource.identifier for resource in contained)
+        candidates = [resource.identifier for resource in contained if resource.agent in agents]
         return errors.Failed(f"'{name}' is a {kind} of {members}",
-                             remedy=f"name {_one_of(meant)}" if meant
-                             else _choice(configuration, agents))
+                             remedy=f"name {_one_of(candidates)}" if candidates
+                             else _suggest(configuration, agents))
     return errors.Failed(f"the cluster has no resource '{name}'",
-                         remedy=_choice(configuration, agents))
+                         remedy=_suggest(configuration, agents))
 
 
-def _choice(configuration: Cib, agents: Sequence[str]) -> str:
-    """Return which resources of these agents could have been named."""
-    names = [each.identifier for each in cib.every(configuration) if each.agent in agents]
-    return f"name {_one_of(names)}" if names else f"it has none that is run by {_one_of(agents)}"
+def _suggest(configuration: Cib, agents: Sequence[str]) -> str:
+    """Return a remedy that lists the resources of these agents."""
+    names = [resource.identifier
+             for resource in cib.every(configuration) if resource.agent in agents]
+    return f"name {_one_of(names)}" if names else f"no resource uses {_one_of(agents)}"
 
 
 def _one_of(names: Sequence[str]) -> str:

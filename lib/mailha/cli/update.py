@@ -7,11 +7,11 @@ import argparse
 import contextlib
 from typing import Iterator, Mapping
 
-from mailha.cli import switchover, task
+from mailha.cli import arguments, switchover
 from mailha.common import errors
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.operations import roles, unit, update
+from mailha.operations import roles, task, unit, update
 from mailha.operations.update import UpdatePlan
 from mailha.site import access
 from mailha.site.node import SiteNode, in_time, local
@@ -19,23 +19,23 @@ from mailha.steps import apt, upgrades
 from mailha.steps.step import Step
 
 DESCRIPTION = """\
-Update the packages of both nodes with apt. The standby gets all of them first.
-The active node then gets the site's packages while the mail runs there. If the
-rest needs a reboot, one switchover comes before it. The command stops at the
-first problem, and a second call goes on from there. It refuses a new
+Update the packages of both nodes with apt. The standby gets all updates first.
+The active node then gets the site's packages while it stays active. If the
+remaining packages need a reboot, a switchover comes first. The command stops
+at the first problem, and a second run continues from there. It refuses a new
 distribution, and major versions that convert data."""
 
 EPILOG = """\
 exit code:
   0  both nodes are up to date
-  1  it has refused, or has stopped at a problem
-  3  this node reboots, and the update goes on on the other node"""
+  1  the update was refused, or stopped at a problem
+  3  this node reboots, and the update continues on the other node"""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
-    """Give the parser its arguments."""
+    """Add the arguments to the parser."""
     switchover.declare_ignore(parser)
-    task.declare(parser)
+    arguments.add_task_options(parser)
     parser.add_argument(unit.SUCCEED, action="store_true", help=argparse.SUPPRESS)
 
 
@@ -48,20 +48,20 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
     """Update the pair, and return the exit code. Raises errors.Failed."""
     try:
         if options.in_unit:
-            _work(machine, terminal, options)
+            _run_in_unit(machine, terminal, options)
         elif options.succeed:
             unit.start(machine, update.arguments(options.ignore))
         elif not task.is_resumed(machine, terminal, options) \
                 and _is_agreed(machine, terminal, options):
             task.launch(machine, terminal, update.arguments(options.ignore))
-    except unit.HandedOver as news:
-        terminal.say(str(news))
+    except unit.HandedOver as handover:
+        terminal.say(str(handover))
         return task.HANDED_OVER
     return 0
 
 
-def _work(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    """Apply the steps, as the unit. It uses the package lists that the plan has shown."""
+def _run_in_unit(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
+    """Apply the steps inside the unit, with the same package lists as in the shown plan."""
     with contextlib.ExitStack() as stack:
         def steps() -> Iterator[Step]:
             view = roles.look(machine)
@@ -74,7 +74,7 @@ def _work(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> 
 
 
 def _is_agreed(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> bool:
-    """Show the plan, and return whether to begin. Raises errors.Failed to refuse."""
+    """Show the plan, and return True if it is confirmed. Raises errors.Failed to refuse."""
     with access.other_node(machine, update.require_supported(roles.look(machine))) as other:
         nodes = [local(machine), other]
         update.require_tools(nodes)
@@ -101,7 +101,7 @@ def _is_agreed(machine: Machine, terminal: Terminal, options: argparse.Namespace
 
 def _wait_for_apt(terminal: Terminal, node: SiteNode) -> None:
     if upgrades.is_installing(node):
-        terminal.say(f"apt is still at work on {node.name}; {upgrades.LOG} there has its output.")
+        terminal.say(f"apt is still running on {node.name}; its output is in {upgrades.LOG} there.")
         in_time(apt.TIMEOUT, lambda: not upgrades.is_installing(node))
 
 
@@ -115,12 +115,11 @@ def _introduce(terminal: Terminal, planned: UpdatePlan) -> None:
             terminal.say(" ".join(sorted(versions)), indent=4)
 
     show(f"{standby.name}, the standby, gets:", standby.offer.pending)
-    show(f"{active.name} gets while the mail runs there; their services restart:", planned.in_place)
+    show(f"{active.name} gets while it is active (their services restart):", planned.in_place)
     show(f"{active.name} gets {'after the switchover' if planned.needs_move else 'last'}:",
          planned.rest)
     if planned.new_release:
-        terminal.say(f"{planned.new_release} is approved, and first opens the mail on "
-                     f"{standby.name}.")
+        terminal.say(f"{planned.new_release} is approved, and will first start on {standby.name}.")
     reboots = [member.name for member in (standby, active) if update.needs_reboot(member.offer)]
     terminal.say(f"Reboot: {errors.listed(reboots) or 'none, unless a package asks for one'}.")
     terminal.say(f"Switchover: one, to {standby.name}. Users are disconnected for a moment."
@@ -128,5 +127,5 @@ def _introduce(terminal: Terminal, planned: UpdatePlan) -> None:
                  f"Switchover: none, unless {active.name} needs a reboot.")
     here = planned.view.situation.here
     terminal.say(f"{'When' if here in reboots else 'If'} {here} reboots, this connection ends. The "
-                 f"update goes on on {roles.other_than(planned.view, here)}, where 'mailha update' "
-                 "follows it.")
+                 f"update continues on {roles.other_than(planned.view, here)}; run 'mailha update' "
+                 "there to follow it.")

@@ -17,22 +17,22 @@ from mailha.steps.witness import PORT
 from mailha.sync import peers
 
 DESCRIPTION = f"""\
-Make this machine the witness of a pair that is fenced by watchdogs. 'mailha setup' on the pair
-prints the whole command. It installs and starts corosync-qnetd, which listens on TCP port {PORT}.
-For one day the pair may log in by SSH, to fetch the CA and to have its certificate signed; it gets
-no shell. This machine needs no Pacemaker. One witness can serve several pairs with different
-cluster names."""
+Make this machine the witness of a pair with watchdog fencing. 'mailha setup' on the pair prints the
+complete command line. The command installs and starts corosync-qnetd, which listens on TCP port
+{PORT}. For one day the pair may log in by SSH to fetch the CA and to have its certificate signed;
+it gets no shell. This machine needs no Pacemaker. One witness can serve several pairs with
+different cluster names."""
 
 WHOLE_LINE = "copy the whole line that 'mailha setup' shows, with its quotes"
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
-    """Give the parser its arguments."""
-    parser.add_argument("cluster", metavar="CLUSTER", help="the name of the pair in corosync.conf")
-    parser.add_argument("nodes", metavar="NODE=ADDRESS", nargs="*", help="both of its nodes")
-    parser.add_argument("--key", default="", help="the public SSH key of the pair's setup")
+    """Add the arguments to the parser."""
+    parser.add_argument("cluster", metavar="CLUSTER", help="the cluster name in corosync.conf")
+    parser.add_argument("nodes", metavar="NODE=ADDRESS", nargs="*", help="both nodes of the pair")
+    parser.add_argument("--key", default="", help="the public SSH key that 'mailha setup' shows")
     parser.add_argument("--remove", action="store_true",
-                        help="free the name of a pair that no longer uses this witness")
+                        help="remove a pair that no longer uses this witness")
     parser.add_argument("--serve", action="store_true", help=argparse.SUPPRESS)
 
 
@@ -42,7 +42,7 @@ def needs_root(options: argparse.Namespace) -> bool:
 
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    """Do what the options say. Raises errors.Failed."""
+    """Prepare the witness, remove a pair, or serve a request. Raises errors.Failed."""
     cluster = options.cluster
     witness.require_name(cluster)
     if options.serve:
@@ -56,9 +56,8 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
         witness.require_possible(machine, cluster, options.nodes)
         witness.start(machine)
         witness.admit(machine, cluster, options.nodes, key, os.path.realpath(sys.argv[0]))
-        terminal.say(f"This machine is the witness of '{cluster}'. Go on with 'mailha setup' on "
-                     "the pair. It has shown one of these fingerprints, if it is this machine that "
-                     "it reaches:")
+        terminal.say(f"This machine is the witness of '{cluster}'. Continue with 'mailha setup' on "
+                     "the pair. Check that the fingerprint that it has shown is one of these:")
         terminal.line(host_fingerprints(machine))
 
 
@@ -70,4 +69,4 @@ def _key(options: argparse.Namespace) -> str:
     try:
         return peers.checked_key(options.key)
     except errors.Failed:
-        raise errors.Failed("--key has no public key of SSH", remedy=WHOLE_LINE) from None
+        raise errors.Failed("--key is not a public SSH key", remedy=WHOLE_LINE) from None

@@ -1,133 +1,143 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What cannot be found out is asked, once: answers are remembered for the next call."""
+"""Questions to the administrator. The answers are remembered for the next run."""
 
 from __future__ import annotations
 
 import difflib
 import getpass
 import sys
-import textwrap
 from typing import Callable, Iterable, Sequence, TypeVar
 
 from mailha.common import errors, text_files
-from mailha.console.terminal import WIDTH
+from mailha.console.terminal import WIDTH, wrap
 from mailha.node.machine import Machine
 from mailha.site.node import DIRECTORY, Unreachable
 
 REMEMBERED = f"{DIRECTORY}/answers"
 
-OTHERWISE = "call it in a terminal, or with --answers FILE"
+OTHERWISE = "run the command in a terminal, or with --answers FILE"
 
 YES, NO = ("yes", "y", "true"), ("no", "n", "false")
-"""All that is an answer to a question that has to be agreed to."""
+"""The valid answers to a yes/no question."""
+
+RENAMED = {"tell": "alert-to", "neighbour.": "service."}
+"""The names that answers had up to 0.2, and their new names. One that ends in a dot is a prefix."""
 
 Check = Callable[[str], str]
-"""Returns what is wrong with an answer, "" for nothing, or raises errors.Failed with it."""
+"""Validates an answer: returns the problem ("" if there is none), or raises errors.Failed."""
 
 T = TypeVar("T")
 
 
 class Hopeless(errors.Failed):
-    """A step has failed, and no other answer would help."""
+    """A step has failed, and a different answer would not help."""
 
 
 class NobodyAnswers(Hopeless):
-    """There is nobody at the terminal, or none.
+    """A question cannot be asked, because standard input is at end of file.
 
-    otherwise: what to do then.
+    otherwise: the remedy.
     """
 
     def __init__(self, otherwise: str) -> None:
-        super().__init__("nobody answers: standard input is at its end", remedy=otherwise)
+        super().__init__("cannot read an answer: end of file on standard input", remedy=otherwise)
 
 
 class Questions:
-    """The answers to all questions, by name.
+    """Asks questions, and keeps their answers by name.
 
-    given: those of --answers; with them nobody is asked. What is missing there has its default.
-    agreed: the names of the questions that an option has answered with yes.
+    given: the answers file, if there is one. Then nothing is asked, and a missing answer has its
+    default.
+    agreed: the names of the questions that a command-line option has answered with yes.
     """
 
     def __init__(self, machine: Machine, given: dict[str, str] | None, agreed: Sequence[str] = ()
                  ) -> None:
         self._agreed = agreed
         self._machine = machine
+        self._written = _with_new_names(given or {})
         self._given = None if given is None else \
-            {name.lower(): answer for name, answer in given.items()}
-        self._written = given or {}
-        self._known = parse(_remembered(machine))
-        self._failed = False
+            {name.lower(): answer for name, answer in self._written.items()}
+        self._names_in_file = {_new_name(name).lower(): name.lower() for name in given or ()}
+        self._remembered = {_new_name(name): answer
+                            for name, answer in parse(_read_remembered(machine)).items()}
+        self._has_failed = False
 
     @property
     def is_unattended(self) -> bool:
-        """Whether a file has all answers, and nobody is there."""
+        """True if the answers come from a file, and not from the terminal."""
         return self._given is not None
 
     def ask(self, name: str, text: str, default: str = "", check: Check = lambda answer: "",
-            settled: bool = False, listed: Sequence[str] = ()) -> str:
-        """Return an answer; an empty one means the default, which the last call's answer goes over.
+            reuse: bool = False, listed: Sequence[str] = ()) -> str:
+        """Ask a question and return the answer. The answer of the last run replaces the default.
 
-        settled: whether that has been seen to be right, so that nobody is asked again unless a step
-        has failed. listed: what was shown with a number, by which it may be answered.
-        Raises errors.Failed where nobody can be asked and there is none that will do.
+        reuse: the remembered answer has been verified, so ask again only after a step has failed.
+        listed: the choices that were shown with numbers; the number is a valid answer.
+        Raises errors.Failed if the answers file has no valid answer.
         """
-        default = self._known.get(name, default)
-        if settled and name in self._known and self._given is None and not self._failed:
+        default = self._remembered.get(name, default)
+        if reuse and name in self._remembered and self._given is None and not self._has_failed:
             return default
         if self._given is not None:
             answer = self._given.get(name.lower()) or default
-            wrong = _trouble(check, answer) if answer else "there is no answer"
-            if wrong:
-                raise errors.Failed(f"{name}: {wrong}", remedy=f"write '{name}: ...' ({text}) into "
-                                    "the file of --answers")
+            problem = _validate(check, answer) if answer else "the answer is missing"
+            if problem:
+                raise errors.Failed(f"{name}: {problem}",
+                                    remedy=f"write '{name}: ...' ({text}) in the answers file")
             return self.remember(name, answer)
         return self.remember(name, self.ask_once(text, default, check, listed))
 
     def ask_once(self, text: str, default: str, check: Check = lambda answer: "",
                  listed: Sequence[str] = ()) -> str:
-        """Return an answer from the terminal. It is not remembered, so it may be a secret."""
-        numbers = {str(number): each for number, each in enumerate(listed, 1)}
+        """Ask at the terminal and return the answer. It is not remembered, so it may be secret."""
+        numbers = {str(number): choice for number, choice in enumerate(listed, 1)}
         while True:
             answer = read(f"{text}{f' [{default}]' if default else ''}: ", OTHERWISE) or default
             if listed:
                 answer = " ".join(numbers.get(word, word) for word in answer.split())
-            wrong = _trouble(check, answer) if answer else "there is no default"
-            if not wrong:
+            problem = _validate(check, answer) if answer else "an answer is required"
+            if not problem:
                 return answer
-            print(f"  {wrong}", flush=True)
+            print(f"  {problem}", flush=True)
 
     def known(self, name: str) -> str:
-        """Return the answer of an earlier call, "" if there is none."""
-        return self._known.get(name, "")
+        """Return the answer of an earlier run, "" if there is none."""
+        return self._remembered.get(name, "")
 
     def proposed(self, name: str) -> str:
-        """Return the answer in the file of --answers, or else that of an earlier call, or ""."""
+        """Return the answer from the answers file, else that of an earlier run, else ""."""
         return (self._given or {}).get(name.lower()) or self.known(name)
 
     def given(self, prefix: str) -> dict[str, str]:
-        """Return the answers in the file of --answers whose names begin so, by the rest of it."""
+        """Return the answers in the file whose names have this prefix. The keys omit the prefix."""
         return {name[len(prefix):]: answer for name, answer in (self._given or {}).items()
                 if name.startswith(prefix)}
 
     def as_written(self, prefix: str) -> dict[str, str]:
-        """Return the same as given(), with the capitals of the names: some of them are paths."""
+        """Like given(), but keep the case of the names, because some of them are paths."""
         return {name[len(prefix):]: answer for name, answer in self._written.items()
                 if name.lower().startswith(prefix)}
 
+    def name_in_file(self, name: str) -> str:
+        """Return the name of an answer as the answers file has it, which may be its old name."""
+        return self._names_in_file.get(name, name)
+
     def is_given(self, name: str) -> bool:
-        """Tell whether there is an answer, in the file of them or from an earlier call."""
-        return name.lower() in (self._given or {}) or name in self._known
+        """Return True if the answers file or an earlier run has this answer."""
+        return name.lower() in (self._given or {}) or name in self._remembered
 
     def forget(self, *names: str) -> None:
-        """Ask these again the next time, and do not propose what was answered."""
+        """Delete remembered answers, so that they are asked again without the old default."""
         for name in names:
-            self._known.pop(name, None)
+            self._remembered.pop(name, None)
         self._save()
 
     def until_right(self, step: Callable[[], T], *forget: str) -> T:
-        """Return what a step returns that asks questions; while it fails, it asks them again.
+        """Run a step that asks questions until it succeeds, and return its result.
 
-        forget: answers that are not proposed again then. A file of answers is tried once.
+        forget: the answers to forget after a failure. With an answers file, the step runs only
+        once.
         """
         while True:
             try:
@@ -135,39 +145,39 @@ class Questions:
             except (Hopeless, Unreachable):
                 raise
             except errors.Failed as error:
-                self._failed = True
+                self._has_failed = True
                 self.forget(*forget)
                 if self._given is not None:
                     raise
                 print(f"  {error}", flush=True)
 
     def agree(self, name: str, text: str, given: str = "yes") -> bool:
-        """Return whether something may be done. It is asked each time; a file of answers agrees.
+        """Ask a yes/no question, and return True for yes. The answer is not remembered.
 
-        given: what such a file says without this answer. name: "" for what it cannot answer.
-        Raises errors.Failed for an answer that is neither yes nor no.
+        name: "" if the answers file cannot answer it. given: the default for an answers file.
+        Raises errors.Failed if the file has neither yes nor no.
         """
         if self._given is None:
             return name in self._agreed or agrees(text, OTHERWISE)
         answer = self._given.get(name.lower(), given)
-        wrong = neither_yes_nor_no(answer)
-        if wrong:
-            raise errors.Failed(f"{name}: {wrong}",
+        problem = neither_yes_nor_no(answer)
+        if problem:
+            raise errors.Failed(f"{name}: {problem}",
                                 remedy=f"write '{name}: yes' or '{name}: no' ({text})")
         return answer.lower() in YES
 
-    def repeat(self, name: str, text: str, wanted: str) -> bool:
-        """Return whether somebody types what only who means it would. It is asked each time."""
+    def confirm_word(self, name: str, text: str, expected: str) -> bool:
+        """Ask for a word as confirmation, and return True if it matches. It is not remembered."""
         if self._given is not None:
-            return wanted in self._given.get(name.lower(), "").split()
-        return read(f"{text}: ", OTHERWISE) == wanted
+            return expected in self._given.get(name.lower(), "").split()
+        return read(f"{text}: ", OTHERWISE) == expected
 
     def password(self, name: str, text: str) -> str:
-        """Return a secret. It is not remembered."""
+        """Ask for a password. It is not remembered."""
         if self._given is not None:
             if not self._given.get(name.lower()):
-                raise errors.Failed(f"{name}: there is no answer",
-                                    remedy=f"write '{name}: ...' into the file of --answers")
+                raise errors.Failed(f"{name}: the answer is missing",
+                                    remedy=f"write '{name}: ...' in the answers file")
             return self._given[name.lower()]
         answer = ""
         while not answer:
@@ -175,55 +185,55 @@ class Questions:
         return answer
 
     def password_hint(self, name: str) -> str:
-        """Return why a password in the file of --answers may not be what was meant, or ""."""
+        """Return a hint if a password in the answers file seems to have quotes or a comment."""
         written = (self._given or {}).get(name, "")
         return "" if text_files.value(written) == written else \
-            f"quotes and '#' in {name} count as a part of the password; remove them if they are not"
+            f"quotes and '#' in {name} are part of the password; remove them if that is not meant"
 
     def require_known(self, names: Iterable[str], nodes: Sequence[str] = ()) -> None:
-        """Raise errors.Failed for an answer in the file of --answers that no question has.
+        """Raise errors.Failed if the answers file has an unknown name.
 
-        names: of all questions. NAME at the end stands for anything, and NODE for one of the nodes,
-        or for anything while they are not known.
+        names: the valid names. A final NAME matches anything. A final NODE matches one of the
+        nodes, or anything if no nodes are given.
         """
-        wanted = [*names]
+        valid = [*names]
         if nodes:
-            wanted = [name.replace("NODE", node.lower()) for name in wanted for node in nodes]
+            valid = [name.replace("NODE", node.lower()) for name in valid for node in nodes]
         for given in self._given or ():
-            if not any(_fits(given, name) for name in wanted):
-                near = difflib.get_close_matches(given, wanted, 1, 0) or [""]
-                raise errors.Failed(f"there is no question '{given}'",
-                                    remedy=f"correct its name in the file of --answers; '{near[0]}'"
-                                           " is the nearest")
+            if not any(_matches(given, name) for name in valid):
+                similar = difflib.get_close_matches(given, valid, 1, 0) or [""]
+                raise errors.Failed(f"unknown question '{given}'",
+                                    remedy="correct the name in the answers file; the most similar "
+                                           f"one is '{similar[0]}'")
 
-    def require_right(self, name: str, trouble: Callable[[str, str], str]) -> None:
-        """Raise errors.Failed now for an answer in the file that its question would refuse later.
+    def require_right(self, name: str, validate: Callable[[str, str], str]) -> None:
+        """Validate answers in the file before their question comes up. Raises errors.Failed.
 
-        name: as for require_known(). trouble: returns what is wrong with a name and its answer.
+        name: as for require_known(). validate: gets a name and its answer, and returns the problem.
         """
         for given, answer in (self._given or {}).items():
-            wrong = trouble(given, answer) if _fits(given, name) else ""
-            if wrong:
-                raise errors.Failed(f"{given}: {wrong}",
-                                    remedy="correct it in the file of --answers")
+            problem = validate(given, answer) if _matches(given, name) else ""
+            if problem:
+                raise errors.Failed(f"{self.name_in_file(given)}: {problem}",
+                                    remedy="correct the answers file")
 
-    def exchange(self, one: str, other: str) -> None:
-        """Propose two answers in each other's place the next time, if there are any."""
-        if one in self._known and other in self._known:
-            first, second = self._known[one], self._known[other]
-            self.remember(one, second)
-            self.remember(other, first)
+    def exchange(self, name: str, other_name: str) -> None:
+        """Swap two remembered answers, if both exist."""
+        if name in self._remembered and other_name in self._remembered:
+            first, second = self._remembered[name], self._remembered[other_name]
+            self.remember(name, second)
+            self.remember(other_name, first)
 
     def remember(self, name: str, answer: str) -> str:
-        """Keep an answer for the next call, and return it."""
-        if self._known.get(name) != answer:
-            self._known[name] = answer
+        """Remember an answer for the next run, and return it."""
+        if self._remembered.get(name) != answer:
+            self._remembered[name] = answer
             self._save()
         return answer
 
     def _save(self) -> None:
-        """Keep the answers for the next call."""
-        text = "".join(f"{key}: {value}\n" for key, value in self._known.items())
+        """Write the remembered answers to their file."""
+        text = "".join(f"{key}: {value}\n" for key, value in self._remembered.items())
         self._machine.files.make_directory(DIRECTORY, 0o700)
         self._machine.files.write_atomic(REMEMBERED, text.encode(), 0o600)
 
@@ -234,30 +244,49 @@ def load(path: str) -> dict[str, str]:
 
 
 def parse(text: str) -> dict[str, str]:
-    """Return the answers in a text of lines "name: answer". Raises errors.Failed."""
+    """Parse lines of the form "name: answer". Raises errors.Failed."""
     return {name: answer for _, name, answer in text_files.pairs(text, "the answers")}
 
 
-def _fits(given: str, name: str) -> bool:
-    """Tell whether a name in small letters is that of a question, which may end in NAME or NODE."""
+def _new_name(name: str) -> str:
+    """Return the current name of an answer that may have its old name."""
+    for old, new in RENAMED.items():
+        if name.lower() == old or old.endswith(".") and name.lower().startswith(old):
+            return new + name[len(old):]
+    return name
+
+
+def _with_new_names(answers: dict[str, str]) -> dict[str, str]:
+    """Rename old answers. Raises errors.Failed if the old and the new name have different ones."""
+    lowercase = {name.lower(): answer for name, answer in answers.items()}
+    for name, answer in lowercase.items():
+        if lowercase.get(_new_name(name), answer) != answer:
+            raise errors.Failed(f"'{name}' is the old name of '{_new_name(name)}', and the two "
+                                "have different answers",
+                                remedy=f"remove '{name}' from the answers file")
+    return {_new_name(name): answer for name, answer in answers.items()}
+
+
+def _matches(given: str, name: str) -> bool:
+    """Return True if a lowercase name matches a question, whose name may end in NAME or NODE."""
     stem = name.removesuffix("NAME").removesuffix("NODE")
     return given == name if stem == name else given.startswith(stem) and given != stem
 
 
 def neither_yes_nor_no(answer: str) -> str:
-    """Return what is wrong with an answer that has to be yes or no, "" for nothing."""
+    """Return the problem with the answer to a yes/no question, "" if there is none."""
     return "" if answer.lower() in YES + NO else f"'{answer}' is neither yes nor no"
 
 
-def _trouble(check: Check, answer: str) -> str:
-    """Return what is wrong with an answer, "" for nothing."""
+def _validate(check: Check, answer: str) -> str:
+    """Return the problem with an answer, "" if there is none."""
     try:
         return check(answer)
     except errors.Failed as error:
         return str(error)
 
 
-def _remembered(machine: Machine) -> str:
+def _read_remembered(machine: Machine) -> str:
     try:
         return machine.files.read(REMEMBERED).decode("utf-8")
     except OSError:
@@ -265,13 +294,11 @@ def _remembered(machine: Machine) -> str:
 
 
 def read(prompt: str, otherwise: str) -> str:
-    """Return what somebody types, without blanks around it.
+    """Print a prompt, and return the typed line without surrounding spaces.
 
-    otherwise: what to do where nobody can. Raises errors.Failed there.
+    otherwise: the remedy of the errors.Failed that is raised at end of file.
     """
-    print("\n".join(textwrap.wrap(f"? {prompt}", WIDTH - 1, subsequent_indent="  ",
-                                  break_long_words=False, break_on_hyphens=False)),
-          end=" ", flush=True)
+    print("\n".join(wrap(f"? {prompt}", indent="  ", width=WIDTH - 1)), end=" ", flush=True)
     line = sys.stdin.readline()
     if not line:
         raise NobodyAnswers(otherwise)
@@ -279,7 +306,7 @@ def read(prompt: str, otherwise: str) -> str:
 
 
 def agrees(prompt: str, otherwise: str) -> bool:
-    """Return whether somebody says yes; who says neither yes nor no is asked again."""
+    """Ask until the answer is yes or no, and return True for yes."""
     while True:
         answer = read(f"{prompt} [y/n]: ", otherwise).lower()
         if answer in YES + NO:
@@ -288,7 +315,7 @@ def agrees(prompt: str, otherwise: str) -> bool:
 
 
 def secret(prompt: str, otherwise: str) -> str:
-    """Return the same, and do not show it."""
+    """Like read(), but do not echo the input."""
     try:
         return getpass.getpass(prompt)
     except EOFError:

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the tool says, and to whom: findings to stdout, warnings and errors to stderr.
+"""The output of the tool: results go to stdout, warnings and errors to stderr.
 
-A terminal that has gone away must not cut in two what is being done to the machine. So nothing here
-raises when it cannot be written; that it could not is remembered for the end.
+A closed terminal must not interrupt a change to the machine. So a failed write raises nothing. The
+failure is recorded, and reported at the end.
 """
 
 from __future__ import annotations
@@ -17,14 +17,20 @@ from typing import Sequence, TextIO
 from mailha.common import errors
 
 WIDTH = 79
-"""Columns that prose is wrapped to; one less than a terminal has, as some wrap at the last one."""
+"""The width of wrapped text. It is not 80, because some terminals wrap at the last column."""
 
 PATIENT = 1.0
-"""Seconds after which a terminal shows how far a command is."""
+"""Seconds after which a command starts to show its progress."""
+
+
+def wrap(text: str, *, first: str = "", indent: str = "", width: int = WIDTH) -> list[str]:
+    """Wrap a text at spaces. first: the prefix of the first line. indent: that of the others."""
+    return textwrap.wrap(text, width, initial_indent=first, subsequent_indent=indent,
+                         break_long_words=False, break_on_hyphens=False)
 
 
 class Progress:
-    """Shows on a terminal how far it is, once that takes long enough to be of interest."""
+    """A progress line on stderr. It appears only on a terminal, and only for a slow command."""
 
     def __init__(self) -> None:
         self._since = time.monotonic()
@@ -33,15 +39,15 @@ class Progress:
         seconds = time.monotonic() - self._since
         if sys.stderr is None or not sys.stderr.isatty() or seconds < PATIENT:
             return
-        # \r and ESC[K: the line is written over, and gone at the end.
+        # \r and ESC[K overwrite the line. An empty text erases it.
         sys.stderr.write(f"\r\x1b[K{text} ({seconds:.0f} s)" if text else "\r\x1b[K")
         sys.stderr.flush()
 
 
 class Terminal:
-    """Where the words go.
+    """Prints formatted text to stdout, and warnings and errors to stderr.
 
-    stdout, stderr: None where the process has none. program: who speaks on stderr.
+    stdout, stderr: None if the process has none. program: the prefix of the lines on stderr.
     """
 
     def __init__(self, stdout: TextIO | None, stderr: TextIO | None) -> None:
@@ -51,28 +57,24 @@ class Terminal:
         self.program = "mailha"
 
     def say(self, text: str = "", *, indent: int = 0) -> None:
-        """Print a paragraph, wrapped, or an empty line. indent: columns to the left of it."""
+        """Print a wrapped paragraph, or an empty line. indent: its left margin in columns."""
         margin = " " * indent
-        lines = textwrap.wrap(text, WIDTH, initial_indent=margin, subsequent_indent=margin,
-                              break_long_words=False, break_on_hyphens=False)
-        self._print(lines or [""])
+        self._print(wrap(text, first=margin, indent=margin) or [""])
 
     def items(self, items: Sequence[tuple[str, str]]) -> None:
-        """Print a list: behind the mark of each item its text, wrapped and indented."""
-        width = max((len(mark) for mark, _ in items), default=0) + 2
-        for mark, text in items:
-            self._print(textwrap.wrap(text, WIDTH, initial_indent=mark.ljust(width),
-                                      subsequent_indent=" " * width, break_long_words=False,
-                                      break_on_hyphens=False))
+        """Print a list. Each item has a label, followed by its wrapped and indented text."""
+        width = max((len(label) for label, _ in items), default=0) + 2
+        for label, text in items:
+            self._print(wrap(text, first=label.ljust(width), indent=" " * width))
 
     def line(self, text: str) -> None:
-        """Print what is laid out already: a command to be copied, a row of a table, a help text."""
+        """Print a text without wrapping it: a command to copy, a table row, a help text."""
         self._print([text])
 
     def table(self, rows: Sequence[Sequence[str]], notes: Sequence[str] = ()) -> None:
-        """Print rows in columns, the first being the heading.
+        """Print a table. The first row is the heading.
 
-        notes: what is printed below each row, indented; "" for nothing.
+        notes: a text to print below each row, indented; "" for none.
         """
         widths = [max(len(cell) for cell in column) for column in zip(*rows)]
         for number, row in enumerate(rows):
@@ -81,17 +83,17 @@ class Terminal:
                 self.say(notes[number], indent=4)
 
     def paint(self, colour: str, text: str) -> str:
-        """Return a text in a colour, such as "1;31", if stdout is a terminal that wants colours."""
-        is_wanted = self._stdout is not None and self._stdout.isatty() \
+        """Return the text in a colour, such as "1;31", if stdout is a terminal with colours."""
+        has_colours = self._stdout is not None and self._stdout.isatty() \
             and not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
-        return f"\x1b[{colour}m{text}\x1b[0m" if is_wanted else text
+        return f"\x1b[{colour}m{text}\x1b[0m" if has_colours else text
 
     def warn(self, text: str) -> None:
-        """Print one line for what somebody should look at."""
+        """Print a warning as one line."""
         _write(self._stderr, f"{self.program}: warning: {errors.plain(text)}\n")
 
     def error(self, text: str) -> None:
-        """Print the one line of a failure."""
+        """Print an error as one line."""
         _write(self._stderr, f"{self.program}: {errors.plain(text)}\n")
 
     def _print(self, lines: Sequence[str]) -> None:
@@ -106,10 +108,9 @@ def standard() -> Terminal:
 
 
 def open_standard_files() -> None:
-    """Make sure that 0, 1 and 2 are open.
+    """Make sure that the file descriptors 0, 1 and 2 are open.
 
-    Where one is not, the next file to be opened would get its number, and what is said would go
-    there: into a guard, for example.
+    Otherwise the next opened file, such as a guard, would get that number and receive the output.
     """
     while True:
         descriptor = os.open(os.devnull, os.O_RDWR)
@@ -119,16 +120,16 @@ def open_standard_files() -> None:
 
 
 class Negative(errors.Failed):
-    """The answer "no" of a subcommand that answers a question, as opposed to no answer at all.
+    """A subcommand that answers a question has the answer "no".
 
-    A script that asks whether the storage is fit must not take a file that cannot be read for an
-    answer. So such a subcommand has an exit code of its own for all that keeps it from answering:
-    TROUBLE.
+    A script that asks whether the storage is suitable must be able to distinguish "no" from an
+    error, such as an unreadable file. So these subcommands exit with their TROUBLE code after any
+    other error.
     """
 
 
 def _write(stream: TextIO | None, text: str) -> str:
-    """Write and flush; return what went wrong. A reader who has gone is nothing wrong."""
+    """Write and flush. Return the error text, or "". A closed pipe is not an error."""
     if stream is None:
         return ""
     try:
@@ -138,7 +139,7 @@ def _write(stream: TextIO | None, text: str) -> str:
             stream.write(text.encode("ascii", "backslashreplace").decode("ascii"))
         stream.flush()
     except OSError as error:
-        # What is left in its buffer would be tried again at every flush.
+        # Otherwise every flush would try to write the rest of the buffer again.
         _discard(stream)
         if error.errno not in (errno.EPIPE, errno.EBADF):
             return error.strerror or "unknown error"
@@ -148,7 +149,7 @@ def _write(stream: TextIO | None, text: str) -> str:
 
 
 def _discard(stream: TextIO) -> None:
-    """Let what is written from now on go nowhere."""
+    """Redirect a stream to /dev/null."""
     try:
         null = os.open(os.devnull, os.O_WRONLY | os.O_CLOEXEC)
         os.dup2(null, stream.fileno())

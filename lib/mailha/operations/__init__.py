@@ -1,22 +1,29 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the commands do to a pair: each operation is a list of steps.
+"""What the commands do to a pair. Most operations are a list of steps.
 
-preflight   what setup refuses before it changes anything
-setup       two machines become a cluster that is ready for the site
-move        the site moves into that cluster: one transaction, in a systemd unit
-extend      a running pair takes in new services and data, or converts to the whole site
-undo        the way back from all that comes before the move
-afterwards  what the administrator does next
-roles       a switchover, and the maintenance of a node
-takeover    a node that is alone starts the mail
-update      the packages of both nodes
-replace     a new machine takes the place of a node
-grow        the mail disks are enlarged
-watchdog    a pair switches fencing by the watchdog on or off
-witness     the third machine of such a pair
-backup      dumps, the administrator's backup program, and the stop of the services for it
-unit        runs the steps of a task as a systemd unit
-watch       one run of the timer: the probe, alerts, metrics
+preflight   the checks of setup before it changes anything
+setup       make two machines a cluster that is ready for the site
+move        migrate the site into that cluster: one transaction, in a systemd unit
+next_steps  the advice at the end of setup
+extend      add new services and data to a running pair, or convert it to move the whole site
+change      change the addresses, fencing, watchdog or node timeout of a running pair
+undo        undo a setup that has not yet migrated the site
+dissolve    turn a finished pair back into one machine
+roles       switchover, and maintenance of a node
+takeover    start the mail on a node that is alone
+update      update the packages of both nodes
+approval    allow a new release of the mail server to upgrade the data
+replace     replace a node with a new machine
+grow        enlarge the mail disks
+watchdog    turn watchdog fencing on or off
+witness     prepare the third machine of a pair with watchdog fencing
+backup      dump the databases and run the administrator's backup program
+guards      list, install and remove the guards of systemd units
+removal     prepare a node for the removal of the package
+watch       one run of the timer: probe, alerts, metrics
+task        show a plan, ask for confirmation, run it, and show the status
+unit        run the steps of a task as a systemd unit
+joining     the first SSH login on another machine
 
-The questions are in mailha.cli, in the modules whose names begin with setup.
+The questions of setup are in mailha.setup.
 """

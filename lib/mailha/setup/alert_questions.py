@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The questions of ``mailha setup`` about alerts and the test mailbox.
 
-Passwords and the URL of a webhook are never among the remembered answers. They reach the settings
-file of both nodes before a node restarts, and a later call does not ask for what that file has.
+Passwords and the URL of a webhook are never stored with the remembered answers. Setup writes them
+to the settings file of both nodes before it restarts a node. A later run does not ask for settings
+that are in that file.
 """
 
 from __future__ import annotations
@@ -21,189 +22,199 @@ from mailha.site.model import Pair
 from mailha.site.node import SiteNode
 from mailha.site.watch_settings import FILE, NAMES, TIMER, WatchSettings, parse
 from mailha.steps import alerts, runner, watch_timer
-from mailha.steps.alerts import ANSWER as TELL
-from mailha.steps.alerts import NOBODY
+
+RECIPIENT = "alert-to"
+"""The name of the answer with the email address for alerts, or the URL of a webhook."""
 
 NONE = "none"
-"""The answer that leaves a setting out, or removes it."""
+"""The answer that omits or removes a setting."""
 
-WITHOUT_RELAY = ("Without 'alert-relay' or 'alert-webhook', alerts miss stopped mail, and leave by "
-                 "the mail server that they report on.")
+WITHOUT_RELAY = ("Without 'alert-relay' or 'alert-webhook', no alert reports that mail has stopped "
+                 "flowing, and alerts are sent through the mail server that they report on.")
 
 ALERT, TEST = "alert", "test"
-"""How the names of the two groups of settings begin. A group is always written as a whole."""
+"""The name prefixes of the two groups of settings. A group is always written as a whole."""
 
 
 class WatchQuestions:
-    """One conversation. It changes nothing.
+    """Asks for the settings of alerts and the test mailbox. It changes nothing.
 
-    After ask(): answers has the settings to be written, by the members of WatchSettings. recipient
-    is the address for Pacemaker's alert, "" for none.
+    ask() sets two attributes. answers: the settings to write, by the fields of WatchSettings.
+    recipient: the address for Pacemaker's alert, "" for none.
     """
 
     def __init__(self, terminal: Terminal, questions: Questions, pair: Pair) -> None:
         self._terminal = terminal
-        self._ask = questions
+        self._questions = questions
         self._pair = pair
         self._current = watch_timer.read(pair.nodes)
-        self._tell = _address(questions.proposed(TELL))
+        self._email = _address(questions.proposed(RECIPIENT))
         self.answers: dict[str, str] = {}
         self.recipient = ""
 
     def ask(self) -> None:
-        """Ask for what the nodes lack, or take the file of answers. Raises errors.Failed."""
-        if self._ask.is_unattended:
-            self._take_file()
+        """Ask for the missing settings, or read the answers file. Raises errors.Failed."""
+        if self._questions.is_unattended:
+            self._read_answers_file()
         else:
             self._ask_alerts()
             self._ask_mailbox()
         for node in self._pair.nodes if self.answers else ():
             watch_timer.read([node], strict=True)
-        if self._tell and not alerts.trouble(self._pair.active, self._tell):
-            self.recipient = self._tell
+        if self._email and not alerts.trouble(self._pair.active, self._email):
+            self.recipient = self._email
 
     @property
     def settings(self) -> WatchSettings:
         """The settings with the answers applied."""
         return replace(self._current, **self.answers)
 
-    def _take_file(self) -> None:
-        self.answers = _given(self._ask, self._current, self._pair.site.recipient or self._tell)
-        settings, trouble = self.settings, ""
-        if not settings.has_alerts and self._tell not in ("", self._pair.site.recipient):
-            trouble = self._trouble_with_tell()
+    def _read_answers_file(self) -> None:
+        self.answers = _settings_in_file(self._questions, self._current,
+                                         self._pair.site.recipient or self._email)
+        settings, problem = self.settings, ""
+        if not settings.has_alerts and self._email not in ("", self._pair.site.recipient):
+            problem = self._validate_email()
         if "alert_relay" in self.answers:
-            trouble = trouble or self._trouble_with_alerts(settings)
+            problem = problem or self._validate_alerts(settings)
         if _group(settings, TEST) != _group(self._current, TEST):
-            trouble = trouble or self._trouble_with_mailbox(settings)
-        if trouble:
-            raise errors.Failed(trouble, remedy="correct the file of --answers")
+            problem = problem or self._validate_mailbox(settings)
+        if problem:
+            raise errors.Failed(problem, remedy="correct the answers file")
 
     def _ask_alerts(self) -> None:
         if self._current.has_alerts:
-            self._terminal.say(f"Alerts are sent {delivery.describe(self._current)}, as {FILE} "
-                               "says.")
+            self._terminal.say(f"Alerts are sent {delivery.describe(self._current)}, as set in "
+                               f"{FILE}.")
             return
         while True:
-            settings = self._alert_settings()
-            trouble = self._trouble_with_alerts(settings) if settings.has_alerts \
-                else self._tell and self._trouble_with_tell()
-            if not trouble:
+            settings = self._ask_alert_settings()
+            problem = self._validate_alerts(settings) if settings.has_alerts \
+                else self._email and self._validate_email()
+            if not problem:
                 self.answers.update(_group(settings, ALERT) if settings.has_alerts else {})
                 return
-            self._terminal.line(f"  {trouble}")
+            self._terminal.line(f"  {problem}")
 
-    def _alert_settings(self) -> WatchSettings:
+    def _ask_alert_settings(self) -> WatchSettings:
         """Ask once for each setting of the alerts."""
-        answer = self._ask.ask_once(
+        answer = self._questions.ask_once(
             "email address for alerts, not on this mail server; or the URL of a webhook; or "
-            f"'{NOBODY}'", self._pair.site.recipient or self._tell or NOBODY,
-            lambda text: _problem(WatchSettings(alert_webhook=text)) if _is_url(text)
-            else alerts.trouble_with_address(text))
-        self._tell = _address(answer)
-        self._ask.remember(TELL, self._tell or NOBODY)
-        if not self._tell:
+            f"'{NONE}'", self._pair.site.recipient or self._email or NONE,
+            lambda text: _first_problem(WatchSettings(alert_webhook=text)) if _is_url(text)
+            else _address(text) and alerts.trouble_with_address(text))
+        self._email = _address(answer)
+        self._questions.remember(RECIPIENT, self._email or NONE)
+        if not self._email:
             return WatchSettings(alert_webhook=answer if _is_url(answer) else "")
-        settings = WatchSettings(alert_to=self._tell)
-        own = alerts.relayhost(self._pair.active)
-        settings.alert_relay = _value(self._ask.ask(
+        settings = WatchSettings(alert_to=self._email)
+        relayhost = alerts.relayhost(self._pair.active)
+
+        def validate(relay: str) -> str:
+            return _value(relay) and self._validate_alerts(replace(settings, alert_relay=relay))
+
+        settings.alert_relay = _value(self._questions.ask(
             "alert-relay", "mail server outside the cluster that relays the alerts, as HOST or "
-            f"HOST:PORT; or '{NONE}'",
-            own if own and not self._trouble_with_alerts(replace(settings, alert_relay=own))
-            else NONE, lambda text: _value(text)
-            and self._trouble_with_alerts(replace(settings, alert_relay=text))))
+            f"HOST:PORT; or '{NONE}'", relayhost if relayhost and not validate(relayhost) else NONE,
+            validate))
         if not settings.alert_relay:
             return WatchSettings()
-        user = _value(self._ask.ask("alert-user", f"user name at the relay; or '{NONE}'", NONE))
+        user = _value(self._questions.ask("alert-user", f"user name at the relay; or '{NONE}'",
+                                          NONE))
         if user:
             settings.alert_user = user
-            settings.alert_password = self._ask.password("alert-password",
-                                                         f"password of {user} at the relay")
-        settings.alert_from = _value(self._ask.ask(
-            "alert-from", f"sender address of the alerts, if the relay demands one; or '{NONE}'",
-            NONE, lambda text: _problem(replace(settings, alert_from=_value(text)))))
+            settings.alert_password = self._questions.password("alert-password",
+                                                               f"password of {user} at the relay")
+        settings.alert_from = _value(self._questions.ask(
+            "alert-from", f"sender address of the alerts, if the relay requires one; or '{NONE}'",
+            NONE, lambda text: _first_problem(replace(settings, alert_from=_value(text)))))
         return settings
 
     def _ask_mailbox(self) -> None:
         if self._current.test_mailbox:
-            self._terminal.say(f"The test mailbox is {self._current.test_mailbox}, as {FILE} says.")
+            self._terminal.say(f"The test mailbox is {self._current.test_mailbox}, as set in "
+                               f"{FILE}.")
             return
         self._terminal.say("With a test mailbox, mailha sends a message through all filters each "
-                           "minute, logs in, and deletes the message. Use an account that you have "
-                           "made only for this.")
-        while address := _value(self._ask.ask(
+                           "minute, logs in, and deletes the message. Use a dedicated account.")
+        while address := _value(self._questions.ask(
                 "test-mailbox", f"address of the test mailbox; or '{NONE}'", NONE,
-                lambda text: _value(text) and _trouble_with_test_address(text))):
-            user = self._ask.ask_once("its user name for IMAP", address)
+                lambda text: _value(text) and _validate_test_address(text))):
+            user = self._questions.ask_once("IMAP user name of the test mailbox", address)
             settings = WatchSettings(
                 test_mailbox=address, test_user="" if user == address else user,
-                test_password=self._ask.password("test-password", f"IMAP password of {user}"))
-            trouble = self._trouble_with_mailbox(settings)
-            if not trouble:
+                test_password=self._questions.password("test-password", f"IMAP password of {user}"))
+            problem = self._validate_mailbox(settings)
+            if not problem:
                 self.answers.update(_group(settings, TEST))
                 return
-            self._terminal.line(f"  {trouble}")
-            self._ask.forget("test-mailbox")
+            self._terminal.line(f"  {problem}")
+            self._questions.forget("test-mailbox")
 
-    def _trouble_with_tell(self) -> str:
-        trouble = alerts.trouble(self._pair.active, self._tell)
-        return trouble and f"{TELL}: {trouble}"
+    def _validate_email(self) -> str:
+        problem = alerts.trouble(self._pair.active, self._email)
+        return problem and f"{self._questions.name_in_file(RECIPIENT)}: {problem}"
 
-    def _trouble_with_alerts(self, settings: WatchSettings) -> str:
-        if trouble := _problem(settings) or _unstorable(settings):
-            return trouble
+    def _validate_alerts(self, settings: WatchSettings) -> str:
+        if problem := _first_problem(settings) or _validate_storable(settings):
+            return problem
         if settings.alert_relay and alerts.is_own_host(self._pair, delivery.relay_host(settings)):
-            return f"the relay {settings.alert_relay} is a part of this cluster, and would fail " \
-                "together with it; alert-relay must be a mail server elsewhere"
+            return f"the relay {settings.alert_relay} is part of this cluster, and would fail " \
+                "together with it; alert-relay must be a mail server outside the cluster"
         return ""
 
-    def _trouble_with_mailbox(self, settings: WatchSettings) -> str:
-        """Return why a test mailbox cannot be used. It logs in once."""
+    def _validate_mailbox(self, settings: WatchSettings) -> str:
+        """Return the problem with a test mailbox, "" if there is none. This logs in once."""
         if not settings.test_mailbox:
             return ""
-        return _trouble_with_test_address(settings.test_mailbox) or _unstorable(settings) \
+        return _validate_test_address(settings.test_mailbox) or _validate_storable(settings) \
             or self._pair.active.call(
                 watch_timer.try_login, address=self._pair.site.ip, password=settings.test_password,
                 user=settings.test_user or settings.test_mailbox)
 
 
 def warn(terminal: Terminal, questions: Questions, node: SiteNode, settings: WatchSettings) -> None:
-    """Name the alerts that would not arrive. settings: with the answers applied."""
-    tell = _address(questions.proposed(TELL))
-    if questions.is_unattended and tell and settings.alert_webhook and not settings.alert_relay:
-        terminal.warn(f"the answer '{TELL}' is ignored once the webhook works: email needs "
+    """Warn of alerts that would not arrive. settings: with the answers applied."""
+    email = _address(questions.proposed(RECIPIENT))
+    name = questions.name_in_file(RECIPIENT)
+    if questions.is_unattended and email and settings.alert_webhook and not settings.alert_relay:
+        terminal.warn(f"the answer '{name}' is ignored once the webhook works, because email needs "
                       "'alert-relay'")
-    if questions.given("").get(TELL) == NOBODY and settings.alert_to:
-        terminal.warn(f"the answer '{TELL}' is ignored: alerts go to {settings.alert_to}; "
-                      f"'alert-relay: {NONE}' ends that")
-    for address in (settings.alert_to or tell).replace(",", " ").split():
+    if is_none(questions.given("").get(RECIPIENT, "")) and settings.alert_to:
+        terminal.warn(f"the answer '{name}' is ignored: alerts go to {settings.alert_to}; "
+                      f"'alert-relay: {NONE}' turns them off")
+    for address in (settings.alert_to or email).replace(",", " ").split():
         if alerts.is_local_domain(node, address.rpartition("@")[2]):
             terminal.warn(f"{address} is on this mail server, so an alert cannot arrive while the "
                           "mail is down; use an address elsewhere")
 
 
-def _given(questions: Questions, current: WatchSettings, recipient: str) -> dict[str, str]:
-    """Return the groups of settings for which a file has answers. Raises errors.Failed.
+def _settings_in_file(questions: Questions, current: WatchSettings, recipient: str
+                      ) -> dict[str, str]:
+    """Return the groups of settings that the answers file mentions. Raises errors.Failed.
 
     recipient: the address for alerts if neither the answers nor the settings have one.
     """
     written = questions.given("")
     values = {name.replace("-", "_"): answer if name.endswith("password") else _value(answer)
               for name, answer in written.items()
-              if answer and name in NAMES and name.startswith((ALERT, TEST))}
-    tell = written.get(TELL, "")
-    if _is_url(tell) and values.setdefault("alert_webhook", tell) != tell:
-        raise errors.Failed(f"'{TELL}' and 'alert-webhook' have different URLs",
-                            remedy="remove one of them from the file of --answers")
-    # A password is never sent to another server, or for another user, than it was meant for.
+              if answer and name in NAMES and name.startswith((ALERT, TEST)) and name != RECIPIENT}
+    destination = written.get(RECIPIENT, "")
+    if _is_url(destination) and values.setdefault("alert_webhook", destination) != destination:
+        raise errors.Failed(
+            f"'{questions.name_in_file(RECIPIENT)}' and 'alert-webhook' have different URLs",
+            remedy="remove one of them from the answers file")
+    # A stored password must never be sent to a different server, or for a different user.
     for name, dependents in (("alert_relay", ("alert_to", "alert_user", "alert_from")),
                              ("alert_user", ("alert_password",)),
                              ("test_mailbox", ("test_user", "test_password"))):
         if values.get(name, getattr(current, name)) != getattr(current, name):
             values = {**dict.fromkeys(dependents, ""), **values}
-    if values.get("alert_relay", current.alert_relay) and (_address(tell) or "alert_to" in values):
-        is_new = _address(tell) not in ("", *current.alert_to.replace(",", " ").split())
-        values["alert_to"] = tell if is_new else current.alert_to or ("" if tell else recipient)
+    if values.get("alert_relay", current.alert_relay) and (
+            _address(destination) or "alert_to" in values):
+        is_new = _address(destination) not in ("", *current.alert_to.replace(",", " ").split())
+        values["alert_to"] = destination if is_new \
+            else current.alert_to or ("" if destination else recipient)
     settings = replace(current, **values)
     answers = {name: value for group in (ALERT, TEST)
                if any(name.startswith(group) for name in values)
@@ -213,9 +224,9 @@ def _given(questions: Questions, current: WatchSettings, recipient: str) -> dict
                          ("alert_from", "alert_relay"), ("test_user", "test_mailbox"),
                          ("test_mailbox", "test_password"), ("test_password", "test_mailbox")):
         if answers.get(name) and not answers[needed]:
-            missing = TELL if needed == "alert_to" else needed.replace("_", "-")
+            missing = needed.replace("_", "-")
             raise errors.Failed(f"the answer '{name.replace('_', '-')}' needs '{missing}'",
-                                remedy=f"write '{missing}: ...' into the file of --answers")
+                                remedy=f"write '{missing}: ...' in the answers file")
     return answers
 
 
@@ -231,44 +242,48 @@ def _is_url(answer: str) -> bool:
     return "://" in answer
 
 
+def is_none(answer: str) -> bool:
+    """Return True if the answer for RECIPIENT asks for no alerts."""
+    return answer.lower() == NONE or answer == alerts.NOBODY      # the word up to 0.2
+
+
 def _address(answer: str) -> str:
-    """Return the email address in the answer to TELL, "" if it has none."""
-    return "" if answer == NOBODY or _is_url(answer) else answer
+    """Return the email address in the answer for RECIPIENT, "" if it has none."""
+    return "" if is_none(answer) or _is_url(answer) else answer
 
 
-def _problem(settings: WatchSettings) -> str:
-    return next((str(error).removeprefix(f"{FILE}: ").replace("alert-to", TELL)
-                 for error in delivery.problems(settings)), "")
+def _first_problem(settings: WatchSettings) -> str:
+    return next((str(error).removeprefix(f"{FILE}: ") for error in delivery.problems(settings)), "")
 
 
-def _unstorable(settings: WatchSettings) -> str:
-    """Return why the file would not give the settings back as they were typed, "" if it would."""
+def _validate_storable(settings: WatchSettings) -> str:
+    """Return a problem if the settings would change when they are written and read back."""
     with contextlib.suppress(errors.Failed):
         if parse(os.fsencode(settings.to_text()))[0] == settings:
             return ""
-    return f"{FILE} cannot hold a password that is not in UTF-8 or has a blank at either end, " \
-        "nor a name with quotes or ' #'"
+    return f"{FILE} cannot store a password that is not UTF-8 or begins or ends with a space, " \
+        "or a name that contains quotes or ' #'"
 
 
-def _trouble_with_test_address(text: str) -> str:
+def _validate_test_address(text: str) -> str:
     name, _, domain = text.partition("@")
     return "" if name and domain and text.isascii() and not set(text) & set(' <>,"') else \
         "the test mailbox needs an email address, such as probe@example.com"
 
 
-# The end of a setup, and a pair that runs
+# At the end of a setup, and in a running pair
 
 def settings_after(questions: Questions, node: SiteNode, recipient: str) -> WatchSettings:
-    """Return the settings of a node with a file of answers applied. Raises errors.Failed."""
+    """Return the settings of a node with the answers file applied. Raises errors.Failed."""
     current = watch_timer.read([node])
-    return replace(current, **_given(questions, current, recipient))
+    return replace(current, **_settings_in_file(questions, current, recipient))
 
 
 def is_wanted(terminal: Terminal, questions: Questions, node: SiteNode,
               can_log_in: Callable[[], bool]) -> bool:
-    """Return whether setup goes on to the other node of a running pair, for update() alone.
+    """Return True if setup must log in to the other node of a running pair just to run update().
 
-    A file of answers demands a login there only if it changes a setting.
+    An answers file requires that login only if it changes a setting.
     """
     try:
         site = model.read(node)
@@ -277,7 +292,7 @@ def is_wanted(terminal: Terminal, questions: Questions, node: SiteNode,
     current, has_timer = watch_timer.read([node]), watch_timer.StartTimer(node).done()
     has_both_alerts = current.has_alerts and bool(site.recipient)
     if questions.is_unattended:
-        answers = _given(questions, current, site.recipient)
+        answers = _settings_in_file(questions, current, site.recipient)
         is_due = bool(answers) or has_both_alerts or not has_timer
         if replace(current, **answers) != current or is_due and site.active and can_log_in():
             return True
@@ -289,7 +304,7 @@ def is_wanted(terminal: Terminal, questions: Questions, node: SiteNode,
             ("use a test mailbox", not current.test_mailbox)) if is_due]
         try:
             if offers and questions.ask_once(
-                    f"setup can {', and '.join(offers)}. Do that now; yes or no", NO[0],
+                    f"setup can {', and '.join(offers)}. Do that now? Answer yes or no", NO[0],
                     neither_yes_nor_no).lower() in YES:
                 return True
         except NobodyAnswers:
@@ -297,39 +312,40 @@ def is_wanted(terminal: Terminal, questions: Questions, node: SiteNode,
     if site.recipient and not current.has_alerts:
         terminal.say(WITHOUT_RELAY)
     if not has_timer:
-        terminal.say(f"The mail is not probed yet. On both nodes: systemctl enable --now {TIMER}")
+        terminal.say(f"The mail is not probed yet. Run on both nodes: systemctl enable --now "
+                     f"{TIMER}")
     return False
 
 
 def update(terminal: Terminal, questions: Questions, pair: Pair, *, dry_run: bool) -> None:
-    """Give a running pair the timer, and the settings that are answered. Raises errors.Failed."""
-    asked = WatchQuestions(terminal, questions, pair)
-    asked.ask()
+    """Install the timer and the answered settings in a running pair. Raises errors.Failed."""
+    dialog = WatchQuestions(terminal, questions, pair)
+    dialog.ask()
     before = [_group(watch_timer.read([node]), ALERT) for node in pair.nodes]
-    settings = asked.settings
-    steps = [*watch_timer.files(pair, asked.answers), *watch_timer.timers(pair)]
-    # With a file of answers, setup_running.compare_answers() has done this.
+    settings = dialog.settings
+    steps = [*watch_timer.files(pair, dialog.answers), *watch_timer.timers(pair)]
+    # With an answers file, running_pair.compare_answers() has done this already.
     if not questions.is_unattended:
         warn(terminal, questions, pair.active, settings)
-        if asked.recipient and not settings.has_alerts:
-            steps.append(alerts.SetRecipient(pair.active, pair.site, asked.recipient))
+        if dialog.recipient and not settings.has_alerts:
+            steps.append(alerts.SetRecipient(pair.active, pair.site, dialog.recipient))
     if dry_run or questions.is_unattended and not questions.agree("load", "apply the open steps"):
         runner.show(steps, terminal.line)
         return
     runner.run(steps, terminal.line)
     if settings.has_alerts and (pair.site.recipient or before != [_group(settings, ALERT)] * 2):
         test_alerts(terminal, pair)
-    elif not settings.has_alerts and (asked.recipient or pair.site.recipient):
+    elif not settings.has_alerts and (dialog.recipient or pair.site.recipient):
         terminal.say(WITHOUT_RELAY)
 
 
 def apply_answers(terminal: Terminal, questions: Questions, pair: Pair) -> None:
-    """Apply a file of answers that has changed since the move began. Raises errors.Failed."""
+    """Apply the answers file if it has changed since the migration began. Raises errors.Failed."""
     if settings_after(questions, pair.active,
                       pair.site.recipient) != watch_timer.read([pair.active]):
-        asked = WatchQuestions(terminal, questions, pair)
-        asked.ask()
-        runner.run(watch_timer.files(pair, asked.answers), terminal.line)
+        dialog = WatchQuestions(terminal, questions, pair)
+        dialog.ask()
+        runner.run(watch_timer.files(pair, dialog.answers), terminal.line)
 
 
 def test_alerts(terminal: Terminal, pair: Pair) -> None:
@@ -349,7 +365,7 @@ def test_alerts(terminal: Terminal, pair: Pair) -> None:
     if not any(failures.values()):
         runner.run([alerts.RemoveEventAlert(pair.active)], terminal.line)
         return
-    terminal.say(f"The settings are in {FILE} on both nodes. Correct them there, and call 'mailha "
-                 "alert test'." + (f" Pacemaker's alerts to {pair.site.recipient} stay until "
-                                   "'mailha setup' has seen that test pass."
-                                   if pair.site.recipient else ""))
+    terminal.say(f"The settings are in {FILE} on both nodes. Correct them, and run 'mailha alert "
+                 "test'." + (f" Pacemaker keeps sending its alerts to {pair.site.recipient} until "
+                             "this test passes in 'mailha setup'."
+                             if pair.site.recipient else ""))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The part of ``mailha setup`` that asks for the disks of the mail."""
+"""The part of ``mailha setup`` that asks for the mail disks."""
 
 from __future__ import annotations
 
@@ -14,181 +14,184 @@ from mailha.steps import data, disk, drbd
 from mailha.steps.corosync import CommonNetwork
 
 MIRRORED = "drbd"
-"""The answer of who has no disk that both machines see."""
+"""The answer for machines without a shared disk."""
 
 NONE = "none"
-"""The answer of who has none at all."""
+"""The answer for machines without any free disk."""
 
 PLACE = "/var/lib/mailha-disk"
-"""Where the first mail disk is mounted. /srv would not do, because it moves as a whole."""
+"""The mount point of the first mail disk. It is not below /srv, because /srv moves as a whole."""
 
 
 class Disks:
-    """The disks of both machines.
+    """Asks for the mail disks of both machines.
 
-    links: the networks of both. mark: what tells this setup from earlier ones, whose mail may be on
-    a disk. mirrored: whether each machine has its own, and DRBD mirrors them. named: by
-    machine, the answers that name its disks.
+    links: their common networks. mark: identifies this setup, since a disk may hold the mail of an
+    earlier one. mirrored: True if each machine has a local disk, mirrored by DRBD. named: the
+    chosen disks of each machine.
     """
 
     def __init__(self, terminal: Terminal, questions: Questions, hosts: Sequence[SiteNode],
                  links: Sequence[CommonNetwork], mark: str) -> None:
         self._terminal = terminal
-        self._ask = questions
+        self._questions = questions
         self._hosts = hosts
-        self._home = hosts[0]
-        # The second network is mostly a cable from machine to machine.
+        self._original = hosts[0]
+        # The second network is usually a direct cable between the machines.
         self._link = links[1] if links[1:] else links[0]
         self._mark = mark
         self.named: dict[str, list[str]] = {}
         self.mirrored = False
 
-    def choose(self, home: SiteNode, group: str, directories: Sequence[str], kept: Sequence[str], *,
-               settled: bool) -> list[Volume]:
-        """Return the disks, and which directories are going to be there. Nothing is changed.
+    def choose(self, original: SiteNode, group: str, directories: Sequence[str],
+               kept: Sequence[str], *, reuse: bool) -> list[Volume]:
+        """Return the disks, each with the directories that it will hold. Changes nothing.
 
-        home: the machine with the mail. group: how the names of the resources begin. kept: what
-        stays on the machine. settled: whether an earlier call has asked, and gone on.
-        Raises errors.Failed.
+        original: the machine that runs the mail server now. group: the prefix of the resource
+        names. kept: the paths that stay on the machine. reuse: an earlier run has got past these
+        questions. Raises errors.Failed.
         """
-        self._home = home
-        settled = settled and self._ask.is_given("disk")
+        self._original = original
+        reuse = reuse and self._questions.is_given("disk")
         shared = disk.shared(self._hosts)
         free = {host.name: disk.free(host, shared) for host in self._hosts}
-        listed = {name: f"{size}, both machines see it" for name, size in shared.items()}
+        listed = {name: f"{size}, shared by both machines" for name, size in shared.items()}
         if all(free.values()):
-            listed[MIRRORED] = "a disk or partition of each machine, which DRBD mirrors"
-        if not settled and not self._ask.is_unattended:
-            self._propose(listed, free, directories)
-        # Who is not there to see the list gets no disk of a single machine by default.
-        default = next(iter(shared), "") if self._ask.is_unattended else next(iter(listed), NONE)
-        names = self._ask.ask(
-            "disk", "disk for the mail; it is formatted when you have agreed to the last question",
-            default, lambda text: self._trouble(self._hosts, text, len(directories)),
-            settled=settled, listed=[*listed]).split()
+            listed[MIRRORED] = "a local disk or partition on each machine, mirrored by DRBD"
+        if not reuse and not self._questions.is_unattended:
+            self._show_choices(listed, free, directories)
+        # An unattended run never defaults to a local disk, because the list is not shown.
+        default = next(iter(shared), "") if self._questions.is_unattended \
+            else next(iter(listed), NONE)
+        names = self._questions.ask(
+            "disk", "disk for the mail; it is formatted only after you confirm the last question",
+            default, lambda text: self._validate(self._hosts, text, len(directories)),
+            reuse=reuse, listed=[*listed]).split()
         if names == [NONE]:
             raise Hopeless("there is no disk for the mail, and nothing was changed",
-                           remedy="connect one of a SAN to both machines, or give each a disk, a "
-                                  "partition or free space in a volume group for DRBD; then call "
-                                  "'mailha setup' again")
+                           remedy="connect a SAN disk to both machines, or give each machine a "
+                                  "disk, a partition or free space in a volume group for DRBD; "
+                                  "then run 'mailha setup' again")
         self.mirrored = names == [MIRRORED]
         if self.mirrored:
             drbd.require(self._hosts)
             for host in self._hosts:
-                self.named[host.name] = self._of(host, free[host.name], len(directories), settled)
-            if len({len(each) for each in self.named.values()}) > 1:
+                self.named[host.name] = self._ask_local_disks(host, free[host.name],
+                                                              len(directories), reuse)
+            if len({len(disks) for disks in self.named.values()}) > 1:
                 raise errors.Failed("the machines have different numbers of disks for the mail",
-                                    remedy="name as many on each")
-            names = drbd.devices(len(self.named[self._home.name]))
+                                    remedy="name the same number of disks on each machine")
+            names = drbd.devices(len(self.named[self._original.name]))
         else:
             self.named = {host.name: names for host in self._hosts}
-        # One directory for each disk, and all that are left for the last.
+        # Each disk gets one directory, and the last disk gets all remaining ones.
         last = len(names) - 1
-        found = [Volume(name, f"{PLACE}{f'-{number + 1}' if number else ''}",
-                        list(directories[number:] if number == last else [directories[number]]),
-                        f"{group}{f'_{number + 1}' if number else ''}_disk")
-                 for number, name in enumerate(names)]
-        data.require_space(self._home, found, self._rooms(), kept)
+        volumes = [Volume(name, f"{PLACE}{f'-{number + 1}' if number else ''}",
+                          list(directories[number:] if number == last else [directories[number]]),
+                          f"{group}{f'_{number + 1}' if number else ''}_disk")
+                   for number, name in enumerate(names)]
+        data.require_space(self._original, volumes, self._sizes(), kept)
         self.confirm(0)
-        return found
+        return volumes
 
     def confirm(self, seconds: float = disk.LOOK) -> None:
-        """Let somebody type the name of each disk again on which there may be anything.
+        """Ask for confirmation before a disk that may hold data is erased. Raises errors.Failed.
 
-        seconds: how long a disk without a signature is read; with 0 some places are looked at.
-        Raises errors.Failed.
+        seconds: how long to scan a disk that has no signature; 0 reads only a few samples.
         """
         if self.mirrored and all(drbd.is_made(host, list(map(disk.device, self.named[host.name])))
                                  for host in self._hosts):
             return
-        if seconds and self._ask.is_unattended:
-            # Nobody waits, and nobody can be asked.
+        if seconds and self._questions.is_unattended:
+            # No administrator is waiting, so there is time for a longer scan.
             seconds = data.COPY
-        for host in self._hosts if self.mirrored else [self._home]:
+        for host in self._hosts if self.mirrored else [self._original]:
             for name in map(disk.device, self.named[host.name]):
                 if not disk.exists(host, name):
-                    continue        # a volume that is going to be made
+                    continue        # a logical volume that setup will create
                 disk.require_free([host] if self.mirrored else self._hosts, name)
                 if seconds:
                     self._terminal.say(f"Looking for data on {name} of {host.name}.")
-                there = disk.content(host, name, self._mark, seconds)
-                if there == disk.LABEL:
-                    # An earlier call has made it, and this one goes on with it.
-                    there = "the mail" if self.mirrored else ""
-                if there:
-                    self._terminal.warn(f"{name} on {host.name} holds {there}; all of it would be "
-                                        "lost")
-                    if not self._ask.repeat("erase", f"to erase {name} on {host.name}, type its "
-                                            "name again", name):
-                        raise errors.Failed(f"{name} holds {there}", remedy="name an empty disk")
+                content = disk.content(host, name, self._mark, seconds)
+                if content == disk.LABEL:
+                    # An earlier run of this setup has formatted it.
+                    content = "the mail" if self.mirrored else ""
+                if content:
+                    self._terminal.warn(f"{name} on {host.name} holds {content}; all of it would "
+                                        "be lost")
+                    if not self._questions.confirm_word(
+                            "erase", f"to erase {name} on {host.name}, type its name again", name):
+                        raise errors.Failed(f"{name} holds {content}", remedy="name an empty disk")
 
-    # What is asked
+    # The questions
 
-    def _propose(self, listed: Mapping[str, str], free: Mapping[str, Mapping[str, str]],
-                 directories: Sequence[str]) -> None:
-        """Show what there is."""
+    def _show_choices(self, listed: Mapping[str, str], free: Mapping[str, Mapping[str, str]],
+                      directories: Sequence[str]) -> None:
+        """Show the disks that are available."""
         if listed:
-            self._terminal.say("These can take the mail; answer with a number or a name. A shared "
-                               "disk without a serial number, as some virtual machines have it, is "
-                               "not in the list; type its name.")
+            self._terminal.say("These disks can hold the mail. Answer with a number or a name. A "
+                               "shared disk without a serial number, as on some virtual machines, "
+                               "is not listed; type its name.")
             self._show(listed)
         else:
-            lacking = " and ".join(name for name, found in free.items() if not found)
+            lacking = " and ".join(name for name, disks in free.items() if not disks)
             self._terminal.say(
-                "No free disk was found that both machines see, and for DRBD, which mirrors one of "
-                f"each, there is no free disk, partition or volume group on {lacking}. If there is "
-                f"one all the same, type its name (or '{MIRRORED}').")
+                "No free shared disk was found. DRBD could mirror a local disk of each machine, "
+                f"but there is no free disk, partition or volume group on {lacking}. If setup has "
+                f"missed a disk, type its name (or '{MIRRORED}').")
         if len(directories) > 1:
-            self._terminal.say("One disk is enough. If you name several, with blanks between them, "
-                               f"{directories[0]} gets the first one, and so on; the last one gets "
-                               "all other directories.")
+            self._terminal.say("One disk is enough. If you name several, separated by spaces, "
+                               f"{directories[0]} goes to the first disk, and so on. The last disk "
+                               "gets all remaining directories.")
 
     def _show(self, listed: Mapping[str, str]) -> None:
         """Print a numbered list."""
-        self._terminal.items([(f"  {number}", f"{name} ({what})")
-                              for number, (name, what) in enumerate(listed.items(), 1)])
+        self._terminal.items([(f"  {number}", f"{name} ({description})")
+                              for number, (name, description) in enumerate(listed.items(), 1)])
 
-    def _of(self, host: SiteNode, free: Mapping[str, str], most: int, settled: bool) -> list[str]:
-        """Return the disks of one machine that are to be mirrored."""
-        if free and not settled and not self._ask.is_unattended:
-            self._terminal.say(f"Free on {host.name} (of a volume group, as much as the other "
-                               "machine has, or as in vg0:500G):")
+    def _ask_local_disks(self, host: SiteNode, free: Mapping[str, str], limit: int,
+                         reuse: bool) -> list[str]:
+        """Ask for the disks of one machine that DRBD will mirror."""
+        if free and not reuse and not self._questions.is_unattended:
+            self._terminal.say(f"Free on {host.name} (a volume group gives as much space as the "
+                               "other machine has, unless you add a size, as in vg0:500G):")
             self._show(free)
-        return self._ask.ask(
+        return self._questions.ask(
             f"disk.{host.name}", f"disk or partition of {host.name} for the mail",
-            next(iter(free), ""), lambda text: self._trouble([host], text, most),
-            settled=settled, listed=[*free]).split()
+            next(iter(free), ""), lambda text: self._validate([host], text, limit),
+            reuse=reuse, listed=[*free]).split()
 
     @staticmethod
-    def _trouble(hosts: Sequence[SiteNode], text: str, most: int) -> str:
-        """Return what is wrong with an answer that names disks, so many at most; "" for nothing.
+    def _validate(hosts: Sequence[SiteNode], text: str, limit: int) -> str:
+        """Return the problem with an answer that names disks, "" if there is none.
 
-        Raises errors.Failed for a disk that is in use.
+        limit: the maximum number of disks. Raises errors.Failed for a disk that is in use.
         """
         names = text.split()
         if len(hosts) > 1:
             if text in (MIRRORED, NONE):
                 return ""
             if not all(name.startswith("/dev/") for name in names):
-                return "that is no device"
+                return "that is not a device"
         if len({disk.device(name) for name in names}) < len(names):
-            return "that is one disk twice"
+            return "the same disk is named twice"
         for host in hosts:
             for name in names:
                 disk.room(host, name)
                 if name.startswith("/"):
                     disk.require_free([host], name)
-        return "" if len(names) <= most else f"name {most} disks at most"
+        return "" if len(names) <= limit else f"name at most {limit} disks"
 
     # DRBD
 
-    def _rooms(self) -> list[int]:
-        """Return the bytes that there are for each volume: as many as both machines have."""
+    def _sizes(self) -> list[int]:
+        """Return the size of each volume in bytes: the smaller size of the two machines."""
         return [min(sizes) for sizes in zip(*([disk.room(host, name)
                                                for name in self.named[host.name]]
                                               for host in self._hosts))]
 
     def resource(self) -> str:
-        """Return the resource of DRBD with the disks that were named."""
+        """Return the DRBD resource definition for the chosen disks."""
         return drbd.describe(self._hosts, self._link, {
-            name: [disk.device(each) for each in found] for name, found in self.named.items()})
+            name: [disk.device(answer) for answer in answers]
+            for name, answers in self.named.items()})

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The one screen with all that moves, and the one question: what of it belongs to the machine?"""
+"""The screen that lists what moves with the mail, and the question which parts should stay."""
 
 from __future__ import annotations
 
@@ -20,21 +20,21 @@ from mailha.site.places import may_move
 from mailha.site.units import ports_of
 
 MACHINE, MOVE, NOTHING = "machine", "move", "nothing"
-"""The names of two answers, and the default of the first."""
+"""The names of two answers, and the default of MACHINE."""
 
-EARLIER = "neighbour."
-"""How the answers begin that earlier releases asked for each service."""
+EARLIER = "service."
+"""The prefix of the answers for single services, such as "service.rspamd.service: both"."""
 MAIL, BOTH, STAYS = "mail", "both", "stays"
 
 GENERAL = """\
-mailha has no agent for {}, so it gets the general protection: fencing, its data on the mail disk, \
-and a restart or failover when its processes die. That does not include a check of its banners and \
-users, so a server that hangs is not noticed; nor a repair of mailboxes after a power cut; nor \
-protection against an older release that opens newer data."""
+mailha has no agent for {}, so it gets the generic protection: fencing, its data on the mail disk, \
+and a restart or failover when its processes die. mailha does not check its banners and logins, so \
+it does not notice a server that hangs. It does not repair mailboxes after a power cut, and does \
+not prevent an older release from opening newer data."""
 
 
 class Exceptions(NamedTuple):
-    """What the administrator says against the rule. See inventory.take() for the members."""
+    """The administrator's exceptions to the rule that everything moves. See inventory.take()."""
 
     stays: Sequence[str] = ()
     both: Sequence[str] = ()
@@ -43,52 +43,52 @@ class Exceptions(NamedTuple):
 
 def show(terminal: Terminal, node: SiteNode, inventory: Inventory, listed: Contents,
          before: Contents = Contents()) -> bool:
-    """Show what moves and is not in an earlier list; return whether there is any such thing."""
-    known = {unit.name for unit in before.units}
-    units = [unit for unit in listed.units if unit.name not in known
+    """Show what moves and is not yet in the list `before`. Return True if there is anything."""
+    old_units = {unit.name for unit in before.units}
+    units = [unit for unit in listed.units if unit.name not in old_units
              and (unit.part or unit.name in listed.guarded)]
     files = [path for path in listed.files if path not in before.files]
-    rows = [("Services", _units(unit for unit in units if unit.part != JOBS)),
-            ("Jobs", _units(unit for unit in units if unit.part == JOBS)),
-            ("Data", _folded(inventory.directories)),
+    rows = [("Services", _format_units(unit for unit in units if unit.part != JOBS)),
+            ("Jobs", _format_units(unit for unit in units if unit.part == JOBS)),
+            ("Data", _fold(inventory.directories)),
             ("Other disks", " ".join(inventory.volumes)),
             ("Files", " ".join([*([] if before.units else ["/etc /usr/local"]),
-                                *_counted(files)]))]
+                                *_summarise(files)]))]
     if not units and not files and not inventory.directories:
         return False
-    terminal.say(f"This is on {node.name} and is not the operating system, so it moves with the "
-                 "mail. Services and jobs run on the active node only, data move to the mail disk, "
-                 "and files are copied to the standby:")
+    terminal.say(f"The following on {node.name} is not part of the operating system, so it moves "
+                 "with the mail. Services and jobs run on the active node only, data move to the "
+                 "mail disk, and files are copied to the standby:")
     terminal.items([(f"  {heading}", text) for heading, text in rows if text])
     staying = [unit.name.removesuffix(".service") for unit in inventory.staying if unit.daemon
                and not re.match(r"systemd-|dbus|mailha-|user@|.*getty", unit.name)]
-    terminal.say(f"On each machine stay: {' '.join([*staying, *inventory.network])} and the "
+    terminal.say(f"Each machine keeps: {' '.join([*staying, *inventory.network])} and the "
                  "configuration of its network, firewall, disks and sudo.")
     if inventory.strays:
-        terminal.warn(f"no unit starts what listens on {errors.listed(inventory.strays)}, so it "
-                      "will be missing after a failover")
+        terminal.warn(f"no systemd unit starts the program that listens on "
+                      f"{errors.listed(inventory.strays)}, so it will not run after a failover")
     return True
 
 
-def ask(questions: Questions, node: SiteNode, inventory: Inventory, *, settled: bool) -> Exceptions:
-    """Return the exceptions from the rule. Raises errors.Failed."""
+def ask(questions: Questions, node: SiteNode, inventory: Inventory, *, reuse: bool) -> Exceptions:
+    """Ask for the exceptions, and return them. Raises errors.Failed."""
     units = [*inventory.units, *inventory.staying]
     names = {name for unit in units
              for name in (unit.name, unit.name.removesuffix(".service"), unit.package) if name}
 
-    def trouble(text: str) -> str:
-        return next((f"{node.name} has no '{word}'" for word in _words(text.replace("+/", "/"))
+    def validate(text: str) -> str:
+        return next((f"{node.name} has no '{word}'" for word in _split(text.replace("+/", "/"))
                      if not (node.exists(word) if word.startswith("/") else word in names
                              or word in inventory.packages)), "")
 
-    named = _words(questions.ask(MACHINE, "what of this belongs to the machine and stays on it, "
-                                 "such as a monitoring agent or a backup disk; names or paths "
-                                 "(+PATH adds a directory that moves)", NOTHING, trouble,
-                                 settled=settled))
-    stays, both = [word for word in named if not word.startswith("+/")], []
-    moves = [*(word[1:].rstrip("/") for word in named if word not in stays),
-             *(word.rstrip("/") for word in _words(questions.given(MOVE).get("", "")))]
-    # In the names of a file of answers capitals do not matter.
+    words = _split(questions.ask(
+        MACHINE, "services or paths that belong to the machine and must not move, such as a "
+        "monitoring agent or a backup disk (+PATH adds a directory that moves)", NOTHING, validate,
+        reuse=reuse))
+    stays, both = [word for word in words if not word.startswith("+/")], []
+    moves = [*(word[1:].rstrip("/") for word in words if word not in stays),
+             *(word.rstrip("/") for word in _split(questions.given(MOVE).get("", "")))]
+    # The names in an answers file are case-insensitive.
     spelling = {name.lower(): name for name in names}
     for name, answer in questions.as_written(EARLIER).items():
         word, _, directory = answer.partition(" ")
@@ -98,31 +98,32 @@ def ask(questions: Questions, node: SiteNode, inventory: Inventory, *, settled: 
     for path in moves:
         quoted = shlex.quote(path)
         if not may_move(path) or not node.test(f"[ -d {quoted} ] && [ ! -L {quoted} ]"):
-            raise errors.Failed(f"{MOVE}: {path} is no directory of a service on {node.name}",
+            raise errors.Failed(f"{MOVE}: {path} is not a directory of a service on {node.name}",
                                 remedy="correct the answer")
     return Exceptions(stays, both, moves)
 
 
 def show_own_files(terminal: Terminal, paths: list[str]) -> None:
-    """Name the files that stay because each machine has its own address in them."""
+    """List the files that are not copied, because they contain the address of the machine."""
     if paths:
-        terminal.say(f"Each machine keeps its own {', '.join(paths)}: its address is in there.")
+        terminal.say(f"Each machine keeps its own {', '.join(paths)}, because its address is "
+                     "configured there.")
 
 
 def earlier_trouble(name: str, answer: str) -> str:
-    """Return what is wrong with an answer of an earlier release for a service, "" for nothing."""
+    """Return the problem with the answer for a single service, "" if there is none."""
     word, _, directory = answer.partition(" ")
     if answer and word not in (MAIL, BOTH, STAYS):
         return f"answer {MAIL}, {BOTH} or {STAYS}"
     if directory and not (word == MAIL and name.endswith(".service") and re.fullmatch(
             r"\s*/(srv|opt|(var|usr|home)/[\w.@+-]+)(/[\w.@+-]+)+", directory)):
-        return f"only '{MAIL}' for a service may have a directory behind it, such as /var/lib/web"
+        return f"a directory, such as /var/lib/web, is allowed only after '{MAIL}' for a service"
     return ""
 
 
 def confirm_limits(terminal: Terminal, questions: Questions, node: SiteNode, inventory: Inventory
                    ) -> None:
-    """Name what setup cannot move or has not been tested with. Raises Hopeless unless accepted."""
+    """Warn of what setup cannot move or is untested with. Raises FatalError unless accepted."""
     limits = {
         "selinux": inventory.selinux and (
             f"SELinux is enforcing on {node.name}. mailha is not tested with it, and sets no "
@@ -133,13 +134,13 @@ def confirm_limits(terminal: Terminal, questions: Questions, node: SiteNode, inv
     for name, limit in limits.items():
         if limit:
             terminal.warn(str(limit))
-            if not questions.agree(name, "go on all the same", given="no"):
-                raise Hopeless(f"{limit}; nothing was changed", remedy="to go on all the same, "
-                               f"answer yes, or write '{name}: yes' into the file of --answers")
+            if not questions.agree(name, "continue anyway", given="no"):
+                raise Hopeless(f"{limit}; nothing was changed", remedy="to continue anyway, "
+                               f"answer yes, or write '{name}: yes' in the answers file")
 
 
 def show_notes(terminal: Terminal, site: Site) -> None:
-    """Say where the protection of this site ends."""
+    """Print the limits of the protection for this site."""
     if site.server[-1].agent == SERVICES_AGENT and site.contents.of_part(MAILSERVER):
         terminal.say(GENERAL.format(site.title))
     for row in programs.of_site(site.contents):
@@ -147,20 +148,20 @@ def show_notes(terminal: Terminal, site: Site) -> None:
             terminal.say(row.note)
 
 
-def _words(text: str) -> list[str]:
+def _split(text: str) -> list[str]:
     return [os.path.normpath(word) if word.startswith("/") else word
             for word in re.split(r"[\s,]+", text) if word not in ("", NOTHING)]
 
 
-def _units(units: Iterable[SiteUnit]) -> str:
+def _format_units(units: Iterable[SiteUnit]) -> str:
     """Return units with their ports, as in "apache2(80,443) memcached(11211)"."""
     return " ".join(unit.name.removesuffix(".service") + (
         f"({','.join(map(str, sorted(ports)))})" if (ports := ports_of(unit.listens)) else "")
         for unit in sorted(units))
 
 
-def _counted(paths: Sequence[str]) -> list[str]:
-    """Return paths; where a program's directory has many, only that and their number."""
+def _summarise(paths: Sequence[str]) -> list[str]:
+    """Return the paths. Three or more in a program's directory become "DIRECTORY (N files)"."""
     tops: dict[str, list[str]] = {}
     for path in paths:
         tops.setdefault("/".join(path.split("/")[:4]), []).append(path)
@@ -168,8 +169,8 @@ def _counted(paths: Sequence[str]) -> list[str]:
             for top, below in tops.items()]
 
 
-def _folded(paths: Sequence[str]) -> str:
-    """Return paths with their common directory named once, as in "/var/lib/{mysql, redis}"."""
+def _fold(paths: Sequence[str]) -> str:
+    """Format paths with their common directory named once, as in "/var/lib/{mysql, redis}"."""
     parents: dict[str, list[str]] = {}
     for path in paths:
         parents.setdefault(os.path.dirname(path), []).append(os.path.basename(path))

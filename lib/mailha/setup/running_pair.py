@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The questions of ``mailha setup`` for a pair that runs: take in what is new, or convert it."""
+"""The questions of ``mailha setup`` for a running pair: add new services, or convert the pair."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ from mailha.console.terminal import Terminal
 from mailha.operations import change, extend, preflight
 from mailha.products.catalog import mail_servers, of_resource
 from mailha.setup import alert_questions, change_questions, inventory_screen
+from mailha.setup.alert_questions import RECIPIENT, is_none
 from mailha.setup.change_questions import NONE
 from mailha.setup.fencing_questions import WATCHDOG
 from mailha.site import devices, model
@@ -27,7 +28,7 @@ from mailha.steps import alerts, configuration, packages, runner, users
 from mailha.steps.postfix import AddPostfix
 
 CONVERT, POSTFIX = "convert", "postfix"
-"""The names of two answers. A file of answers from an earlier release says no to both."""
+"""The names of two answers. Both default to no, because older answers files lack them."""
 
 
 def title(running: Cib) -> str:
@@ -38,81 +39,84 @@ def title(running: Cib) -> str:
 
 def compare_answers(terminal: Terminal, questions: Questions, node: SiteNode, *, dry_run: bool
                     ) -> None:
-    """Apply the address for alerts in a file of answers.
+    """Check the answers file against the pair, and apply its address for alerts.
 
-    Raises errors.Failed, also for an answer that the pair does not fulfil and setup cannot apply.
+    Raises errors.Failed, also for an answer that differs from the pair and cannot be applied.
     """
     if not questions.is_unattended:
         return
     try:
         site = model.read(node)
     except errors.Failed:
-        return      # not a pair; the caller says so
+        return      # not a pair; the caller reports that
     answers = questions.given("")
     settings = alert_questions.settings_after(questions, node, site.recipient)
-    if answers.get(alerts.ANSWER) == alerts.NOBODY and settings.alert_to:
-        raise errors.Failed(f"the answer '{alerts.ANSWER}' cannot be applied: alerts go to "
-                            f"{settings.alert_to}", remedy=f"'alert-relay: {NONE}' ends that")
+    if is_none(answers.get(RECIPIENT, "")) and settings.alert_to:
+        raise errors.Failed(
+            f"the answer '{questions.name_in_file(RECIPIENT)}' cannot be applied: alerts go to "
+            f"{settings.alert_to}", remedy=f"'alert-relay: {NONE}' turns them off")
     alert_questions.warn(terminal, questions, node, settings)
     if settings.has_alerts:
-        answers.pop(alerts.ANSWER, "")      # setup_watching.update() applies it
-    for name, why in _impossible(answers, site, node):
-        raise errors.Failed(f"the answer '{name}' cannot be applied: {why}",
-                            remedy="nothing was changed; correct the file of --answers")
-    recipient = answers.get(alerts.ANSWER) or alerts.NOBODY
+        answers.pop(RECIPIENT, "")      # alert_questions.update() applies it
+    for name, reason in _inapplicable(answers, site, node):
+        raise errors.Failed(
+            f"the answer '{questions.name_in_file(name)}' cannot be applied: {reason}",
+            remedy="nothing was changed; correct the answers file")
+    recipient = answers.get(RECIPIENT) or NONE
     step = alerts.SetRecipient(node, site, recipient)
-    if recipient == alerts.NOBODY or step.done():
+    if is_none(recipient) or step.done():
         return
-    questions.require_right(alerts.ANSWER, lambda _, text: alerts.trouble(node, text))
+    questions.require_right(RECIPIENT, lambda _, text: alerts.trouble(node, text))
     if dry_run or not questions.agree("load", step.title):
         runner.show([step], terminal.line)
     else:
         runner.run([step], terminal.line)
 
 
-def _impossible(answers: dict[str, str], site: Site, node: SiteNode) -> Iterator[tuple[str, str]]:
-    """Yield name and reason of each answer that the pair does not fulfil, and setup cannot."""
+def _inapplicable(answers: dict[str, str], site: Site, node: SiteNode) -> Iterator[tuple[str, str]]:
+    """Yield the name and reason of each answer that differs from the pair and cannot be applied."""
     for name, values in _fixed_fencing(answers, site, node).items():
         answer = answers.get(name, "")
         if answer not in values and not set(answer.split()) <= values:
             yield name, f"the cluster has {' and '.join(sorted(values - {'', NONE})) or NONE}, " \
                 "and only crm or pcs can change that"
-    programs = {device.parameters.get("password_script") for several in site.fencing.values()
-                for device in several}
+    programs = {device.parameters.get("password_script")
+                for devices_of_node in site.fencing.values()
+                for device in devices_of_node}
     for name, program in change_questions.PASSWORDS.items():
-        # A first setup does not ask for the password of the other kind of device.
+        # A first setup does not ask for the password of a kind of device that it does not use.
         if answers.get(name) and not programs & set(change_questions.PASSWORDS.values()) \
                 and node.ask(program) not in ("", answers[name]):
             yield name, f"no fencing device takes its password from {program}"
     if answers.get("address6") == NONE and site.address6:
-        yield "address6", f"setup removes no address; delete the resource {site.address6.name} " \
-            "with crm or pcs first"
+        yield "address6", "setup cannot remove an address; delete the resource " \
+            f"{site.address6.name} with crm or pcs first"
     if answers.get("disk") and not _is_mail_disk(answers["disk"], site, node):
         yield "disk", f"the mail is on {site.volumes[0].device}, and setup does not move it"
-    if answers.get(alerts.ANSWER) == alerts.NOBODY and site.recipient:
-        yield alerts.ANSWER, f"alerts go to {site.recipient}; to end that, delete the alert " \
+    if is_none(answers.get(RECIPIENT, "")) and site.recipient:
+        yield RECIPIENT, f"alerts go to {site.recipient}; to turn them off, delete the alert " \
             f"{model.ALERT} with crm or pcs"
     if site.contents.group or answers.get(CONVERT, "").lower() in YES:
         return
     staying = text_files.names(node.ask(f"cat {STAYS}").lower())
     for name, answer in answers.items():
-        if name in (inventory_screen.MACHINE, inventory_screen.MOVE) \
-                and answer not in ("",
-                                   inventory_screen.NOTHING) or answer == inventory_screen.STAYS \
+        is_exception = name in (inventory_screen.MACHINE, inventory_screen.MOVE) \
+            and answer not in ("", inventory_screen.NOTHING)
+        if is_exception or answer == inventory_screen.STAYS \
                 and name.removeprefix(inventory_screen.EARLIER) not in (name, *staying):
             yield name, f"it needs '{CONVERT}: yes'; {STAYS} lists what stays in this pair"
 
 
 def _fixed_fencing(answers: dict[str, str], site: Site, node: SiteNode) -> dict[str, set[str]]:
-    """Return the values that the fencing has, by the answers with which setup cannot change it."""
-    present = {"fencing": {WATCHDOG, *[NONE] * (not site.fencing)}} if site.watchdog else {}
+    """Return the current values of the fencing answers that setup cannot change, by name."""
+    current = {"fencing": {WATCHDOG, *[NONE] * (not site.fencing)}} if site.watchdog else {}
     bmcs = change.bmcs(site)
-    for target, several in site.fencing.items():
+    for target, devices_of_node in site.fencing.items():
         name = target.partition(".")[0].lower()
-        for device in several:
+        for device in devices_of_node:
             kinds = [BMC] if name in bmcs else [
                 kind for kind, offer in SETUP_OFFERS.items() if offer.agent == device.agent]
-            present.setdefault("fencing", set()).update(kinds, [device.agent])
+            current.setdefault("fencing", set()).update(kinds, [device.agent])
             values = {f"fence-ip.{name}": device.parameters.get("ip", ""),
                       f"fence-plug.{name}": device.plug,
                       **{f"fence-{key.lower()}": value for key, value in device.parameters.items()}}
@@ -122,21 +126,22 @@ def _fixed_fencing(answers: dict[str, str], site: Site, node: SiteNode) -> dict[
                 values.update({f"bmc.{name}": device.parameters.get("ip", ""),
                                "bmc-user": device.parameters.get("username", "")})
             for key, value in values.items():
-                present.setdefault(key, set()).add(value)
-    unset = [name for name in answers if name.startswith("fence-") and name not in present
+                current.setdefault(key, set()).add(value)
+    unset = [name for name in answers if name.startswith("fence-") and name not in current
              and name != "fence-password" and "." not in name]
     offer = setup_offer(answers.get("fencing", ""))
     if unset and offer and offer.agent:
         needs = devices.needs([node], offer)
         defaults = {**dict.fromkeys(needs.further, ""),
-                    **{name: asked.default for name, asked in needs.asked.items() if name != "ip"}}
-        present.update({f"fence-{name.lower()}": {default, NONE}
+                    **{name: parameter.default
+                       for name, parameter in needs.asked.items() if name != "ip"}}
+        current.update({f"fence-{name.lower()}": {default, NONE}
                         for name, default in defaults.items() if f"fence-{name.lower()}" in unset})
-    return present
+    return current
 
 
 def _is_mail_disk(answer: str, site: Site, node: SiteNode) -> bool:
-    """Return whether the mail is on the disks of an answer, as far as they are devices here."""
+    """Return True if the mail is on the disks of an answer. Unknown devices are ignored."""
     if site.mirror or answer == "drbd":
         return bool(site.mirror) and answer == "drbd"
     used = node.ask("lsblk --noheadings --list --inverse --output KNAME "
@@ -147,23 +152,24 @@ def _is_mail_disk(answer: str, site: Site, node: SiteNode) -> bool:
 
 
 def offer_conversion(terminal: Terminal, questions: Questions, site: Site) -> bool:
-    """Return whether a pair of an earlier release is to move its whole site. It is asked once."""
+    """Offer once to convert the pair of an earlier release. Return True if that is accepted."""
     if not site.sync:
         return False
     if site.contents.group or questions.known(CONVERT):
-        return True     # an earlier call has begun
-    terminal.say("In this pair only what has a resource moves with the mail. Other services that "
-                 "keep data, such as a directory or a spam filter, have empty or old data after a "
-                 "failover. setup can convert the pair so that the whole site moves; it shows what "
-                 f"that is before it changes anything ('{CONVERT}: yes' in a file of --answers).")
-    if not questions.agree(CONVERT, "look at what would move", given="no"):
+        return True     # an earlier run has started the conversion
+    terminal.say("In this pair only services that have a cluster resource move with the mail. "
+                 "Other services with data, such as an LDAP directory or a spam filter, have empty "
+                 "or old data after a failover. setup can convert the pair so that the whole site "
+                 "moves. It shows what would move before it changes anything "
+                 f"('{CONVERT}: yes' in the answers file).")
+    if not questions.agree(CONVERT, "show what would move", given="no"):
         return False
     questions.remember(CONVERT, "yes")
     return True
 
 
 def is_answered(questions: Questions, site: Site) -> bool:
-    """Return whether a file of answers names an exception that the pair does not have yet."""
+    """Return True if the answers file names an exception that the pair does not have yet."""
     named = {word for name in (inventory_screen.MACHINE, inventory_screen.MOVE)
              for word in questions.given(name).get("", "").replace(",", " ").split()}
     return bool(site.contents.group) and not named <= {
@@ -172,30 +178,30 @@ def is_answered(questions: Questions, site: Site) -> bool:
 
 def standby_changes(pair: Pair, inventory: Inventory, conflicts: Sequence[str] = ()
                     ) -> list[tuple[str, str]]:
-    """Return the users and packages that the standby gets. Raises errors.Failed if it cannot.
+    """Return the users and packages that the standby will get, as items to print.
 
-    conflicts: see units.GuardStandby.
+    conflicts: see units.GuardStandby. Raises errors.Failed if the standby cannot get them.
     """
     accounts = users.plan(pair.active, pair.standby)
     software = packages.plan(pair.active, pair.standby, inventory.packages, inventory.reassigned)
     installs = [name.partition("=")[0] for name in software.install]
-    chief = [name for name in installs if name in inventory.packages][:12]
+    main = [name for name in installs if name in inventory.packages][:12]
     rows = [("New users", errors.listed(accounts.create) if len(accounts.create) > 12
              else " ".join(accounts.create)),
             ("New ids", ", ".join(accounts.renumber)),
             ("Installs", installs and f"{len(installs)} packages in the versions of "
-             f"{pair.active.name}, among them {' '.join(chief or installs[:12])}"),
+             f"{pair.active.name}, including {' '.join(main or installs[:12])}"),
             ("Removes", " ".join(software.remove)),
-            ("Masks", conflicts and f"{' '.join(conflicts)}, which would take a port of the site")]
+            ("Masks", conflicts and f"{' '.join(conflicts)}, which would use a port of the site")]
     return [(f"  {heading}", str(text)) for heading, text in rows if text]
 
 
 def update(terminal: Terminal, questions: Questions, pair: Pair, *, dry_run: bool) -> None:
-    """Ask what is to become of all that is new, and do it. Raises errors.Failed."""
+    """Ask what to do with new services and data, and apply the answers. Raises errors.Failed."""
     is_whole = extend.is_whole(model.configuration(pair.active), pair.site)
     if is_whole or offer_conversion(terminal, questions, pair.site):
         try:
-            _take_in(terminal, questions, pair, dry_run)
+            _extend(terminal, questions, pair, dry_run)
         finally:
             questions.forget(inventory_screen.MACHINE)
         questions.forget(CONVERT)
@@ -203,13 +209,13 @@ def update(terminal: Terminal, questions: Questions, pair: Pair, *, dry_run: boo
         _offer_postfix(terminal, questions, pair, dry_run)
 
 
-def _take_in(terminal: Terminal, questions: Questions, pair: Pair, dry_run: bool) -> None:
+def _extend(terminal: Terminal, questions: Questions, pair: Pair, dry_run: bool) -> None:
     extension = extend.plan(pair)
     is_new = inventory_screen.show(terminal, pair.active, extension.survey.inventory,
                                    extension.pair.site.contents, extension.before)
     if is_new or questions.is_unattended:
         answers = inventory_screen.ask(questions, pair.active, extension.survey.inventory,
-                                       settled=False)
+                                       reuse=False)
         if any(answers):
             extension = extend.plan(pair, *answers)
     planned, inventory = extension.pair, extension.survey.inventory
@@ -226,7 +232,7 @@ def _take_in(terminal: Terminal, questions: Questions, pair: Pair, dry_run: bool
         return
     if not questions.agree("load", "apply the open steps"):
         questions.forget(CONVERT)
-        raise errors.Failed("nothing was changed", remedy="call 'mailha setup' again to go on")
+        raise errors.Failed("nothing was changed", remedy="run 'mailha setup' again to continue")
     runner.run(steps, terminal.line)
     inventory_screen.show_notes(terminal, planned.site)
     terminal.say(f"The whole site moves with the mail. It runs on "
@@ -234,24 +240,24 @@ def _take_in(terminal: Terminal, questions: Questions, pair: Pair, dry_run: bool
 
 
 def _has_postfix_outside(pair: Pair) -> bool:
-    """Return whether Postfix stays when the mail moves, by the rule of `mailha check`."""
-    said = [facts.parse(node.run("mailha check --facts")) for node in pair.nodes]
+    """Return True if `mailha check` would report that Postfix does not move with the mail."""
+    reports = [facts.parse(node.run("mailha check --facts")) for node in pair.nodes]
     return any(postfix_check.examine(
-        model.configuration(pair.active), {node.node: node.neighbours or {} for node in said},
-        {name for node in said for name in node.one_node}, [said[0].node]))
+        model.configuration(pair.active), {node.node: node.neighbours or {} for node in reports},
+        {name for node in reports for name in node.one_node}, [reports[0].node]))
 
 
 def _offer_postfix(terminal: Terminal, questions: Questions, pair: Pair, dry_run: bool) -> None:
     step = AddPostfix(pair)
-    terminal.say(f"Postfix runs on {pair.active.name} outside of the cluster, and does not move "
-                 f"with the mail. It can: then its queue is in {step.queue}, and mail leaves from "
-                 f"{pair.site.ip} and is accepted only there. What waits on both nodes goes along. "
-                 f"{pair.site.title} is not restarted.")
+    terminal.say(f"Postfix runs on {pair.active.name} outside the cluster, and does not move with "
+                 f"the mail. setup can add it to the cluster. Its queue is then in {step.queue}, "
+                 f"and it sends and accepts mail only at {pair.site.ip}. The queued messages of "
+                 f"both nodes are kept. {pair.site.title} is not restarted.")
     if dry_run:
         runner.show([step], terminal.line)
-    elif questions.agree(POSTFIX, "let Postfix move with the mail; it accepts no mail for some "
+    elif questions.agree(POSTFIX, "add Postfix to the cluster; it accepts no mail for a few "
                          "seconds", given="no"):
         runner.run([step], terminal.line)
     else:
-        terminal.say("Postfix stays as it is. 'mailha check' is silent about it when "
-                     f"postfix.service stands in {STAYS} on both nodes.")
+        terminal.say("Postfix stays as it is. To silence the warning of 'mailha check', add "
+                     f"postfix.service to {STAYS} on both nodes.")

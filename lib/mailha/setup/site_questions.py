@@ -32,32 +32,32 @@ from mailha.steps import (cluster, configuration, corosync, drbd, node_timeout, 
 from mailha.steps.corosync import CommonNetwork
 
 GENERAL_GROUP = "mail"
-"""The name of the group where mailha has no agent for the mail server."""
+"""The name of the resource group if mailha has no agent for the mail server."""
 
 BOOT = 300.0
-"""Seconds for a machine to start its services after the test of its fencing."""
+"""Seconds for a machine to start its services after the fencing test."""
 
 
 class SiteQuestions:
-    """The conversation about one new pair. It changes nothing but the file with a password.
+    """Asks all questions for a new pair. It changes nothing except for a password file.
 
-    nodes: both, this machine first. links: their networks. mark: what tells this setup from earlier
-    ones. settled: whether an earlier call has asked, and gone on.
+    nodes: this machine first. links: their common networks. mark: identifies this setup. reuse:
+    an earlier run has got past these questions.
 
-    After ask(): inventory is that of the original node, and conflicts are the standby's own units
-    that listen on a port of the site. watch_answers: see WatchQuestions. watchdog: what the pair
-    gets of that.
+    ask() sets these attributes. inventory: that of the original node. conflicts: the standby's
+    units that listen on a port of the site. watch_answers: see WatchQuestions. watchdog,
+    node_timeout: as chosen.
     """
 
     def __init__(self, machine: Machine, terminal: Terminal, questions: Questions,
                  nodes: Sequence[SiteNode], links: Sequence[CommonNetwork], mark: str, *,
-                 settled: bool) -> None:
+                 reuse: bool) -> None:
         self._machine = machine
         self._terminal = terminal
-        self._ask = questions
+        self._questions = questions
         self._nodes = nodes
         self._links = links
-        self._settled = settled
+        self._reuse = reuse
         self._stays: Sequence[str] = ()
         self.disks = Disks(terminal, questions, nodes, links, mark)
         self.inventory = Inventory()
@@ -72,180 +72,185 @@ class SiteQuestions:
         return ["disk", *(f"disk.{node.name}" for node in self._nodes)]
 
     def ask(self) -> Pair:
-        """Return the pair as it is going to be. Raises errors.Failed for what is refused."""
+        """Return the planned pair. Raises errors.Failed if setup refuses the site."""
         for node in self._nodes:
             node.ask(f"timeout {BOOT:.0f} systemctl is-system-running --wait", timeout=BOOT + 30)
             units.resume(node)
         surveys = {node.name: survey.of_node(node) for node in self._nodes}
-        active = self._original(surveys)
+        active = self._ask_original(surveys)
         standby = next(node for node in self._nodes if node is not active)
-        found, listed = self._contents(active, surveys[active.name])
-        self.inventory = found.inventory
+        site_survey, listed = self._ask_contents(active, surveys[active.name])
+        self.inventory = site_survey.inventory
         listed = self._with_standby(listed, standby, surveys[standby.name].inventory)
-        volumes = self._ask.until_right(
-            lambda: self.disks.choose(active, listed.group, _by_disk(found), listed.machine,
-                                      settled=self._settled), *self.disk_answers)
-        address = self._address(listed.group, found)
-        listed = survey.contents(found, listed._replace(address=address.parameters["ip"]), {
+        volumes = self._questions.until_right(
+            lambda: self.disks.choose(active, listed.group, _sort_for_disks(site_survey),
+                                      listed.machine, reuse=self._reuse), *self.disk_answers)
+        address = self._ask_address(listed.group, site_survey)
+        listed = survey.contents(site_survey, listed._replace(address=address.parameters["ip"]), {
             directory: volume.place + directory for volume in volumes
             for directory in volume.directories})
-        pair = Pair(self._site(active, found, listed, address, volumes), active, standby)
+        pair = Pair(self._build_site(active, site_survey, listed, address, volumes), active,
+                    standby)
         inventory_screen.show_notes(self._terminal, pair.site)
         inventory_screen.show_own_files(self._terminal, configuration.keep_own_files(pair))
-        preflight.require_unbound(pair, found.inventory)
-        preflight.require_network_mounts(pair, found.inventory, self._stays)
-        if POSTFIX.agent.name in found.products:
+        preflight.require_unbound(pair, site_survey.inventory)
+        preflight.require_network_mounts(pair, site_survey.inventory, self._stays)
+        if POSTFIX.agent.name in site_survey.products:
             postfix.require_movable_queue(pair)
         for number, node in enumerate(self._nodes):
-            other = self._links[0].cards[1 - number].interface.ip
-            rehearsal.require_lockout(node, self._nodes[1 - number], str(other))
-        watch = alert_questions.WatchQuestions(self._terminal, self._ask, pair)
+            peer_address = self._links[0].cards[1 - number].interface.ip
+            rehearsal.require_lockout(node, self._nodes[1 - number], str(peer_address))
+        watch = alert_questions.WatchQuestions(self._terminal, self._questions, pair)
         watch.ask()
-        alert_questions.warn(self._terminal, self._ask, active, watch.settings)
+        alert_questions.warn(self._terminal, self._questions, active, watch.settings)
         pair.site.recipient, self.watch_answers = watch.recipient, watch.answers
-        fencing = FencingQuestions(self._machine, self._terminal, self._ask, self._nodes)
+        fencing = FencingQuestions(self._machine, self._terminal, self._questions, self._nodes)
         pair.site.fencing = fencing.choose()
         if fencing.wants_watchdog:
-            self.watchdog = self._watchdog(pair.site)
+            self.watchdog = self._ask_watchdog(pair.site)
             pair = pair._replace(site=with_watchdog(pair.site, self.watchdog))
         self.node_timeout = timeout_question.choose(
-            self._terminal, self._ask, node_timeout.default(self._nodes), settled=self._settled)
+            self._terminal, self._questions, node_timeout.default(self._nodes), reuse=self._reuse)
         cluster.require_agents(self._nodes,
                                render.new_pair(pair.site, old=cluster.is_old(active)).agents())
         return pair
 
-    def _watchdog(self, site: Site) -> Watchdog:
+    def _ask_watchdog(self, site: Site) -> Watchdog:
         try:
-            return WatchdogQuestions(self._machine, self._terminal, self._ask, self._nodes, site,
-                                     is_new=True).choose()
+            return WatchdogQuestions(self._machine, self._terminal, self._questions, self._nodes,
+                                     site, is_new=True).choose()
         except errors.Failed:
-            self._ask.forget("fencing")     # the next call may choose a device instead
+            self._questions.forget("fencing")     # the next run may choose a device instead
             raise
 
-    def _original(self, surveys: dict[str, Survey]) -> SiteNode:
-        """Return the machine that has the mail today. One without a mail server is no choice."""
+    def _ask_original(self, surveys: dict[str, Survey]) -> SiteNode:
+        """Return the machine that runs the mail server now. Ask if both have one."""
         candidates = {node.name: node for node in self._nodes if surveys[node.name].title}
         if not candidates:
             raise Hopeless("neither machine runs a mail server: nothing listens for IMAP or POP3, "
                            "except perhaps in a container",
-                           remedy="start it, and call 'mailha setup' again")
+                           remedy="start the mail server, and run 'mailha setup' again")
         default = next(iter(candidates))
-        if len(candidates) > 1 and not (self._settled and self._ask.known("mail")):
+        if len(candidates) > 1 and not (self._reuse and self._questions.known("mail")):
             amounts = {name: node.call(survey.amount, timeout=survey.LONGEST,
                                        directories=surveys[name].inventory.directories)
                        for name, node in candidates.items()}
             default = max(candidates, key=lambda name: (
                 amounts[name][0], any(unit.ports for unit in surveys[name].inventory.units),
                 amounts[name][1]))
-            if not self._ask.is_unattended:
-                self._terminal.say("Both machines have a mail server. The data of one move to the "
-                                   "mail disk, and those of the other one are no longer used:")
+            if not self._questions.is_unattended:
+                self._terminal.say("Both machines have a mail server. The data of one machine move "
+                                   "to the mail disk. The data of the other are no longer used:")
                 self._terminal.items([(f"  {name}", f"{surveys[name].title}, at least {messages} "
                                        f"messages among {files} files")
                                       for name, (messages, files) in amounts.items()])
-        elif len(candidates) == 1 and not self._ask.is_unattended:
+        elif len(candidates) == 1 and not self._questions.is_unattended:
             return candidates[default]
-        return candidates[self._ask.ask(
-            "mail", "machine that has the mail today", default,
+        return candidates[self._questions.ask(
+            "mail", "machine that holds the mail now", default,
             lambda text: "" if text in candidates else "that machine runs no mail server"
-            if text in surveys else "that is none of the two", settled=self._settled)]
+            if text in surveys else "that is not one of the two machines", reuse=self._reuse)]
 
-    def _contents(self, active: SiteNode, first: Survey) -> tuple[Survey, Contents]:
+    def _ask_contents(self, active: SiteNode, initial: Survey) -> tuple[Survey, Contents]:
         """Show what moves, and ask what stays. Return the survey, and the list without units."""
-        server = first.products[0]
+        server = initial.products[0]
         listed = Contents(server or GENERAL_GROUP, server,
                           nodes=sorted(node.name for node in self._nodes))
-        # After a move that has failed, another answer may be the remedy.
-        settled = self._settled and not active.exists(move.CAUSE)
-        if not settled or self._ask.is_unattended:
-            inventory_screen.show(self._terminal, active, first.inventory,
-                                  survey.contents(first, listed, {}))
-        answers = inventory_screen.ask(self._ask, active, first.inventory, settled=settled)
+        # After a failed migration, a different answer may help.
+        reuse = self._reuse and not active.exists(move.CAUSE)
+        if not reuse or self._questions.is_unattended:
+            inventory_screen.show(self._terminal, active, initial.inventory,
+                                  survey.contents(initial, listed, {}))
+        answers = inventory_screen.ask(self._questions, active, initial.inventory, reuse=reuse)
         self._stays = answers.stays
         try:
-            found = survey.of_node(active, strict=True, **answers._asdict())
+            site_survey = survey.of_node(active, strict=True, **answers._asdict())
         except CommandFailed as error:
             raise Hopeless(str(error)) from None
         product = survey.product(server)
         if not any(product.runs_unit(unit.name) if product else unit.ports & survey.MAILBOX_PORTS
-                   for unit in found.inventory.units):
-            self._ask.forget(inventory_screen.MACHINE)
-            raise Hopeless(f"{found.title} cannot belong to the machine: it is the mail server",
-                           remedy="call 'mailha setup' again")
-        inventory_screen.confirm_limits(self._terminal, self._ask, active, found.inventory)
-        return found, listed._replace(machine=sorted({*answers.stays, *found.inventory.kept}),
-                                      both=answers.both)
+                   for unit in site_survey.inventory.units):
+            self._questions.forget(inventory_screen.MACHINE)
+            raise Hopeless(f"{site_survey.title} must move, because it is the mail server",
+                           remedy="run 'mailha setup' again")
+        inventory_screen.confirm_limits(self._terminal, self._questions, active,
+                                        site_survey.inventory)
+        staying = sorted({*answers.stays, *site_survey.inventory.kept})
+        return site_survey, listed._replace(machine=staying, both=answers.both)
 
-    def _with_standby(self, listed: Contents, standby: SiteNode, own: Inventory) -> Contents:
-        """Note what only the standby has. It stays there, unless it holds a port of the site."""
+    def _with_standby(self, listed: Contents, standby: SiteNode,
+                      standby_inventory: Inventory) -> Contents:
+        """Add what only the standby has. It stays there, unless it uses a port of the site."""
         site = self.inventory
-        extra, self.conflicts = survey.only_there(site, own), survey.conflicts(site, own)
-        paths = [path for path in own.directories if path != "/home"
+        extra = survey.only_there(site, standby_inventory)
+        self.conflicts = survey.conflicts(site, standby_inventory)
+        paths = [path for path in standby_inventory.directories if path != "/home"
                  and not is_within(path, [*site.directories, *survey.OF_POSTFIX])]
         return listed._replace(local={standby.name: [*(unit.name for unit in extra), *paths]})
 
-    def _site(self, active: SiteNode, found: Survey, listed: Contents, address: Primitive,
-              volumes: list[Volume]) -> Site:
+    def _build_site(self, active: SiteNode, site_survey: Survey, listed: Contents,
+                    address: Primitive, volumes: list[Volume]) -> Site:
         """Return the site, without fencing and alerts."""
-        def of(agent: str) -> list[Primitive]:
-            return survey.resources(active, agent, volumes, found) \
-                if agent and agent in found.products else []
+        def resources_of(agent: str) -> list[Primitive]:
+            return survey.resources(active, agent, volumes, site_survey) \
+                if agent and agent in site_survey.products else []
 
         general_mta = [render.part(listed, MTA)] if listed.of_part(MTA) else []
         return Site(
-            found.title, list(listed.nodes), active.name, address, volumes,
-            of(listed.server) or [render.part(listed, MAILSERVER)],
-            database=next(iter(of(MARIADB.agent.name)), None), needs_database=found.needs_database,
-            mta=next(iter(of(POSTFIX.agent.name) or general_mta), None),
+            site_survey.title, list(listed.nodes), active.name, address, volumes,
+            resources_of(listed.server) or [render.part(listed, MAILSERVER)],
+            database=next(iter(resources_of(MARIADB.agent.name)), None),
+            needs_database=site_survey.needs_database,
+            mta=next(iter(resources_of(POSTFIX.agent.name) or general_mta), None),
             sync=f"{listed.group}_config", mirror=drbd.NAME if self.disks.mirrored else "",
             backing=self.disks.named if self.disks.mirrored else {},
             gateway=corosync.gateway(active), contents=listed)
 
-    def _address(self, group: str, found: Survey) -> Primitive:
+    def _ask_address(self, group: str, site_survey: Survey) -> Primitive:
         """Return the resource of the floating address."""
-        link, ip = self._links[0], found.address
-        if ip and (trouble := _trouble_with(link, ip)):
-            raise errors.Failed(f"{found.title} is configured for {ip}, and {trouble}",
+        link, ip = self._links[0], site_survey.address
+        if ip and (problem := _validate_address(link, ip)):
+            raise errors.Failed(f"{site_survey.title} is configured for {ip}, but {problem}",
                                 remedy="configure it for an address that can move between the "
                                        "machines")
         if ip:
-            self._terminal.say(f"{found.title} is configured for {ip}: that is the address for the "
-                               "mail clients.")
-        ip = ip or self._ask.ask(
-            "address", f"address for the mail clients, free, in {link.network}",
-            check=lambda text: _trouble_with(link, text) or self._taken(text))
+            self._terminal.say(f"{site_survey.title} is configured for {ip}, so that becomes the "
+                               "floating address for the mail clients.")
+        ip = ip or self._questions.ask(
+            "address", f"floating address for the mail clients, an unused one in {link.network}",
+            check=lambda text: _validate_address(link, text) or self._check_unused(text))
         names = {card.name for card in link.cards}
         return render.address(group, ip, link.network.prefixlen,
                               names.pop() if len(names) == 1 else "")
 
-    def _taken(self, address: str) -> str:
-        """Return why an address is not free, "" if no machine answers there."""
-        return "a machine answers there, and it must be free" \
+    def _check_unused(self, address: str) -> str:
+        """Return a problem if the address responds to ping, else ""."""
+        return "that address is in use: it responds to ping" \
             if self._nodes[0].test(f"ping -c 1 -W 1 {shlex.quote(address)}") else ""
 
 
-def _by_disk(found: Survey) -> list[str]:
-    """Return the directories in the order in which several disks get them.
+def _sort_for_disks(site_survey: Survey) -> list[str]:
+    """Return the directories in the order in which they are assigned to several disks.
 
-    The databases are first, then the directories of the mail server.
+    The databases come first, then the directories of the mail server.
     """
-    server = survey.product(found.products[0])
-    first = [*found.databases, *(server.directories if server else ())]
-    return sorted(found.inventory.directories, key=lambda directory: next(
+    server = survey.product(site_survey.products[0])
+    first = [*site_survey.databases, *(server.directories if server else ())]
+    return sorted(site_survey.inventory.directories, key=lambda directory: next(
         (rank for rank, path in enumerate(first) if is_within(path, [directory])), len(first)))
 
 
-def _trouble_with(link: CommonNetwork, text: str) -> str:
-    """Return why an address cannot be that of the mail, "" if it can."""
+def _validate_address(link: CommonNetwork, text: str) -> str:
+    """Return the problem with a floating address, "" if there is none."""
     try:
         address = ipaddress.IPv4Address(text)
     except ValueError:
-        return "that is no IPv4 address"
+        return "that is not an IPv4 address"
     if address not in link.network:
         return f"that is not in {link.network}"
     if address in (link.network.network_address, link.network.broadcast_address):
-        return f"that is no address of a machine in {link.network}"
+        return f"that is not a host address in {link.network}"
     if address in [card.interface.ip for card in link.cards]:
-        return "that is the address of a machine itself, and this one moves between them; to " \
-            "keep it for the mail clients, give the machine another one first"
+        return "that is the fixed address of one of the machines; to use it as the floating " \
+            "address, give the machine a different address first"
     return ""

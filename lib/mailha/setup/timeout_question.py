@@ -11,17 +11,18 @@ ANSWER = "node-timeout"
 
 QUESTION = f"node timeout in seconds, 1 to {LONGEST}"
 
-PRICE = "A node that is silent for the node timeout is switched off. So a failover takes that " \
-    "long and about 4 s more, or 32 s more by a watchdog. Databases and filters add their own " \
-    "start. With a short timeout, a node that only stalls is switched off, too. Real machines " \
-    f"need {PHYSICAL} s. A busy host stops a virtual machine for seconds, so give it {VIRTUAL} s."
+PRICE = "A node that does not respond within the node timeout is fenced. A failover takes the " \
+    "node timeout plus about 4 s, or plus 32 s with a watchdog, plus the start of databases and " \
+    "filters. With a short timeout, a node that only stalls is also fenced. Physical machines " \
+    f"need {PHYSICAL} s. Virtual machines need {VIRTUAL} s, because a busy host can pause them " \
+    "for seconds."
 
 
-def choose(terminal: Terminal, questions: Questions, default: int, *, settled: bool) -> int:
-    """Return the timeout of a new pair. settled: whether an earlier call has made the cluster."""
-    if not (settled and questions.known(ANSWER)):
+def choose(terminal: Terminal, questions: Questions, default: int, *, reuse: bool) -> int:
+    """Ask for the timeout of a new pair. reuse: an earlier run has created the cluster."""
+    if not (reuse and questions.known(ANSWER)):
         terminal.say(PRICE)
-    seconds = int(questions.ask(ANSWER, QUESTION, str(default), trouble, settled=settled))
+    seconds = int(questions.ask(ANSWER, QUESTION, str(default), trouble, reuse=reuse))
     if questions.is_unattended:
         terminal.say(f"The node timeout is {seconds} s; the answer '{ANSWER}' changes it.")
     return seconds

@@ -6,10 +6,9 @@ from __future__ import annotations
 import argparse
 from typing import Sequence
 
-from mailha.cli import task
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
-from mailha.operations import dissolve, unit
+from mailha.operations import dissolve, task, unit
 from mailha.products import programs
 from mailha.services.contents import SINGLE_UNIT
 from mailha.site.model import Pair
@@ -21,44 +20,47 @@ ARGUMENTS = ["setup", "--undo"]
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace,
         nodes: Sequence[SiteNode], pair: Pair | None) -> None:
-    """Show the plan, ask, and apply it. Raises errors.Failed.
+    """Show the plan, ask for confirmation, and apply the plan. Raises errors.Failed.
 
-    nodes: this machine first. pair: None to resume an undo that has begun.
+    nodes: this machine first. pair: None to resume an unfinished undo.
     """
-    planned = dissolve.plan(pair) if pair else dissolve.read(machine)
-    assert planned is not None
-    other = next(node.name for node in nodes if node.name != planned.node)
-    guarding = dissolve.guard_steps(pair) if pair else []
-    if not task.is_agreed(
-            terminal, options, f"The cluster is removed. {planned.node} keeps the mail disk and "
-            f"the address {planned.address}, and runs {planned.title} alone: nothing takes over "
-            f"when it fails, and no alert is sent. {other} runs no mail any more. Users are "
-            "disconnected for a moment.", [*guarding, *dissolve.steps(nodes, planned)]):
+    single_machine = dissolve.plan(pair) if pair else dissolve.read(machine)
+    assert single_machine is not None
+    standby = next(node.name for node in nodes if node.name != single_machine.node)
+    guard_steps = dissolve.guard_steps(pair) if pair else []
+    introduction = (
+        f"This removes the cluster. {single_machine.node} keeps the mail disk and the address "
+        f"{single_machine.address}, and runs {single_machine.title} alone, without failover and "
+        f"without alerts. {standby} no longer runs mail services. Users are disconnected for a "
+        "moment.")
+    if not task.is_agreed(terminal, options, introduction,
+                          [*guard_steps, *dissolve.steps(nodes, single_machine)]):
         return
-    runner.run(guarding, terminal.line)
-    # Either node may resume, and by then no cluster can announce a key.
+    runner.run(guard_steps, terminal.line)
+    # Either node may resume the undo. Exchange the SSH keys now, while the cluster exists.
     introduce(*nodes)
     introduce(*nodes[::-1])
-    dissolve.record(nodes, planned)
+    dissolve.record(nodes, single_machine)
     unit.start(machine, ARGUMENTS)
     follow(machine, terminal)
 
 
 def follow(machine: Machine, terminal: Terminal) -> None:
-    """Show the unit's output to its end, and what is left to do. Raises errors.Failed."""
-    planned = dissolve.read(machine)
+    """Show the output of the unit, and then the remaining manual work. Raises errors.Failed."""
+    single_machine = dissolve.read(machine)
     task.follow(machine, terminal, ARGUMENTS)
-    if planned is None:
+    if single_machine is None:
         return      # the unit was at its last step
     terminal.say()
-    terminal.say(f"{planned.title} runs on {planned.node} alone, at {planned.address}, and listens "
-                 f"on port {', '.join(map(str, planned.ports))} as before.")
-    disk = "Its disk keeps an old copy of the mail, which you may erase." if planned.mirrors \
-        else "It must never mount the mail disk: take the disk away from it."
+    terminal.say(f"{single_machine.title} runs on {single_machine.node} alone, at "
+                 f"{single_machine.address}, and listens on port "
+                 f"{', '.join(map(str, single_machine.ports))} as before.")
+    disk = "Its disk has an old copy of the mail, which you may erase." if single_machine.mirrors \
+        else "It must never mount the mail disk, so disconnect the disk from it."
     terminal.items([
-        ("Boot:", f"{SINGLE_UNIT} mounts the mail disk and adds the address; {single.SCRIPT} has "
-                  "its commands. It does not need mailha."),
-        ("The other machine:", f"its guards keep the site's services off. {disk} It still relays "
-                               f"its own mail through {planned.address}; when you retire it, "
-                               f"delete its addresses from {programs.TRUSTED} if you have that "
-                               "file.")])
+        ("Boot:", f"{SINGLE_UNIT} mounts the mail disk and adds the address. Its commands are in "
+                  f"{single.SCRIPT}. It does not need mailha."),
+        ("The other machine:", f"its guards keep the site's services stopped. {disk} It still "
+                               f"relays its local mail through {single_machine.address}. When you "
+                               f"retire it, delete its addresses from {programs.TRUSTED}, if that "
+                               "file exists.")])

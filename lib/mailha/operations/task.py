@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What all tasks have in common: the plan, one question, the unit, and the status at the end."""
+"""The common flow of a task: show the plan, confirm it, run it in a unit, show the status."""
 
 from __future__ import annotations
 
@@ -8,9 +8,8 @@ import os
 import shlex
 from typing import Callable, Sequence
 
-from mailha.cli import status
 from mailha.common import errors
-from mailha.console import questions
+from mailha.console import questions, status_screen
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.operations import unit
@@ -18,26 +17,19 @@ from mailha.status import remote
 from mailha.steps import runner
 from mailha.steps.step import Step
 
-OTHERWISE = "call it in a terminal, or with --yes"
+OTHERWISE = "run the command in a terminal, or with --yes"
 
 HANDED_OVER = 3
-"""The exit code if the task goes on on the other node."""
+"""The exit code if the task continues on the other node."""
 
 Steps = Callable[[], Sequence[Step]]
-"""Returns the steps of a task from the present state of the pair. The unit calls it again."""
-
-
-def declare(parser: argparse.ArgumentParser) -> None:
-    """Give the parser the options of every task."""
-    parser.add_argument("--dry-run", action="store_true", help="show the plan, and change nothing")
-    parser.add_argument("--yes", action="store_true", help="do not ask whether to begin")
-    parser.add_argument(unit.IN_UNIT, action="store_true", help=argparse.SUPPRESS)
+"""Returns the steps of a task for the current state of the pair. The unit calls it again."""
 
 
 def is_resumed(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> bool:
-    """Follow this command's unit to its end, if an earlier call has started it.
+    """If an earlier run has started this command's unit, follow it to its end and return True.
 
-    Raises errors.Failed if another task is under way, or if this one fails.
+    Raises errors.Failed if a different task is running, or if this task fails.
     """
     if options.in_unit:
         return False
@@ -47,10 +39,10 @@ def is_resumed(machine: Machine, terminal: Terminal, options: argparse.Namespace
         return False
     command = shlex.join(["mailha", *arguments])
     if arguments[0] != options.command or options.dry_run:
-        raise errors.Failed(f"'{command}' is under way on this node",
-                            remedy=f"'mailha {arguments[0]}' shows how far it is, and 'systemctl "
-                                   f"stop {unit.UNIT}' ends it")
-    terminal.say(f"'{command}' is under way.")
+        raise errors.Failed(f"'{command}' is running on this node",
+                            remedy=f"'mailha {arguments[0]}' shows its progress, and 'systemctl "
+                                   f"stop {unit.UNIT}' aborts it")
+    terminal.say(f"'{command}' is already running.")
     follow(machine, terminal, arguments)
     conclude(machine, terminal)
     return True
@@ -58,10 +50,10 @@ def is_resumed(machine: Machine, terminal: Terminal, options: argparse.Namespace
 
 def perform(machine: Machine, terminal: Terminal, options: argparse.Namespace,
             arguments: Sequence[str], steps: Steps, introduce: Callable[[], str]) -> None:
-    """Show the plan, ask, and apply it. Raises errors.Failed.
+    """Show the plan, ask for confirmation, and apply the plan. Raises errors.Failed.
 
-    arguments: of `mailha`, with which the unit comes to the same steps. introduce: returns what
-    is going to happen, or raises errors.Failed to refuse the task.
+    arguments: the arguments of `mailha` from which the unit computes the same steps.
+    introduce: returns a description of the task, or raises errors.Failed to refuse it.
     """
     if options.in_unit:
         unit.work(machine, steps, terminal.line)
@@ -77,14 +69,14 @@ def perform(machine: Machine, terminal: Terminal, options: argparse.Namespace,
 
 def is_agreed(terminal: Terminal, options: argparse.Namespace, introduction: str,
               plan: Sequence[Step]) -> bool:
-    """Show the plan and return whether to begin: not in a dry run. Raises errors.Failed for no."""
+    """Show the plan, and call confirm()."""
     terminal.say(introduction)
     runner.show(plan, terminal.line)
     return confirm(terminal, options)
 
 
 def confirm(terminal: Terminal, options: argparse.Namespace) -> bool:
-    """Return whether to begin with the plan that was shown. Raises errors.Failed for no."""
+    """Return True to start the plan, False in a dry run. Raises errors.Failed if declined."""
     if options.dry_run:
         terminal.say("Nothing was changed.")
     elif not options.yes and not questions.agrees("begin", OTHERWISE):
@@ -100,21 +92,21 @@ def launch(machine: Machine, terminal: Terminal, arguments: Sequence[str]) -> No
 
 
 def conclude(machine: Machine, terminal: Terminal) -> None:
-    """Show the status as soon as mail flows. Raises errors.Failed if it does not."""
+    """Wait until mail flows, and show the status. Raises errors.Failed if mail does not flow."""
     report = remote.when_mail_flows(machine)
     terminal.say()
-    status.show(terminal, report)
+    status_screen.show(terminal, report)
     if report.is_mail_down:
         raise errors.Failed("the steps are done, but mail does not flow",
-                            remedy="the status above has the cause")
+                            remedy="the status above shows the cause")
 
 
 def follow(machine: Machine, terminal: Terminal, arguments: Sequence[str]) -> None:
     """Show the output of the unit until it has ended. Raises errors.Failed."""
-    # The stop of a mail disk would end this process, too.
+    # Unmounting the mail disk would kill this process if its working directory were on it.
     os.chdir("/")
     try:
         unit.follow(machine, terminal.line)
     except KeyboardInterrupt:
-        raise KeyboardInterrupt(f"The task goes on by itself; 'mailha {arguments[0]}' shows how "
-                                "far it is.") from None
+        raise KeyboardInterrupt(f"The task continues in the background; 'mailha {arguments[0]}' "
+                                "shows its progress.") from None

@@ -1,0 +1,25 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Options that several subcommands share."""
+
+from __future__ import annotations
+
+import argparse
+from typing import Sequence
+
+from mailha.operations import unit
+from mailha.products.product import Product
+
+
+def add_task_options(parser: argparse.ArgumentParser) -> None:
+    """Add the options that mailha.operations.task reads."""
+    parser.add_argument("--dry-run", action="store_true", help="show the plan, and change nothing")
+    parser.add_argument("--yes", action="store_true", help="start without asking for confirmation")
+    parser.add_argument(unit.IN_UNIT, action="store_true", help=argparse.SUPPRESS)
+
+
+def add_product_option(parser: argparse.ArgumentParser, products: Sequence[Product]) -> None:
+    """Add the option that names the product of a resource."""
+    parser.add_argument("--product", metavar="PRODUCT",
+                        choices=[product.agent.name for product in products],
+                        help="the product of RESOURCE, one of %(choices)s; needed only without a "
+                             "cluster, if several of them are installed")

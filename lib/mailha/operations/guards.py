@@ -1,0 +1,307 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""List, install and remove guards: the drop-ins that keep units from starting outside the cluster.
+
+The first start of a resource installs its guards automatically. If they are installed earlier, a
+unit cannot run even once, although its package enables or starts it. They are removed when the
+cluster no longer manages a unit, and when the mailha package is removed.
+
+A file that has a guard's name but names no resource was not written by mailha. It is listed, and
+never changed.
+"""
+
+from __future__ import annotations
+
+import shlex
+from typing import Callable, Iterable, NamedTuple, Sequence
+
+from mailha.agent.values import Invalid, Name, Words
+from mailha.cluster import cib
+from mailha.common import errors
+from mailha.node.files import FileLock
+from mailha.node.machine import Machine
+from mailha.node.systemd import SystemdUnavailable, Unit, UnitError
+from mailha.products.product import ManagedResource
+from mailha.services import guards, records
+from mailha.services.service import SYSTEMD
+
+FOREIGN = "?"
+"""The owner of a file that has a guard's name but names no resource."""
+
+QUERY_TIMEOUT = 10.0
+"""Seconds for a systemd query whose result is only shown."""
+
+CIB_TIMEOUT = 3.0
+"""Seconds to read the CIB. It is short, because the node may have no cluster."""
+
+SYSTEMD_TIMEOUT = 60.0
+"""Seconds for any other call to systemd. A reload can be slow."""
+
+LOCK_TIMEOUT = 5.0
+"""Seconds to wait for a start or stop that is in progress."""
+
+Warn = Callable[[str], None]
+
+
+class GuardFile(NamedTuple):
+    """One drop-in. unit: the guarded unit. owner: its resource, or FOREIGN."""
+
+    unit: str
+    owner: str
+
+
+class GuardState(NamedTuple):
+    """The state of one guard.
+
+    at_boot: whether the unit is enabled, as systemd reports it; "-" if unknown. problem: why the
+    guard is not in force, "" if it is. is_active: True if its resource is active on this node.
+    """
+
+    unit: str
+    owner: str
+    at_boot: str
+    problem: str
+    is_active: bool
+
+
+class GuardedUnit(NamedTuple):
+    """A unit that install() has guarded. previous_owner: "" if it had no guard."""
+
+    unit: Unit
+    previous_owner: str
+
+
+# List
+
+def find(machine: Machine) -> list[GuardFile]:
+    """Return all guards on this node, sorted by resource and unit. Raises errors.Failed."""
+    files = []
+    for directory in machine.files.names(guards.DIRECTORY):
+        unit = directory[:-len(".d")]
+        if directory.endswith(".d") and unit and (owner := _owner(machine, unit)):
+            files.append(GuardFile(unit, owner))
+    return sorted(files, key=lambda guard: (guard.owner, guard.unit))
+
+
+def find_ours(machine: Machine) -> list[GuardFile]:
+    """Like find(), but without the files that mailha has not written."""
+    return [guard for guard in find(machine) if guard.owner != FOREIGN]
+
+
+def _owner(machine: Machine, unit: str) -> str:
+    """Return the resource of a unit's guard, FOREIGN if it names none, "" if there is no guard.
+
+    Raises errors.Failed if the guard cannot be read.
+    """
+    owner = guards.owner(machine, unit)
+    if not owner and not machine.files.exists(guards.path_of(unit)):
+        return ""
+    try:
+        return Name().parse(owner)
+    except Invalid:
+        return FOREIGN
+
+
+def states(machine: Machine) -> list[GuardState]:
+    """Return the state of all guards on this node. Raises errors.Failed."""
+    result = []
+    systemd_error = ""
+    for guard in find(machine):
+        try:
+            # After one timeout, do not wait for systemd again for each unit.
+            at_boot, problem = ("-", systemd_error) if systemd_error else _query(machine, guard)
+        except SystemdUnavailable as error:
+            at_boot, problem = "-", error.reason
+            systemd_error = "systemd does not respond"
+        result.append(GuardState(guard.unit, guard.owner, at_boot, problem, guard.owner != FOREIGN
+                                 and records.is_active(machine, guard.owner)))
+    return result
+
+
+def _query(machine: Machine, guard: GuardFile) -> tuple[str, str]:
+    """Return at_boot and problem of a GuardState. Raises SystemdUnavailable."""
+    try:
+        unit = machine.systemd.units([guard.unit], timeout=QUERY_TIMEOUT)[guard.unit]
+    except UnitError as error:
+        return "-", error.reason
+    at_boot = unit.enabled or "-"
+    if guard.owner == FOREIGN:
+        return at_boot, f"{guards.path_of(guard.unit)} is not a mailha guard, and is never changed"
+    if unit.load == "masked":
+        return at_boot, "the unit is masked, so it cannot be started at all"
+    if unit.load != "loaded":
+        return at_boot, (f"the unit does not exist (systemd: {unit.load}); it will be guarded when "
+                         "it is installed")
+    flaw = guards.flaw(machine, unit, guard.owner)
+    return at_boot, f"{flaw}: see 'systemctl cat {shlex.quote(guard.unit)}'" if flaw else ""
+
+
+def orphans(machine: Machine, owners: Iterable[str]) -> list[str]:
+    """Return the owners of guards that are not resources of the cluster."""
+    try:
+        configuration = cib.read(machine, CIB_TIMEOUT)
+    except errors.MailhaError:
+        return []       # unknown: no cluster runs, or this user may not query it
+    return [name for name in sorted(set(owners) - {FOREIGN})
+            if cib.find(configuration, name) is None and not records.is_active(machine, name)]
+
+
+# Install
+
+def install(machine: Machine, resource: ManagedResource, services: str | None) -> list[GuardedUnit]:
+    """Guard the units of a resource. services: the value of --services. Raises errors.Failed."""
+    units = resource.product.units_of(machine, _services(resource, services), SYSTEMD_TIMEOUT,
+                                      resource)
+    lock = records.take(machine, resource.name, LOCK_TIMEOUT)
+    try:
+        for unit in units.values():
+            _refuse_other_owner(machine, resource, unit.name)
+        guarded = [GuardedUnit(unit, guards.owner(machine, unit.name)) for unit in units.values()]
+        _write(machine, resource, units)
+    finally:
+        lock.release()
+    return guarded
+
+
+def running_outside_cluster(machine: Machine, resource: ManagedResource, units: Iterable[Unit]
+                            ) -> list[str]:
+    """Return the names of the units that run although the resource is not active on this node."""
+    if records.is_active(machine, resource.name):
+        return []
+    return [unit.name for unit in units if unit.active not in ("inactive", "failed")]
+
+
+def _services(resource: ManagedResource, given: str | None) -> tuple[str, ...]:
+    """Return the given services, else those in the resource's parameter 'services'.
+
+    An empty tuple means all services that are installed on this node.
+    """
+    valid = resource.product.services
+    managers = resource.possible("manager") if resource.product.has("manager") else [SYSTEMD]
+    if SYSTEMD not in managers:
+        raise errors.Failed(f"'{resource.name}' runs its services without systemd (manager="
+                            f"{managers[0]}), so it has no units to guard")
+    configured: list[tuple[str, ...]] = resource.possible("services") if resource.cib else []
+    if given is None:
+        if not configured and () == resource.product.parse("services", ""):
+            return ()
+        if not configured:
+            raise errors.Failed(
+                f"the services of '{resource.name}' are unknown without the cluster's "
+                "configuration", remedy="name them with --services, as in --services "
+                                        f"{' '.join(list(valid)[:3])}")
+        if len(configured) > 1:
+            raise errors.Failed(f"the services of '{resource.name}' depend on a rule",
+                                remedy="name those that it runs on this node with --services")
+        return configured[0]
+    try:
+        names: tuple[str, ...] = Words(allowed=tuple(valid)).parse(given)
+    except Invalid as error:
+        raise errors.Failed(f"--services: {error}",
+                            remedy="use the same names as in the parameter 'services'") from None
+    unknown = [name for name in names if configured and () not in configured
+               and not any(name in services for services in configured)]
+    if unknown:
+        raise errors.Failed(
+            f"'{resource.name}' does not run {', '.join(unknown)}: with a guard, that unit could "
+            "never start", remedy="name only services from its parameter 'services'")
+    return names
+
+
+def _refuse_other_owner(machine: Machine, resource: ManagedResource, unit: str) -> None:
+    """Refuse a unit that is guarded for another resource. Two resources never share a service."""
+    owner = _owner(machine, unit)
+    if owner in ("", resource.name):
+        return
+    if owner == FOREIGN:
+        raise errors.Failed(f"{guards.path_of(unit)} exists and is not a mailha guard",
+                            remedy="find out where it comes from, and rename it")
+    configured = resource.cib is not None and cib.find(resource.cib, owner) is not None
+    if configured or records.is_active(machine, owner):
+        raise errors.Failed(
+            f"{unit} is guarded for the resource '{owner}', which "
+            + ("the cluster still has" if configured else "is active on this node"),
+            remedy=f"name each service in one resource only: compare 'services' of '{owner}' and "
+                   f"'{resource.name}'; then run 'mailha guards off {owner}'")
+
+
+def _write(machine: Machine, resource: ManagedResource, units: dict[str, Unit]) -> None:
+    """Write the guards, and verify that those of loaded units are in force."""
+    services = {name: resource.product.services[name].run_by(unit) for name, unit in units.items()}
+    absent = [service for name, service in services.items() if units[name].load != "loaded"]
+    loaded = [service for name, service in services.items() if units[name].load == "loaded"]
+    changed = [guards.set_up(machine, service, resource.name) for service in absent]
+    if any(changed):
+        # The package that installs such a unit later may not reload systemd.
+        machine.systemd.reload(timeout=SYSTEMD_TIMEOUT)
+    guards.prepare(machine, loaded, resource.name, timeout=SYSTEMD_TIMEOUT)
+
+
+# Remove
+
+def remove(machine: Machine, files: Sequence[GuardFile], warn: Warn, *, force: bool) -> bool:
+    """Remove guards, and reload systemd. Return False if systemd is not running.
+
+    force: only warn if a resource is active or locked. Raises errors.MailhaError.
+    """
+    owners = sorted({guard.owner for guard in files})
+    locks = []
+    try:
+        for owner in owners:
+            locks += _lock(machine, owner, warn, force=force)
+        for owner in owners:
+            _refuse_active(machine, owner, warn, force=force)
+        for guard in files:
+            guards.take_down(machine, guard.unit)
+        return _reload(machine)
+    finally:
+        for lock in locks:
+            lock.release()
+
+
+def _lock(machine: Machine, owner: str, warn: Warn, *, force: bool) -> list[FileLock]:
+    """Lock a resource, so that it cannot start or stop meanwhile."""
+    try:
+        return [records.take(machine, owner, LOCK_TIMEOUT)]
+    except errors.MailhaError as error:
+        if not force:
+            raise
+        warn(f"{error.reason}; continuing because of --force")
+        return []
+
+
+def _refuse_active(machine: Machine, owner: str, warn: Warn, *, force: bool) -> None:
+    """Refuse to remove the guards of a resource that is active on this node."""
+    if not records.is_active(machine, owner):
+        return
+    reason = (f"'{owner}' is active on this node: without the guards, systemd restarts its "
+              "services by itself and kills them during a long stop")
+    if not force:
+        raise errors.Failed(reason, remedy="stop it first ('crm resource stop' or 'pcs resource "
+                                           "disable') or move it away; --force removes them anyway")
+    warn(reason)
+
+
+def _reload(machine: Machine) -> bool:
+    """Reload systemd. Return False if it is not running."""
+    if not machine.systemd.running():
+        return False
+    try:
+        machine.systemd.reload(timeout=SYSTEMD_TIMEOUT)
+    except errors.MailhaError as error:
+        raise errors.Failed(f"the guards are removed, but systemd still has them loaded: "
+                            f"{error.reason}", remedy="run 'systemctl daemon-reload'") from None
+    return True
+
+
+def describe_removed(machine: Machine, guard: GuardFile) -> str:
+    """Describe a unit after the removal of its guard. Another file may have the same condition."""
+    try:
+        unit = machine.systemd.units([guard.unit], timeout=SYSTEMD_TIMEOUT)[guard.unit]
+    except errors.MailhaError as error:
+        return f"guard removed; {error.reason}"
+    if guards.is_conditional(machine, unit, guard.owner):
+        return ("guard removed, but another file has the same condition: see 'systemctl cat "
+                f"{shlex.quote(guard.unit)}'")
+    if unit.enabled == "enabled":
+        return "guard removed; it is enabled at boot"
+    return "guard removed"

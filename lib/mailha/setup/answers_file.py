@@ -1,0 +1,89 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The file of ``mailha setup --answers``: its help text, its valid names, and its validation."""
+
+from __future__ import annotations
+
+import re
+
+from mailha.console.questions import Questions, neither_yes_nor_no
+from mailha.setup import (change_questions, inventory_screen, running_pair, timeout_question,
+                          watchdog_questions)
+from mailha.steps import node_timeout
+
+HELP = """\
+The answers file has lines "name: answer". Defaults are in parentheses.
+  other            the other machine, by name or address
+  fencing          the fencing method: bmc, proxmox, vmware, libvirt, apc,
+                   raritan, the name of another fence agent, or none if you
+                   use a watchdog (bmc)
+  bmc-user         user of the BMCs, with permission to control the power
+  bmc-password     that user's password; make the file readable only by root
+  bmc.NODE         address of a machine's BMC, one line for each machine
+  bmc-confirm      in a running pair: the new address of a BMC again, if setup
+                   cannot verify which machine it belongs to
+  bmc-system.NODE  the machine's path on a BMC that manages several machines,
+                   such as /redfish/v1/Systems/1
+  fence-NAME       for other methods than bmc: a parameter of the fence agent,
+                   such as fence-ip, fence-username, fence-password or
+                   fence-region; with proxmox and libvirt, fence-ip.NODE is
+                   the host of a virtual machine
+  fence-plug.NODE  the machine's PDU outlet, or its name as a virtual machine
+  host.NODE        the host on which a virtual machine runs
+  watchdog         whether a lost node resets itself, and with which
+                   tie-breaker: none, witness or disk (none)
+  witness          address of the third machine that votes
+  sbd-disk         a second, small shared disk for sbd; it is erased
+  softdog          whether softdog may replace a hardware watchdog (no)
+  node-timeout     seconds without a response until a node is fenced; each
+                   failover waits that long (3; 10 with a virtual machine)
+  disk             the shared disk for the mail; or drbd
+  disk.NODE        with drbd: the disk, partition or volume group of a machine
+  address          the floating address for the mail clients
+  address6         an additional floating IPv6 address (none)
+  alert-to         email address for alerts, not on this mail server (none)
+  alert-relay      HOST or HOST:PORT of an external relay for alerts (none)
+  alert-user, alert-password  the login at that relay (none)
+  alert-from       the sender of the alerts, if the relay requires one (none)
+  alert-webhook    an https URL that receives the alerts (none)
+  test-mailbox     address of a dedicated account that gets a test message
+                   each minute (none)
+  test-user, test-password  its IMAP login; the user defaults to the address
+These answers are rarely needed:
+  mail             the machine that holds the mail now (the one with messages)
+  erase            disks to erase although they hold data (none)
+  cluster, load    whether to create the cluster, and to migrate the mail (yes)
+  reset.NODE       whether to restart a machine to test its fencing (yes)
+  machine          services, packages and paths that belong to the machine,
+                   and do not move with the mail (nothing)
+  move             additional directories that move to the mail disk (none)
+  selinux, containers  whether to continue although SELinux is enforcing, or
+                   although containers run, which do not move (no)
+  convert          whether to convert the pair of an earlier release, so that
+                   its whole site moves (no)
+  postfix          whether to add only Postfix to such a pair (no)
+  service.NAME     where one service runs: "mail" moves it with the mail,
+                   "both" runs it on both nodes, "stays" is the same as
+                   naming it in "machine" (mail)"""
+
+QUESTIONS = [name for line in re.findall(r"^  (\S+(?:, \S+)*)  ", HELP, re.MULTILINE)
+             for name in line.split(", ")]
+"""The names of all questions. A name that HELP does not explain is refused."""
+
+YES_OR_NO = ("cluster", "load", "reset.NODE", "selinux", "containers", running_pair.CONVERT,
+             running_pair.POSTFIX, watchdog_questions.SOFTDOG)
+"""The questions whose answer is yes or no."""
+
+
+def validate(questions: Questions) -> None:
+    """Raise errors.Failed for a mistake in the file that does not depend on the machines."""
+    questions.require_known(QUESTIONS)
+    for name in YES_OR_NO:
+        questions.require_right(name, lambda _, text: neither_yes_nor_no(text))
+    questions.require_right(f"{inventory_screen.EARLIER}NAME", inventory_screen.earlier_trouble)
+    questions.require_right(watchdog_questions.ANSWER,
+                            lambda _, text: text and watchdog_questions.kind_trouble(text))
+    questions.require_right(timeout_question.ANSWER,
+                            lambda _, text: text and node_timeout.trouble(text))
+    questions.require_right("address", lambda _, text: text and change_questions.trouble(text, 4))
+    questions.require_right("address6", lambda _, text: "" if text in ("", change_questions.NONE)
+                            else change_questions.trouble(text, 6))
