@@ -9,9 +9,12 @@ import threading
 import pytest
 from fake_machine import FakeMachine
 
-from mailha.flow import postfix, queue, smtp
-from mailha.flow.postfix import Dependency
-from mailha.flow.queue import Waiting
+from mailha.flow import queue, smtp
+from mailha.flow.dependencies import tests as dependency_tests
+from mailha.products.postfix import dependencies as postfix
+from mailha.products.postfix import instances
+from mailha.products.postfix.dependencies import Dependency
+from mailha.products.postfix.postqueue import Waiting
 from mailha.node.commands import Finished
 
 DEFAULTS = """\
@@ -32,7 +35,7 @@ MASTER = "".join(f"{name} unix - - y - - {program}\n" for name, program in (
 
 
 def instance(main="", options=""):
-    return postfix.parse("/etc/postfix", f"{DEFAULTS}{main}\n", main, options, MASTER)
+    return instances.parse("/etc/postfix", f"{DEFAULTS}{main}\n", main, options, MASTER)
 
 
 @pytest.mark.parametrize("main, dependencies", [
@@ -55,11 +58,11 @@ def instance(main="", options=""):
     ("virtual_mailbox_domains =\nvirtual_transport = lmtp:127.0.0.1:2003", []),
     ("sender_canonical_maps = socketmap:unix:srs:forward", [Dependency("table", "srs")])])
 def test_each_service_that_main_cf_names_is_probed(main, dependencies):
-    assert postfix.dependencies(instance(main)) == dependencies
+    assert postfix.services(instance(main)) == dependencies
 
 
 def test_a_milter_that_only_submission_needs_is_not_optional():
-    assert postfix.dependencies(instance(
+    assert postfix.services(instance(
         "smtpd_milters = inet:a:1\nmilter_default_action = accept",
         "submission/inet/milter_default_action = tempfail")) == [Dependency("filter", "a:1")]
 
@@ -84,12 +87,12 @@ def test_only_tables_that_postfix_reads_are_opened(main, tables):
 def test_not_found_is_no_failed_lookup(stderr, state):
     machine = FakeMachine()
     machine.children.answer(["/usr/sbin/postmap"], function=lambda _: Finished(1, b"", stderr))
-    [test] = postfix.tests(machine, instance("transport_maps = hash:/a"))
+    [test] = dependency_tests(machine, instance("transport_maps = hash:/a"))
     assert test().state == state
 
 
 def test_a_dead_filter_that_postfix_skips_is_a_warning(tmp_path):
-    [test] = postfix.tests(FakeMachine(), instance(
+    [test] = dependency_tests(FakeMachine(), instance(
         f"smtpd_milters = unix:{tmp_path}/none\nmilter_default_action = accept"))
     assert test().state == "warning" and "mail passes without it" in test().text
 
@@ -98,7 +101,7 @@ def test_the_socket_of_a_chrooted_service_is_found_in_the_queue(tmp_path):
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(tmp_path / "m"))
         listener.listen()
-        [test] = postfix.tests(FakeMachine(), instance(
+        [test] = dependency_tests(FakeMachine(), instance(
             f"queue_directory = {tmp_path}\nsmtpd_milters = unix:/m"))
         assert test().state == "ok"
 
@@ -164,6 +167,6 @@ def test_mail_is_stuck_if_two_local_mailboxes_have_waited_past_their_retry(other
     machine, site = FakeMachine(), instance("virtual_mailbox_domains = example.com hash:/domains")
     machine.children.answer(["/usr/sbin/postmap"], function=lambda ran: Finished(
         int("in-a-table.example" not in ran.argv)))
-    outcome = queue.judge(site.settings, queue.local(machine, site, [waiting("a@example.com"),
+    outcome = queue.judge(site, queue.local(machine, site, [waiting("a@example.com"),
                                                                      other]), 1000)
     assert outcome.state == state and (state == "ok" or REFUSED in outcome.text)

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import contextlib
-import json
 import re
 from typing import Callable, Sequence
 
@@ -13,6 +12,7 @@ from mailha.drill.mail import DrillMailbox, DrillSender, Smtp, is_put_off
 from mailha.drill.reasons import Reasons
 from mailha.flow.clients import REFUSED, reply_of
 from mailha.node.machine import Machine
+from mailha.products.postfix import postqueue
 from mailha.site import messages
 
 ARRIVAL = 60.0
@@ -98,14 +98,5 @@ def missing(machine: Machine, mailbox: DrillMailbox, taken: Sequence[str],
 
 def why_they_wait(machine: Machine) -> str:
     """Return why Postfix cannot deliver the letters of a drill."""
-    unknown = "'postqueue -p' on the node with the mail may say why"
-    try:
-        said = machine.children.run(["postqueue", "-j"], timeout=QUESTION).stdout
-        waiting = [json.loads(line) for line in said.splitlines()]
-    except (errors.Failed, ValueError):
-        return unknown
-    reasons = [recipient["delay_reason"] for letter in waiting
-               # Letters without a sender are shown with this one.
-               if letter.get("sender") == "MAILER-DAEMON"
-               for recipient in letter.get("recipients", ()) if recipient.get("delay_reason")]
-    return str(reasons[-1]) if reasons else unknown
+    return postqueue.null_sender_delay(machine, QUESTION) \
+        or "'postqueue -p' on the active node may show why"

@@ -13,10 +13,12 @@ from typing import Sequence
 from mailha.common import errors
 from mailha.flow import clients, queue, smtp
 from mailha.flow.clients import IMAP_PORT, IMAPS_PORT, REFUSED, reply_of
-from mailha.flow.postfix import Instance
-from mailha.flow.queue import NO_OUTAGE, Waiting
+from mailha.flow.queue import NO_OUTAGE
 from mailha.flow.result import CRITICAL, MESSAGE, OK, UNKNOWN, WARNING, Outcome, duration
 from mailha.node.machine import Machine
+from mailha.products.postfix import postqueue
+from mailha.products.postfix.instances import Instance
+from mailha.products.postfix.postqueue import Waiting
 
 SUBJECT = "mailha-probe"
 """How the subject of each test message begins. No other message is deleted."""
@@ -124,8 +126,8 @@ class RoundTrip:
         waiting = []
         for instance in self._instances:
             with contextlib.suppress(errors.Failed):
-                waiting += [(instance, mail) for mail in queue.read(self._machine, instance)
-                            if mail.sender == "MAILER-DAEMON"
+                waiting += [(instance, mail) for mail in postqueue.read(self._machine, instance)
+                            if mail.sender == postqueue.NULL_SENDER
                             and mail.recipient.partition("@")[0] == user]
         return waiting
 
@@ -138,8 +140,7 @@ class RoundTrip:
         for instance, mail in waiting[:1]:
             if mail.queue == "deferred":
                 with contextlib.suppress(errors.Failed):
-                    self._machine.children.run(instance.command("postqueue", "-i", mail.identifier),
-                                               timeout=TIMEOUT)
+                    postqueue.retry(self._machine, instance, mail)
         return any(mail.queue != "hold" for _, mail in waiting) or len(waiting) >= 10
 
     def _explain(self) -> Outcome:

@@ -12,15 +12,16 @@ from dataclasses import asdict
 from typing import Sequence
 
 from mailha.common import errors
-from mailha.flow import mailbox, postfix, queue, result, smtp
+from mailha.flow import dependencies, mailbox, queue, result, smtp
 from mailha.flow.clients import REFUSED, SMTP_PORT, reply_of
-from mailha.flow.postfix import Instance
 from mailha.flow.result import (CRITICAL, FILTER, LOGIN, MESSAGE, OK, POLICY, QUEUE, SMTP, TABLE,
                                 UNKNOWN, WARNING, Outcome, ProbeResult)
 from mailha.node import documents
 from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
-from mailha.products.postfix import listeners
+from mailha.products.postfix import instances as postfix
+from mailha.products.postfix import listeners, postqueue
+from mailha.products.postfix.instances import Instance
 from mailha.services import contents
 from mailha.site import watch_settings
 from mailha.site.service import MailService
@@ -36,8 +37,6 @@ user database looks like a wrong password, so the probe must notice when it is b
 LOCK = f"{result.FILE}.lock"
 
 _DATABASE_PORTS = {"ldap": "389", "mysql": "3306", "pgsql": "5432"}
-
-_POSTFIX_AT_BOOT = "/etc/systemd/system/multi-user.target.wants/postfix.service"
 
 
 def run(machine: Machine, service: MailService, settings: WatchSettings, *,
@@ -95,7 +94,7 @@ class _Probe:
         """Return the result as JSON."""
         machine, tests = self._machine, self._result.tests
         try:
-            instances = postfix.instances(machine)
+            instances = postfix.running(machine)
         except errors.Failed as error:
             instances = []
             tests.append(Outcome(TABLE, "main.cf", WARNING, "Postfix's configuration cannot be "
@@ -103,9 +102,9 @@ class _Probe:
         with ThreadPoolExecutor(8) as executor:
             as_client = executor.submit(self._as_client, instances)
             waiting = executor.submit(self._queue, instances)
-            dependencies = [executor.submit(test) for instance in instances
-                            for test in postfix.tests(machine, instance)]
-        outcomes = [*as_client.result(), *(test.result() for test in dependencies),
+            futures = [executor.submit(test) for instance in instances
+                       for test in dependencies.tests(machine, instance)]
+        outcomes = [*as_client.result(), *(future.result() for future in futures),
                     waiting.result()]
         tests += {(outcome.kind, outcome.target): outcome for outcome in outcomes}.values()
         for outcome in tests:
@@ -119,12 +118,12 @@ class _Probe:
             return Outcome(QUEUE, "", UNKNOWN, "only the queue of a running Postfix is read")
         try:
             waiting = [mail for instance in instances for mail in queue.local(
-                self._machine, instance, queue.read(self._machine, instance))]
+                self._machine, instance, postqueue.read(self._machine, instance))]
         except errors.Failed as error:
             return Outcome(QUEUE, "", UNKNOWN, error.reason)
         now = self._machine.clock.wall()
         self._result.queue_age = max([0.0, *(now - mail.arrived for mail in waiting)])
-        return queue.judge(instances[0].settings, waiting, now)
+        return queue.judge(instances[0], waiting, now)
 
     def _as_client(self, instances: Sequence[Instance]) -> list[Outcome]:
         """Return what the clients of the site would see: SMTP, a login, a message."""
@@ -176,10 +175,7 @@ class _Probe:
         place = f"{self._service.address}:{SMTP_PORT}"
         if instances and instances[0].expects_proxy:
             return Outcome(SMTP, place, UNKNOWN, f"{place} takes only connections of a proxy")
-        domains = [domain for instance in instances[:1]
-                   for name in ("virtual_mailbox_domains", "mydestination")
-                   for domain in postfix.words(instance.settings.get(name, ""))
-                   if "." in domain and not set(domain) & set(":/!")]
+        domains = instances[0].local_domains if instances else []
         # Every server must accept "postmaster" alone, but Postfix then skips all lookups.
         recipient = next((candidate for candidate in (
             self._settings.test_mailbox, *(f"postmaster@{domain}" for domain in domains[:1]))
@@ -200,7 +196,7 @@ class _Probe:
         machine = self._machine
         if any(listener.port == SMTP_PORT for listener in machine.sockets.listeners()):
             return False
-        if not self._service.has_mta and not machine.files.exists(_POSTFIX_AT_BOOT):
+        if not self._service.has_mta and not postfix.starts_at_boot(machine):
             return False
         try:
             return any(listening.port == SMTP_PORT

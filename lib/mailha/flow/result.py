@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 from mailha.node import documents
 from mailha.node.machine import Machine
+from mailha.products.postfix import dependencies
 from mailha.site.watch_settings import RUN_DIRECTORY
 
 FILE = f"{RUN_DIRECTORY}/probe.json"
@@ -17,8 +18,9 @@ VALID = 180.0
 CRITICAL, WARNING, UNKNOWN, OK = STATES = ("critical", "warning", "unknown", "ok")
 """The worst first. CRITICAL: mail is refused or stuck. UNKNOWN: it could not be probed."""
 
-SMTP, FILTER, POLICY, DELIVERY, TABLE, QUEUE, LOGIN, MESSAGE = KINDS = (
-    "smtp", "filter", "policy", "delivery", "table", "queue", "login", "message")
+SMTP, QUEUE, LOGIN, MESSAGE = "smtp", "queue", "login", "message"
+FILTER, POLICY, DELIVERY, TABLE = dependencies.KINDS
+KINDS = (SMTP, FILTER, POLICY, DELIVERY, TABLE, QUEUE, LOGIN, MESSAGE)
 
 CONFIRMED = 2
 """Failures in a row after which a test counts as failed. One may be a restart of a service."""

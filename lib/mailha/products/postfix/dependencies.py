@@ -1,62 +1,24 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What Postfix depends on: filters, policy services, LMTP servers and lookup tables.
-
-The probe connects from mynetworks, for which Postfix skips most restrictions. It gets 250 while
-every other client gets 451, so each dependency is tested by itself.
-"""
+"""What Postfix depends on: filters, policy services, LMTP servers and lookup tables."""
 
 from __future__ import annotations
 
-import functools
 import os
 import re
 import socket
-from typing import Callable, Iterator, Mapping, NamedTuple
+from typing import Iterator, Mapping, NamedTuple
 
 from mailha.common import errors
-from mailha.flow.clients import reply_of, text_of
-from mailha.flow.result import (CRITICAL, DELIVERY, FILTER, OK, POLICY, TABLE, UNKNOWN, WARNING,
-                                Outcome)
-from mailha.node.commands import ChildMissing, ChildTimedOut
 from mailha.node.machine import Machine
+from mailha.products.postfix.instances import TIMEOUT, Instance, words
 
-TIMEOUT = 15.0
-"""Seconds for a command of Postfix, a lookup, or the banner of a busy filter."""
-
-KEY = "probe@mailha.invalid"
-"""What is looked up in each table. Only the lookup has to work: no table has this key."""
+FILTER, POLICY, DELIVERY, TABLE = KINDS = ("filter", "policy", "delivery", "table")
 
 _WITH_TABLES = re.compile(r"(?!proxy_(read|write)_).*_(maps|domains|restrictions|checks|networks|"
                           r"access_list|reply_filter)|mynetworks|mydestination")
 _TABLE = re.compile(r"!?((?:proxy:)?([a-z]+):\S.*)")
 _NO_TABLES = ("inet", "static", "inline", "randmap", "fail", "environ", "internal")
 _TRANSPORTS = ("virtual_transport", "mailbox_transport", "local_transport")
-
-
-class Instance(NamedTuple):
-    """A Postfix that runs.
-
-    settings: all of main.cf, expanded. explicit: the names that main.cf sets. overrides: the -o
-    options of each service of master.cf. programs: the command of each service.
-    """
-
-    directory: str
-    settings: Mapping[str, str]
-    explicit: frozenset[str]
-    overrides: Mapping[str, Mapping[str, str]]
-    programs: Mapping[str, str]
-
-    def command(self, program: str, *arguments: str) -> list[str]:
-        """Return the command line of one of its programs."""
-        return [f"{self.settings['command_directory']}/{program}", "-c", self.directory, *arguments]
-
-    @property
-    def expects_proxy(self) -> bool:
-        """True if port 25 takes only connections through HAProxy."""
-        return any(self.overrides.get(service, {}).get(name, self.settings.get(name))
-                   for service in ("smtp/inet", "25/inet")
-                   for name in ("smtpd_upstream_proxy_protocol",
-                                "postscreen_upstream_proxy_protocol"))
 
 
 class Dependency(NamedTuple):
@@ -72,64 +34,9 @@ class Dependency(NamedTuple):
     is_optional: bool = False
 
 
-def instances(machine: Machine) -> list[Instance]:
-    """Return the instances that run here, the primary one first. Raises errors.Failed."""
-    try:
-        primary = _read(machine, "/etc/postfix")
-    except ChildMissing:
-        return []
-    others = [_read(machine, directory)
-              for directory in words(primary.settings.get("multi_instance_directories", ""))]
-    # "master -t" fails if a master runs. Unlike "postfix status" it logs nothing.
-    return [instance for instance in (primary, *others) if machine.children.run(
-        [f"{instance.settings['daemon_directory']}/master", "-c", instance.directory, "-t"],
-        timeout=TIMEOUT, accept=(0, 1)).code]
-
-
-def _read(machine: Machine, directory: str) -> Instance:
-    def postconf(option: str) -> str:
-        return os.fsdecode(machine.children.run(["postconf", "-c", directory, option],
-                                                timeout=TIMEOUT).stdout)
-
-    return parse(directory, postconf("-x"), postconf("-n"), postconf("-xP"), postconf("-M"))
-
-
-def parse(directory: str, everything: str, explicit: str, options: str, master: str) -> Instance:
-    """Return an instance from the output of postconf with -x, -n, -xP and -M."""
-    def pairs(text: str) -> dict[str, str]:
-        return {name: value.strip() for line in text.splitlines()
-                for name, _, value in [line.partition(" =")]}
-
-    overrides: dict[str, dict[str, str]] = {}
-    for key, value in pairs(options).items():
-        service, _, name = key.rpartition("/")
-        overrides.setdefault(service, {})[name] = value
-    return Instance(directory, pairs(everything), frozenset(pairs(explicit)), overrides,
-                    {row[0]: row[7] for row in map(str.split, master.splitlines()) if len(row) > 7})
-
-
-def words(value: str) -> list[str]:
-    """Return the elements of a list as Postfix splits it: what is in braces stays together."""
-    elements, depth = [""], 0
-    for character in value:
-        depth += (character == "{") - (character == "}")
-        if depth <= 0 and character in ", \t":
-            elements.append("")
-        else:
-            elements[-1] += character
-    return [element for element in elements if element]
-
-
-def tests(machine: Machine, instance: Instance) -> list[Callable[[], Outcome]]:
-    """Return a test of each dependency."""
-    return [*(functools.partial(_connect, instance, dependency)
-              for dependency in dependencies(instance)),
-            *(functools.partial(_open, machine, instance, table) for table in tables(instance))]
-
-
 # Services
 
-def dependencies(instance: Instance) -> list[Dependency]:
+def services(instance: Instance) -> list[Dependency]:
     """Return each service once. It is optional only if it is so wherever it is named."""
     variants: list[Mapping[str, str]] = [{}, *instance.overrides.values()]
     named = [dependency for overrides in variants
@@ -192,34 +99,7 @@ def _nexthop(program: str, nexthop: str, settings: Mapping[str, str]) -> str:
     return f"{server[1]}:{server[2] or settings.get(f'{program}_tcp_port', '25')}"
 
 
-_NAMES = {FILTER: "the filter", POLICY: "the policy service", DELIVERY: "the LMTP server",
-          TABLE: "the table server"}
-
-
-def _connect(instance: Instance, dependency: Dependency) -> Outcome:
-    """Connect to a service, read its banner if it has one, and leave."""
-    kind, address = dependency.kind, dependency.address
-    name = f"{_NAMES[kind]} at {address}"
-    try:
-        with _socket(instance.settings["queue_directory"], address) as connection:
-            if not dependency.has_banner:
-                return Outcome(kind, address, OK, f"{name} accepts connections")
-            with connection.makefile("rb") as stream:
-                banner = text_of(stream.readline(1000))
-                if banner.startswith("220"):
-                    connection.sendall(b"QUIT\r\n")
-                    stream.readline(1000)
-                    return Outcome(kind, address, OK, f"{name} answers")
-        trouble = f"answers '{banner}'" if banner else "closes the connection"
-    except OSError as error:
-        trouble = f"does not answer ({reply_of(error)})"
-    return Outcome(kind, address, WARNING if dependency.is_optional else CRITICAL,
-                   f"{name} {trouble}" + ", so mail passes without it" * dependency.is_optional,
-                   "start its service: 'systemctl --failed' and 'journalctl -e' show which one it "
-                   "is, and why it is down")
-
-
-def _socket(queue: str, address: str) -> socket.socket:
+def connect(instance: Instance, address: str) -> socket.socket:
     """Return a connection. Raises OSError."""
     host, _, port = address.rpartition(":")
     if host and "/" not in address:
@@ -227,7 +107,7 @@ def _socket(queue: str, address: str) -> socket.socket:
                                          if port.isdigit() else socket.getservbyname(port)),
                                         TIMEOUT)
     # A service of Postfix may run chrooted in the queue directory.
-    inside = f"{queue}/{address.lstrip('/')}"
+    inside = f"{instance.settings['queue_directory']}/{address.lstrip('/')}"
     connection = socket.socket(socket.AF_UNIX)
     try:
         connection.settimeout(TIMEOUT)
@@ -271,17 +151,3 @@ def look_up(machine: Machine, instance: Instance, table: str, key: str) -> bool:
         causes = re.findall(r"(?:error|fatal|warning): (.*)", said)
         raise errors.Failed(next(cause for cause in causes if "older than source" not in cause))
     return not done.code
-
-
-def _open(machine: Machine, instance: Instance, table: str) -> Outcome:
-    try:
-        look_up(machine, instance, table, KEY)
-    except ChildMissing as error:
-        return Outcome(TABLE, table, UNKNOWN, error.reason)
-    except errors.Failed as error:
-        reason = f"no answer within {TIMEOUT:g} s" if isinstance(error, ChildTimedOut) \
-            else error.reason
-        return Outcome(TABLE, table, CRITICAL, f"the table {table} cannot be read ({reason})",
-                       f"restore its file or start its database; test it with 'postmap -q x "
-                       f"{table}'")
-    return Outcome(TABLE, table, OK, f"the table {table} can be read")

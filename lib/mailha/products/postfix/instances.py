@@ -1,0 +1,101 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The running instances of Postfix and their settings, as postconf prints them."""
+
+from __future__ import annotations
+
+import os
+from typing import Mapping, NamedTuple
+
+from mailha.node.commands import ChildMissing
+from mailha.node.machine import Machine
+
+TIMEOUT = 15.0
+"""Seconds for a Postfix command, a lookup, or the banner of a busy filter."""
+
+_BOOT_LINK = "/etc/systemd/system/multi-user.target.wants/postfix.service"
+
+
+class Instance(NamedTuple):
+    """A Postfix that runs.
+
+    settings: all of main.cf, expanded. explicit: the names that main.cf sets. overrides: the -o
+    options of each service of master.cf. programs: the command of each service.
+    """
+
+    directory: str
+    settings: Mapping[str, str]
+    explicit: frozenset[str]
+    overrides: Mapping[str, Mapping[str, str]]
+    programs: Mapping[str, str]
+
+    def command(self, program: str, *arguments: str) -> list[str]:
+        """Return the command line of one of its programs."""
+        return [f"{self.settings['command_directory']}/{program}", "-c", self.directory, *arguments]
+
+    @property
+    def expects_proxy(self) -> bool:
+        """True if port 25 takes only connections through HAProxy."""
+        return any(self.overrides.get(service, {}).get(name, self.settings.get(name))
+                   for service in ("smtp/inet", "25/inet")
+                   for name in ("smtpd_upstream_proxy_protocol",
+                                "postscreen_upstream_proxy_protocol"))
+
+    @property
+    def local_domains(self) -> list[str]:
+        """The local domains that are listed directly, not in a file or table."""
+        return [domain for name in ("virtual_mailbox_domains", "mydestination")
+                for domain in words(self.settings.get(name, ""))
+                if "." in domain and not set(domain) & set(":/!")]
+
+
+def starts_at_boot(machine: Machine) -> bool:
+    """Return True if postfix.service is enabled."""
+    return machine.files.exists(_BOOT_LINK)
+
+
+def running(machine: Machine) -> list[Instance]:
+    """Return the instances that run here, the primary one first. Raises errors.Failed."""
+    try:
+        primary = _read(machine, "/etc/postfix")
+    except ChildMissing:
+        return []
+    others = [_read(machine, directory)
+              for directory in words(primary.settings.get("multi_instance_directories", ""))]
+    # "master -t" fails if a master runs. Unlike "postfix status" it logs nothing.
+    return [instance for instance in (primary, *others) if machine.children.run(
+        [f"{instance.settings['daemon_directory']}/master", "-c", instance.directory, "-t"],
+        timeout=TIMEOUT, accept=(0, 1)).code]
+
+
+def _read(machine: Machine, directory: str) -> Instance:
+    def postconf(option: str) -> str:
+        return os.fsdecode(machine.children.run(["postconf", "-c", directory, option],
+                                                timeout=TIMEOUT).stdout)
+
+    return parse(directory, postconf("-x"), postconf("-n"), postconf("-xP"), postconf("-M"))
+
+
+def parse(directory: str, everything: str, explicit: str, options: str, master: str) -> Instance:
+    """Return an instance from the output of postconf with -x, -n, -xP and -M."""
+    def pairs(text: str) -> dict[str, str]:
+        return {name: value.strip() for line in text.splitlines()
+                for name, _, value in [line.partition(" =")]}
+
+    overrides: dict[str, dict[str, str]] = {}
+    for key, value in pairs(options).items():
+        service, _, name = key.rpartition("/")
+        overrides.setdefault(service, {})[name] = value
+    return Instance(directory, pairs(everything), frozenset(pairs(explicit)), overrides,
+                    {row[0]: row[7] for row in map(str.split, master.splitlines()) if len(row) > 7})
+
+
+def words(value: str) -> list[str]:
+    """Return the elements of a list as Postfix splits it: what is in braces stays together."""
+    elements, depth = [""], 0
+    for character in value:
+        depth += (character == "{") - (character == "}")
+        if depth <= 0 and character in ", \t":
+            elements.append("")
+        else:
+            elements[-1] += character
+    return [element for element in elements if element]

@@ -1,0 +1,107 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The messages in Postfix's queue, as postqueue lists them."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from typing import NamedTuple, Sequence
+
+from mailha.common import errors
+from mailha.node.machine import Machine
+from mailha.products.postfix.dependencies import look_up
+from mailha.products.postfix.instances import TIMEOUT, Instance, words
+
+MOST_DOMAINS = 30
+"""Domains that are looked up in tables; those with most recipients go first."""
+
+NULL_SENDER = "MAILER-DAEMON"
+"""How postqueue shows the empty sender address."""
+
+_UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 604800}
+
+
+class Waiting(NamedTuple):
+    """One recipient of a message. reason: why the last attempt failed, "" before the first one."""
+
+    identifier: str
+    queue: str
+    arrived: float
+    sender: str
+    recipient: str
+    reason: str
+
+    @property
+    def domain(self) -> str:
+        """The domain of the recipient."""
+        return self.recipient.rpartition("@")[2]
+
+
+def read(machine: Machine, instance: Instance) -> list[Waiting]:
+    """Return all that waits. Raises errors.Failed."""
+    listing = machine.children.run(instance.command("postqueue", "-j"), timeout=TIMEOUT)
+    try:
+        return [Waiting(message["queue_id"], message["queue_name"], message["arrival_time"],
+                        message["sender"], recipient["address"].lower(),
+                        recipient.get("delay_reason", ""))
+                for line in listing.stdout.splitlines()
+                for message in [json.loads(os.fsdecode(line), strict=False)]
+                for recipient in message["recipients"]]
+    except (ValueError, KeyError, TypeError):
+        raise errors.Failed("'postqueue -j' prints no list of messages") from None
+
+
+def local(machine: Machine, instance: Instance, candidates: Sequence[Waiting]) -> list[Waiting]:
+    """Return the mail for the domains that Postfix delivers itself."""
+    named = words(" ".join(instance.settings.get(name, "")
+                           for name in ("mydestination", "virtual_mailbox_domains")))
+    counts: dict[str, int] = {}
+    for mail in candidates:
+        counts[mail.domain] = counts.get(mail.domain, 0) + 1
+    frequent = sorted(counts, key=lambda domain: -counts[domain])[:MOST_DOMAINS]
+    domains = {domain for domain in counts if any(
+        _names(machine, instance, element, domain) for element in named
+        if ":" not in element or domain in frequent)}
+    return [mail for mail in candidates if mail.domain in domains]
+
+
+def _names(machine: Machine, instance: Instance, element: str, domain: str) -> bool:
+    """Return whether an element of a domain list matches: a name, a file or a table."""
+    try:
+        if element.startswith("/"):
+            return domain in os.fsdecode(machine.files.read(element)).lower().split()
+        if ":" in element:
+            return look_up(machine, instance, element, domain)
+    except (OSError, errors.Failed):
+        return False        # the test of that table reports it
+    return element.lower() == domain
+
+
+def retry(machine: Machine, instance: Instance, mail: Waiting) -> None:
+    """Schedule the immediate delivery of a deferred message. Raises errors.Failed."""
+    machine.children.run(instance.command("postqueue", "-i", mail.identifier), timeout=TIMEOUT)
+
+
+def retry_interval(instance: Instance) -> float:
+    """Return the longest time between the first two delivery attempts, in seconds."""
+    return _seconds(instance.settings.get("minimal_backoff_time", "")) \
+        + _seconds(instance.settings.get("queue_run_delay", ""))
+
+
+def _seconds(value: str) -> float:
+    time = re.fullmatch(r"(\d+)([smhdw]?)", value)
+    return int(time[1]) * _UNITS[time[2] or "s"] if time else 300.0
+
+
+def null_sender_delay(machine: Machine, timeout: float) -> str:
+    """Return why the last message with an empty sender is delayed, "" if that is unknown."""
+    try:
+        output = machine.children.run(["postqueue", "-j"], timeout=timeout).stdout
+        messages = [json.loads(line) for line in output.splitlines()]
+    except (errors.Failed, ValueError):
+        return ""
+    reasons = [recipient["delay_reason"] for message in messages
+               if message.get("sender") == NULL_SENDER
+               for recipient in message.get("recipients", ()) if recipient.get("delay_reason")]
+    return str(reasons[-1]) if reasons else ""
