@@ -10,7 +10,10 @@ from types import SimpleNamespace
 import pytest
 from fake_machine import FakeMachine, FakeUnit, Program, Script
 
-from mailha.check import block_lists, certificates, logins
+from mailha.check import block_lists as block_list_rule
+from mailha.check import certificates, logins
+from mailha.products.postfix import block_lists
+from mailha.products.postfix.settings import MAIN_CF
 from mailha.node.machine import Machine
 from mailha.products.cyrus.imapd import SASLAUTHD
 from mailha.products.cyrus.product import PRODUCT as CYRUS
@@ -34,10 +37,10 @@ def asked(monkeypatch):
 
 def listed(client="", sites="", action="enforce"):
     node = FakeMachine()
-    node.files.put(block_lists.POSTFIX, b"")
+    node.files.put(MAIN_CF, b"")
     node.children.answer(block_lists.SETTINGS,
                          stdout=MAIN_CF.format(client, sites, action).encode())
-    return block_lists.collect(node)
+    return block_lists.rejecting_all(node)
 
 
 def test_a_list_that_knows_the_resolver_says_listed_of_everybody(asked):
@@ -72,7 +75,7 @@ def test_a_customers_key_is_in_no_message(asked):
 
 
 def test_a_node_without_postfix_asks_nobody():
-    assert block_lists.collect(FakeMachine()) == []
+    assert block_lists.rejecting_all(FakeMachine()) == []
 
 
 @pytest.mark.parametrize("file, line", [

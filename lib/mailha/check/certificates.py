@@ -8,10 +8,11 @@ import ssl
 import time
 from typing import Iterable, Iterator, Mapping
 
-from mailha.check.block_lists import POSTFIX
 from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.common.errors import listed
 from mailha.node.machine import Machine
+from mailha.products.catalog import PRODUCTS
+from mailha.products.postfix.settings import MAIN_CF
 
 WARN = 14 * 24 * 3600.0
 """Seconds before the end. Certbot renews 30 days before it, so its renewal has failed by then."""
@@ -19,10 +20,10 @@ WARN = 14 * 24 * 3600.0
 TIMEOUT = 2.0
 """Seconds for openssl, which needs a few thousandths of one."""
 
-_NAMED = re.compile(r"^\s*(?:\w*tls_server_cert|\w*tls_cert_file|smtpd_tls_\w*cert_file|"
-                    r"smtpd_tls_chain_files|ssl_certificate_file|server_ssl_key_file|"
-                    r"ssl_cert|(?:ssl_server_)?cert_file)\s*[:=]\s*<?(/.*)$", re.MULTILINE)
-"""Options of Cyrus, Postfix, Kopano and Dovecot that name a file with a certificate."""
+_OPTIONS = "|".join(["ssl_certificate_file", "server_ssl_key_file",       # Kopano
+                     *(option for product in PRODUCTS for option in product.certificate_options)])
+_NAMED = re.compile(rf"^\s*(?:{_OPTIONS})\s*[:=]\s*<?(/.*)$", re.MULTILINE)
+"""A line that names a certificate file."""
 
 
 def collect(machine: Machine, files: Iterable[str]) -> dict[str, float]:
@@ -31,7 +32,7 @@ def collect(machine: Machine, files: Iterable[str]) -> dict[str, float]:
     In seconds since 1970. Files without a certificate are left out. Raises ChildFailed.
     """
     found = {}
-    for path in sorted({*files, POSTFIX}):
+    for path in sorted({*files, MAIN_CF}):
         try:
             text = machine.files.read(path).decode("utf-8", "replace")
         except OSError:

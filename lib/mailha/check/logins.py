@@ -4,27 +4,19 @@
 from __future__ import annotations
 
 import hashlib
-import os
-import re
 import shlex
 from dataclasses import dataclass, field
 from typing import Iterable, Iterator, Mapping
 
 from mailha.check.finding import NOTE, WARNING, Finding
 from mailha.common.errors import listed
-from mailha.node.commands import ChildMissing
 from mailha.node.machine import Machine
 from mailha.products.cyrus import saslauthd
+from mailha.products.cyrus import users as cyrus
 from mailha.products.product import Accounts
 
 TIMEOUT = 2.0
 """Seconds for a list of passwords."""
-
-_MECHANISM = re.compile(r"""^\s*(?:MECHANISMS|MECH|SASLAUTHD_AUTHMECH)=["']?([\w ]*)""",
-                        re.MULTILINE)
-"""What saslauthd asks, as Debian, RHEL and SUSE configure it."""
-
-_SYSTEM = {"pam", "shadow", "getpwent"}
 
 
 @dataclass
@@ -63,15 +55,14 @@ def collect(machine: Machine, accounts: Iterable[Accounts]) -> Logins:
                          if name in found.users}
     if where.saslauthd:
         found.silent = not saslauthd.listens(machine, where.saslauthd)
-        settings = " ".join(_text(machine, path) for path in saslauthd.SETTINGS)
-        if _SYSTEM.intersection(" ".join(_MECHANISM.findall(settings)).split()):
+        if cyrus.saslauthd_uses_system_users(machine):
             found.users = _system_users(machine)
     used = machine.files.modified(where.sasldb) if where.sasldb else None
     if used is not None:
         if where.unread and (machine.files.modified(where.unread) or 0) > used:
             found.unread = where.unread
         if where.realm:
-            found.strange = _strange(machine, where)
+            found.strange = cyrus.only_in_host_realm(machine, where.sasldb, where.realm, TIMEOUT)
     return found
 
 
@@ -159,19 +150,3 @@ def _system_users(machine: Machine) -> dict[str, list[str]]:
             for fields in (line.split(":") for line in
                            _text(machine, "/etc/shadow").splitlines())
             if fields[0] != "root" and len(fields) > 2 and fields[1][:1] not in ("", "!", "*")}
-
-
-def _strange(machine: Machine, where: Accounts) -> list[str]:
-    """Return who has a password under this node's name only, as saslpasswd2 makes it."""
-    own = os.uname().nodename
-    if where.realm == own:
-        return []
-    try:
-        said = machine.children.run(["sasldblistusers2", "-f", where.sasldb], timeout=TIMEOUT,
-                                    accept=range(256)).stdout.decode("utf-8", "replace")
-    except ChildMissing:
-        return []
-    # "anna@alice: userPassword"
-    names = [line.rpartition(":")[0].rpartition("@") for line in said.splitlines()]
-    valid = {user for user, _, realm in names if realm == where.realm}
-    return sorted({user for user, _, realm in names if realm == own} - valid)

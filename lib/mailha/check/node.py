@@ -14,8 +14,8 @@ from dataclasses import asdict, dataclass, field
 from fnmatch import fnmatch
 from typing import Any, Callable, Iterable
 
-from mailha.check import (block_lists, certificates, companions, logins, mailboxes, sbd, settings,
-                          site, watch_settings)
+from mailha.check import (certificates, companions, logins, mailboxes, sbd, settings, site,
+                          watch_settings)
 from mailha.check.companions import Neighbour
 from mailha.check.logins import Logins
 from mailha.check.sbd import SbdFacts
@@ -28,12 +28,13 @@ from mailha.common import errors, text_files
 from mailha.flow import result
 from mailha.flow.result import ProbeResult
 from mailha.node import documents, drbd, mounts, space, systemd
-from mailha.node.commands import ChildMissing
 from mailha.node.disks import EXT4, name_of, text
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
 from mailha.node.space import Space
 from mailha.products.catalog import PRODUCTS, in_cluster
+from mailha.products.cyrus import users as cyrus
+from mailha.products.postfix import block_lists
 from mailha.products.product import MailboxState, ManagedResource, Product
 from mailha.services import guards, records
 from mailha.site import addresses, service
@@ -208,7 +209,7 @@ def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts
         lambda: _files(machine, used, facts), lambda: _passwords(machine, cib, used, facts),
         lambda: facts.addresses.extend(sorted(machine.sockets.local_addresses())),
         lambda: facts.certificates.update(certificates.collect(machine, facts.files)),
-        lambda: facts.block_lists.extend(block_lists.collect(machine)),
+        lambda: facts.block_lists.extend(block_lists.rejecting_all(machine)),
         lambda: facts.dangers.extend(settings.collect(machine, cib, used)),
         lambda: _logins(machine, cib, used, facts), lambda: _watch(machine, facts),
         lambda: _sbd(machine, facts)]
@@ -468,15 +469,11 @@ def _passwords(machine: Machine, cib: Cib | None, used: Iterable[Product], facts
     if not file or any(file.startswith(f"{each.rstrip('/')}/") for each in shared if each) \
             or not machine.files.exists(file):
         return
-    try:
-        said = machine.children.run(["sasldblistusers2", "-f", file], timeout=TIMEOUT,
-                                    accept=range(256)).stdout.decode("utf-8", "replace")
-    except ChildMissing:
-        return          # what makes passwords is in the same package
-    # "anna@alice: userPassword"
-    realms = [line.rpartition(":")[0].rpartition("@")[2] for line in said.splitlines()
-              if line.endswith(": userPassword")]
+    entries = cyrus.list_sasldb(machine, file, TIMEOUT)
+    if entries is None:
+        return
+    realms = cyrus.password_realms(entries)
     own = [each for each in realms if each.partition(".")[0].lower() == facts.node.lower()]
     facts.passwords = Passwords(file, len(realms), len(own),
-                                hashlib.sha256("\n".join(sorted(said.splitlines())).encode())
+                                hashlib.sha256("\n".join(sorted(entries)).encode())
                                 .hexdigest()[:16])

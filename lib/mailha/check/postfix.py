@@ -6,7 +6,6 @@ Then messages that it has accepted wait on a dead node, or no message arrives af
 
 from __future__ import annotations
 
-from fnmatch import fnmatch
 from typing import Collection, Iterator, Mapping, NamedTuple
 
 from mailha.check import node
@@ -40,7 +39,7 @@ def place(cib: Cib) -> PostfixPlace | None:
     resources = every(cib)
     servers = [each for each in resources if each.identifier in in_cluster(cib)
                and in_cluster(cib)[each.identifier].has_mailboxes]
-    if not servers or any(_is_postfix(each) for each in resources):
+    if not servers or any(POSTFIX.runs_with_any_agent(each) for each in resources):
         return None
     near = on_same_node(cib, servers[0].identifier)
     product = of_resource(servers[0])
@@ -65,21 +64,10 @@ def _nearest(server: Resource, found: list[Resource]) -> list[Resource]:
     return [each for each in found if each.containers == server.containers] or found
 
 
-def _is_postfix(resource: Resource) -> bool:
-    """Tell whether a resource runs Postfix, with whatever agent."""
-    return POSTFIX.runs(resource) or resource.type == "postfix"
-
-
 def outside(neighbours: Mapping[str, Neighbour]) -> list[str]:
     """Return the units of a Postfix that takes letters from outside, and is not in the cluster."""
-    if not any(each.takes_letters for name, each in neighbours.items() if is_unit(name)):
-        return []
-    return [name for name in neighbours if is_unit(name)]
-
-
-def is_unit(name: str) -> bool:
-    """Tell whether a unit is one of Postfix."""
-    return any(fnmatch(name, each) for each in POSTFIX.units)
+    units = [name for name in neighbours if POSTFIX.runs_unit(name)]
+    return units if any(neighbours[name].takes_letters for name in units) else []
 
 
 def examine(cib: Cib, neighbours: Mapping[str, Mapping[str, Neighbour]], known: Collection[str],

@@ -119,6 +119,8 @@ class Product:
     """Whether its start gives the data to its users, whatever numbers they have on the node."""
     has_instances: bool = False
     """Whether several of it may run on a node, each with a disk of its own."""
+    certificate_options: Sequence[str] = ()
+    """The options in its files that name a certificate file, as regular expressions."""
 
     # For setup alone
 

@@ -14,16 +14,14 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
 from mailha.products import programs
+from mailha.products.postfix import settings as postfix
 from mailha.services import contents
 
-_POSTFIX = re.compile(r"^([^#\n]*\bsmtp_bind_address *= *)([\d.]+)", re.MULTILINE)
-_POSTFIX6 = re.compile(r"^([^#\n]*\bsmtp_bind_address6 *= *)(\[?[\da-fA-F]*:[\da-fA-F:]+\]?)",
-                       re.MULTILINE)
 _EXIM = re.compile(r"^(REMOTE_SMTP_INTERFACE *= *)(?:<; *)?([\d.]+)(?: *; *([\da-fA-F:]+))? *$",
                    re.MULTILINE)
 
 _OWN = {programs.TRUSTED: re.compile(r"\A(#.*\n)([\d.]+)(?= OK)"),
-        f"{programs.STANDBY_POSTFIX}/main.cf": re.compile(r"^(relayhost = \[)([\d.]+)", re.M),
+        f"{programs.STANDBY_POSTFIX}/main.cf": postfix.RELAY_HOST,
         programs.STANDBY_EXIM: re.compile(r"^( *route_list = \* )([\d.]+)", re.MULTILINE),
         contents.FILE: re.compile(r'^( "address": ")([\d.]+)', re.MULTILINE)}
 """The files that setup writes as a whole. The second group of each pattern is the address."""
@@ -48,7 +46,7 @@ def corrections(machine: Machine, ip: str, ip6: str, old: Collection[str]) -> di
 
     ip, ip6: the floating addresses, "" for no IPv6 address.
     """
-    def replace(match: re.Match[str], new: str = ip) -> str:
+    def replace(match: re.Match[str], new: str) -> str:
         return match[1] + new if canonical(match[2]) in old else match[0]
 
     def replace_both(match: re.Match[str]) -> str:
@@ -57,20 +55,9 @@ def corrections(machine: Machine, ip: str, ip6: str, old: Collection[str]) -> di
         second = ip6 or ("" if canonical(match[3] or "") in old else match[3])
         return match[1] + (f"<; {ip} ; {second}" if second else ip)
 
-    def add_ipv6(match: re.Match[str]) -> str:
-        return f"{match[0]}\n    -o smtp_bind_address6={ip6}" if match[2] == ip \
-            else match[0]
-
-    texts, senders = {}, _senders(machine)
-    for path, text in senders.items():
-        text = _EXIM.sub(replace_both, _POSTFIX.sub(replace, text))
-        text = _POSTFIX6.sub(lambda match: replace(match, ip6), text)
-        # Without an IPv6 address, the option is left empty.
-        text = re.sub(r"\n +-o smtp_bind_address6=$", "", text, flags=re.MULTILINE)
-        main = senders.get(f"{os.path.dirname(path)}/main.cf", "")
-        if ip6 and path.endswith("/master.cf") and not _POSTFIX6.search(text + main):
-            text = _POSTFIX.sub(add_ipv6, text)
-        texts[path] = text
+    senders = _senders(machine)
+    texts = {path: _EXIM.sub(replace_both, postfix.replace_bind_addresses(
+        path, senders, ip, ip6, lambda address: canonical(address) in old)) for path in senders}
     for path, pattern in _OWN.items():
         texts[path] = pattern.sub(lambda match: match[1] + ip, _text(machine, path))
     if texts[contents.FILE] and contents.read(machine).address6 != ip6:
@@ -85,7 +72,7 @@ def corrections(machine: Machine, ip: str, ip6: str, old: Collection[str]) -> di
 
 def _sources(text: str) -> Iterator[str]:
     """Yield the addresses from which the settings of an MTA send mail."""
-    for pattern in (_POSTFIX, _POSTFIX6, _EXIM):
+    for pattern in (postfix.BIND_ADDRESS, postfix.BIND_ADDRESS6, _EXIM):
         for match in pattern.finditer(text):
             yield from (canonical(word) for word in match.groups()[1:]
                         if word and canonical(word) and not word.startswith("127."))
@@ -93,11 +80,7 @@ def _sources(text: str) -> Iterator[str]:
 
 def _senders(machine: Machine) -> dict[str, str]:
     """Return the text of each file that may say from which address mail leaves."""
-    instances = re.search(r"^multi_instance_directories *=((?:.|\n[ \t])*)",
-                          _text(machine, "/etc/postfix/main.cf"), re.MULTILINE)
-    directories = ["/etc/postfix", *(instances[1].replace(",", " ").split() if instances else ())]
-    paths = [*(f"{directory}/{name}" for directory in directories
-               for name in ("main.cf", "master.cf")), *programs.EXIM.files]
+    paths = [*postfix.configuration_files(_text(machine, postfix.MAIN_CF)), *programs.EXIM.files]
     return {path: text for path in paths for text in [_text(machine, path)] if text}
 
 

@@ -15,15 +15,17 @@ import time
 from email.utils import formatdate
 from typing import Any, Iterator, Sequence
 
-from mailha.common import errors
 from mailha.node.machine import Machine
+from mailha.products.cyrus import users as cyrus
+from mailha.products.dovecot import doveadm
+from mailha.products.postfix import settings as postfix
 from mailha.site.node import in_time, remote
 
 SUBJECT = "mailha-rehearsal"
 """How the subject of each test message begins."""
 
-LISTING = 1800.0
-"""Seconds for Dovecot to count all messages. It may have to build its indexes first."""
+LISTING = doveadm.TIMEOUT
+"""Seconds to count all messages."""
 
 SMTP_TIMEOUT = 90.0
 ARRIVAL = 60.0
@@ -32,8 +34,6 @@ ARRIVAL = 60.0
 STORED, LEFT, QUEUED = "is stored in the mailbox", "has left the queue", "stays in the queue"
 
 _DBOX_OR_CYRUS = re.compile(r"[um]\.\d+|\d+\.")
-_CYRUS_OWNER = re.compile(r'([^\s("]+)"?[\t ]lrswip')
-"""The first user with all rights in cyrus.header."""
 
 
 def walk(machine: Machine, directories: Sequence[str]) -> Iterator[tuple[str, list[str]]]:
@@ -53,17 +53,11 @@ def among(directory: str, names: Sequence[str]) -> Sequence[str]:
 @remote
 def count(machine: Machine, server: str, directories: Sequence[str]) -> dict[str, int]:
     """Return the number of messages of each user; where users cannot be listed, of each folder."""
-    users = _doveadm(machine, "user", "*").split() if server == "dovecot" else []
+    users = doveadm.list_users(machine) if server == "dovecot" else []
     if not users:
         return {directory: len(among(directory, names))
                 for directory, names in walk(machine, directories) if among(directory, names)}
-    counts = dict.fromkeys(users, 0)
-    for line in _doveadm(machine, "-f", "tab", "mailbox", "status", "-A", "messages", "*"
-                         ).splitlines():
-        user, *_, number = line.split("\t")
-        if user in counts and number.isdigit():
-            counts[user] += int(number)
-    return counts
+    return doveadm.count_messages(machine, users)
 
 
 @remote
@@ -85,10 +79,10 @@ def count_queued(machine: Machine, queues: Sequence[str]) -> int:
 def recipients(machine: Machine, server: str, address: str, directories: Sequence[str]
                ) -> list[str]:
     """Return up to three addresses of users that the running site accepts. Nothing is sent."""
-    users = _doveadm(machine, "user", "*").split() if server == "dovecot" else []
+    users = doveadm.list_users(machine) if server == "dovecot" else []
     if server == "cyrus":
-        users = _cyrus_owners(machine, directories)
-    users = users or _postfix_mailboxes(machine)
+        users = cyrus.mailbox_owners(walk(machine, directories))
+    users = users or postfix.virtual_mailboxes(machine)
     homes = machine.files.names("/home")
     # Dovecot lists accounts of the system, too, which have no mailbox.
     users = sorted(users or homes, key=lambda user: "@" not in user and user not in homes)
@@ -106,43 +100,11 @@ def recipients(machine: Machine, server: str, address: str, directories: Sequenc
     return list(accepted.values())
 
 
-def _postfix_mailboxes(machine: Machine) -> list[str]:
-    """Return the addresses in those virtual_mailbox_maps of Postfix that can be listed."""
-    def words(*argv: str) -> list[str]:
-        try:
-            said = machine.children.run(argv, timeout=30, accept=(0, 1)).stdout
-        except errors.Failed:
-            return []
-        return re.split(r"[\s,]+", os.fsdecode(said))
-
-    return [word for table in words("postconf", "-xh", "virtual_mailbox_maps")
-            if re.match(r"(hash|btree|lmdb|texthash):", table)
-            for word in words("postmap", "-s", table) if re.fullmatch(r"[^@/]+@[^@/]+", word)]
-
-
-def _cyrus_owners(machine: Machine, directories: Sequence[str]) -> list[str]:
-    """Return up to ten users of Cyrus. Since 3.6 the path of a mailbox does not name its user."""
-    owners: set[str] = set()
-    for directory, names in walk(machine, directories):
-        if "cyrus.header" in names:
-            owners.update(_CYRUS_OWNER.findall(_head(f"{directory}/cyrus.header"))[:1])
-        if len(owners) == 10:
-            break
-    return sorted(owners)
-
-
 def addresses(machine: Machine, account: str) -> list[str]:
     """Return the addresses that an account may have: its name in each local domain."""
     if "@" in account:
         return [account]
-    try:
-        said = os.fsdecode(machine.children.run(
-            ["postconf", "-xh", "virtual_mailbox_domains", "mydestination"], timeout=10).stdout)
-    except errors.Failed:
-        said = "localhost"
-    # A domain may also stand in a table or a file, whose name has one of these.
-    domains = [word for word in re.split(r"[\s,]+", said) if word and not re.search("[:/]", word)]
-    return [f"{account}@{domain}" for domain in dict.fromkeys(domains)]
+    return [f"{account}@{domain}" for domain in postfix.local_domains(machine)]
 
 
 @remote
@@ -198,9 +160,7 @@ def _connect(address: str) -> smtplib.SMTP:
 def _headers(machine: Machine, mailbox: str, subject: str, since: float = 0.0) -> list[str]:
     """Return the header of each message with a subject, of a user or in a folder."""
     if not mailbox.startswith("/"):
-        said = _doveadm(machine, "fetch", "-u", mailbox, "hdr", "savedsince", "2d", "subject",
-                        subject)
-        return re.split(r"^\f?hdr:\n", said, flags=re.MULTILINE)[1:]
+        return doveadm.fetch_headers(machine, mailbox, subject)
     paths = [f"{mailbox}/{name}" for name in among(mailbox, os.listdir(mailbox))]
     return [re.split(r"\r?\n\r?\n", _head(path))[0] for path in paths
             if os.lstat(path).st_ctime >= since and _contains(path, subject)]
@@ -225,9 +185,3 @@ def _head(path: str) -> str:
             return file.read(1 << 16).decode("latin-1")
     except OSError:
         return ""
-
-
-def _doveadm(machine: Machine, *arguments: str) -> str:
-    """Return what doveadm prints. It fails for a single user without a home, and goes on."""
-    return os.fsdecode(machine.children.run(["doveadm", *arguments], timeout=LISTING,
-                                            accept=range(256)).stdout)

@@ -163,6 +163,7 @@ PRODUCT = CyrusProduct(
     users=(USER,), files=(CONFIGURATION, SERVICES),
     directories=("/var/lib/cyrus", "/var/spool/cyrus"), resource="cyrus_imapd", keeper=NAME,
     package="cyrus-common", has_instances=True, starts=(saslauthd.UNIT,),
+    certificate_options=(r"\w*tls_server_cert", r"\w*tls_cert_file"),
     new_user="'saslpasswd2 -u {realm} -c USER' on the active node; then make the mailbox, "
              "as before. 'man mailha-cyrus' has more, and users of the system, under A user, a "
              "password.")

@@ -72,4 +72,5 @@ PRODUCT = DovecotProduct(
     units=("dovecot.socket", SERVICE.unit), users=("vmail",),
     files=("/etc/dovecot/*.conf", "/etc/dovecot/*.ext", "/etc/dovecot/conf.d/*"),
     directories=("/var/vmail",), resource="dovecot_imapd", keeper=NAME,
-    package="dovecot-core", may_need=(MARIADB,))
+    package="dovecot-core", may_need=(MARIADB,),
+    certificate_options=("ssl_cert", "(?:ssl_server_)?cert_file"))

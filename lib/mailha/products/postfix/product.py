@@ -5,17 +5,23 @@ from __future__ import annotations
 
 from typing import Collection, Iterable, Sequence
 
+from mailha.cluster.cib import Resource
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.node.systemd import Unit
 from mailha.products.postfix.agent import AGENT, INSTANCE, PLAIN, USUAL_QUEUE, unit_name
+from mailha.products.postfix.settings import MAIN_CF, MASTER_CF
 from mailha.products.product import ManagedResource, Primitive, Product, Volume
 from mailha.services.service import Service
 
 
 class PostfixProduct(Product):
     """Postfix, whose queue moves with the mail."""
+
+    def runs_with_any_agent(self, resource: Resource) -> bool:
+        """Return True if a resource runs Postfix, also with the agent of another provider."""
+        return self.runs(resource) or resource.type == "postfix"
 
     def installed_version(self, machine: Machine, timeout: float) -> Version:
         """Return the version of the package. One without configuration is of no use to anybody."""
@@ -38,5 +44,6 @@ class PostfixProduct(Product):
 PRODUCT = PostfixProduct(
     name="Postfix", agent=AGENT, services={AGENT.name: Service(AGENT.name, PLAIN)},
     units=(INSTANCE, PLAIN), users=("postfix",),
-    files=("/etc/postfix/main.cf", "/etc/postfix/master.cf"), directories=(USUAL_QUEUE,),
-    resource="postfix", package="postfix", keeper=AGENT.name, has_mailboxes=False, any_number=True)
+    files=(MAIN_CF, MASTER_CF), directories=(USUAL_QUEUE,),
+    resource="postfix", package="postfix", keeper=AGENT.name, has_mailboxes=False, any_number=True,
+    certificate_options=(r"\w*tls_cert_file", r"smtpd_tls_\w*cert_file", "smtpd_tls_chain_files"))

@@ -1,0 +1,79 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The users of Cyrus: the owners of mailboxes, the entries of sasldb2, and saslauthd's source."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+from typing import Iterable
+
+from mailha.node.commands import ChildMissing
+from mailha.node.machine import Machine
+from mailha.products.cyrus import saslauthd
+
+_OWNER = re.compile(r'([^\s("]+)"?[\t ]lrswip')
+"""A user with all rights in cyrus.header. The first one is the owner."""
+
+_MECHANISM = re.compile(r"""^\s*(?:MECHANISMS|MECH|SASLAUTHD_AUTHMECH)=["']?([\w ]*)""",
+                        re.MULTILINE)
+"""The setting for saslauthd's mechanism on Debian, RHEL and SUSE."""
+
+_SYSTEM_MECHANISMS = {"pam", "shadow", "getpwent"}
+
+
+def mailbox_owners(directories: Iterable[tuple[str, list[str]]]) -> list[str]:
+    """Return up to ten users. Since Cyrus 3.6, the path of a mailbox does not contain its user.
+
+    directories: each directory of the spool, with the names of its files.
+    """
+    owners: set[str] = set()
+    for directory, names in directories:
+        if "cyrus.header" in names:
+            with contextlib.suppress(OSError), open(f"{directory}/cyrus.header", "rb") as header:
+                owners.update(_OWNER.findall(header.read(1 << 16).decode("latin-1"))[:1])
+        if len(owners) == 10:
+            break
+    return sorted(owners)
+
+
+def saslauthd_uses_system_users(machine: Machine) -> bool:
+    """Return True if saslauthd checks passwords against the accounts of the operating system."""
+    texts = []
+    for path in saslauthd.SETTINGS:
+        with contextlib.suppress(OSError):
+            texts.append(machine.files.read(path).decode("utf-8", "replace"))
+    return not _SYSTEM_MECHANISMS.isdisjoint(" ".join(_MECHANISM.findall(" ".join(texts))).split())
+
+
+def list_sasldb(machine: Machine, path: str, timeout: float) -> list[str] | None:
+    """Return the entries of a sasldb2 file, such as "anna@alice: userPassword".
+
+    Return None if sasldblistusers2 is not installed; saslpasswd2 is in the same package.
+    """
+    try:
+        output = machine.children.run(["sasldblistusers2", "-f", path], timeout=timeout,
+                                      accept=range(256)).stdout
+    except ChildMissing:
+        return None
+    return output.decode("utf-8", "replace").splitlines()
+
+
+def password_realms(entries: Iterable[str]) -> list[str]:
+    """Return the realm of each password among the entries of list_sasldb()."""
+    return [entry.rpartition(":")[0].rpartition("@")[2] for entry in entries
+            if entry.endswith(": userPassword")]
+
+
+def only_in_host_realm(machine: Machine, path: str, realm: str, timeout: float) -> list[str]:
+    """Return the users who have a password for this node's host name, but none for the realm.
+
+    saslpasswd2 uses the host name unless it is called with -u.
+    """
+    host = os.uname().nodename
+    if realm == host:
+        return []
+    accounts = [entry.rpartition(":")[0].rpartition("@")
+                for entry in list_sasldb(machine, path, timeout) or ()]
+    valid = {user for user, _, domain in accounts if domain == realm}
+    return sorted({user for user, _, domain in accounts if domain == host} - valid)

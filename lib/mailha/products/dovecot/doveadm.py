@@ -1,0 +1,40 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Dovecot's users and their messages, as doveadm reports them."""
+
+from __future__ import annotations
+
+import os
+import re
+from typing import Sequence
+
+from mailha.node.machine import Machine
+
+TIMEOUT = 1800.0
+"""Seconds for Dovecot to count all messages. It may need to build its indexes first."""
+
+
+def list_users(machine: Machine) -> list[str]:
+    """Return all users, or none if the user database cannot list them."""
+    return _run(machine, "user", "*").split()
+
+
+def count_messages(machine: Machine, users: Sequence[str]) -> dict[str, int]:
+    """Return the number of messages of each user."""
+    counts = dict.fromkeys(users, 0)
+    for line in _run(machine, "-f", "tab", "mailbox", "status", "-A", "messages", "*").splitlines():
+        user, *_, number = line.split("\t")
+        if user in counts and number.isdigit():
+            counts[user] += int(number)
+    return counts
+
+
+def fetch_headers(machine: Machine, user: str, subject: str) -> list[str]:
+    """Return the header of each message with a subject that a user has received in two days."""
+    output = _run(machine, "fetch", "-u", user, "hdr", "savedsince", "2d", "subject", subject)
+    return re.split(r"^\f?hdr:\n", output, flags=re.MULTILINE)[1:]
+
+
+def _run(machine: Machine, *arguments: str) -> str:
+    """Return the output of doveadm. It also exits with an error if only one user has no home."""
+    return os.fsdecode(machine.children.run(["doveadm", *arguments], timeout=TIMEOUT,
+                                            accept=range(256)).stdout)
