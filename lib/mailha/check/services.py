@@ -14,7 +14,8 @@ from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.cluster.cib import Resource, every, property_values
 from mailha.cluster.pacemaker import DEGRADED, Failure
 from mailha.products.catalog import in_cluster, mail_servers
-from mailha.site.model import SYNC
+from mailha.site.model import SYNC, is_mta
+from mailha.site.service import MailService
 
 BOUNCES = "It has no mailboxes there, and returns all mail that reaches it."
 
@@ -130,6 +131,27 @@ def _resources(found: Situation) -> Iterator[Finding]:
                           "let it go on; 'journalctl -e' shows what it waits for", places[0])
         elif degraded and (degraded[-1].is_monitored or name not in found.status.unmanaged):
             yield _degraded(resource, degraded[-1])
+
+
+def recovery(found: Situation, service: MailService, now: float, recent: float
+             ) -> Iterator[Finding]:
+    """Yield a finding if the mail server or the MTA is restarting after a failure.
+
+    recent: the seconds for which a failure counts as the cause of a restart.
+    """
+    status = found.status
+    restarting = [member.identifier for member in service.members
+                  if member.identifier in status.changing
+                  and (member.identifier == service.server or is_mta(member))]
+    failure = max((failure for failure in service.failures(status) if now - failure.time < recent),
+                  default=None, key=lambda failure: failure.time)
+    if restarting and failure:
+        yield Finding("not-running", CRITICAL, f"Pacemaker restarts '{restarting[0]}', because "
+                      f"'{failure.resource}' has failed on {failure.node}"
+                      f"{failure.reason and f': {failure.reason}'}",
+                      "Users get no mail until it has started.",
+                      "remove the cause; 'journalctl -e' shows what the start waits for",
+                      failure.node)
 
 
 def _degraded(resource: Resource, failure: Failure) -> Finding:

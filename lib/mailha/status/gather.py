@@ -7,16 +7,15 @@ It connects to no mail server and logs in nowhere, so it takes a fraction of a s
 from __future__ import annotations
 
 import os
-from typing import Iterator, NamedTuple
+from typing import NamedTuple
 
 from mailha.alerts import records
-from mailha.check import flow, safety, watch_settings, watchdog
+from mailha.check import flow, safety, services, watch_settings, watchdog
 from mailha.check.cluster import Situation
 from mailha.check.finding import CRITICAL, WARNING, Finding
 from mailha.common import errors
 from mailha.flow import probe
 from mailha.node.machine import Machine
-from mailha.site.model import is_mta
 from mailha.site.service import MailService
 from mailha.site.watch_settings import WatchSettings
 from mailha.status import comparison, hardware, parts
@@ -118,23 +117,6 @@ def _topics(view: View, now: float) -> Topics:
         now - time < GRACE for time, _ in view.fencings()))
 
 
-def _recovery(view: View, now: float) -> Iterator[Finding]:
-    """Yield a restart of the mail server or the MTA after a failure. It is no planned work."""
-    status, service = view.situation.status, view.service
-    restarting = [member.identifier for member in service.members
-                  if member.identifier in status.changing
-                  and (member.identifier == service.server or is_mta(member))]
-    failure = max((failure for failure in service.failures(status) if now - failure.time < GRACE),
-                  default=None, key=lambda failure: failure.time)
-    if restarting and failure:
-        yield Finding("not-running", CRITICAL, f"Pacemaker restarts '{restarting[0]}', because "
-                      f"'{failure.resource}' has failed on {failure.node}"
-                      f"{failure.reason and f': {failure.reason}'}",
-                      "Users get no mail until it has started.",
-                      "remove the cause; 'journalctl -e' shows what the start waits for",
-                      failure.node)
-
-
 def _of_cluster(machine: Machine, view: View, settings: WatchSettings, now: float
                 ) -> tuple[StatusReport, Topics]:
     situation, service = view
@@ -145,7 +127,7 @@ def _of_cluster(machine: Machine, view: View, settings: WatchSettings, now: floa
     recorded = [finding for finding in (compared.findings if compared else ())
                 if (finding.check, finding.node) != (watch_settings.SETTINGS, situation.here)]
     findings = [finding for finding in dict.fromkeys([
-        *_recovery(view, now), *safety.of_cluster(situation),
+        *services.recovery(situation, service, now, GRACE), *safety.of_cluster(situation),
         *watch_settings.examine({situation.here: own}), *recorded])
         if finding.check not in settings.ignored]
     findings = sorted(topics.without_consequences(findings), key=topics.order)
