@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import argparse
 import contextlib
 import imaplib
 import json
@@ -26,6 +27,7 @@ from mailha.drill.failover import Event
 from mailha.drill.final_check import Visit
 from mailha.drill.mail import DrillAccount, DrillMailbox, DrillSender, Imap
 from mailha.drill.reasons import Reasons
+from mailha.drill.run import require_login
 
 
 def parameters(**values):
@@ -289,6 +291,16 @@ def test_who_cannot_log_in_is_told_before_anything_happens():
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
     with pytest.raises(errors.Failed, match="no message can be put into the mailbox") as failure:
-        drill._require_login(DrillSender(Imap(account([port]))))
+        require_login(DrillSender(Imap(account([port]))))
     # No other account would help.
     assert "--port" in failure.value.remedy
+
+
+@pytest.mark.parametrize("arguments", [["--switchover", "--mail-to", "a@b"],
+                                       ["--move", "--letter-to", "a@b"]])
+def test_old_option_names_work_and_are_not_listed(arguments: list[str]) -> None:
+    parser = argparse.ArgumentParser()
+    drill.declare(parser)
+    options = parser.parse_args(arguments)
+    assert (options.switchover, options.mail_to) == (True, "a@b")
+    assert "--move" not in parser.format_help() and "--letter-to" not in parser.format_help()

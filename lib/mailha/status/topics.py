@@ -33,8 +33,10 @@ _AWAY = ("node-offline", "node-standby", "no-cluster")
 _MAINTENANCE = ("maintenance-mode", "unmanaged", "not-seen", "stop-all-resources")
 _DOWN = ("not-running", "stopped", "quorum")
 
-_BLOCKING = (*_AWAY, *_MAINTENANCE, "quorum", "not-installed", "masked", "failed-too-often",
-             "disk-missing", "mirror-behind", "fence-device-name")
+BLOCKING = (*_AWAY, *_MAINTENANCE, "quorum", "not-installed", "masked", "failed-too-often",
+            "disk-missing", "mirror-behind", "fence-device-name")
+"""The findings that rule out a takeover."""
+
 _DOUBTFUL = ("fence", "fencing", "site-", "move-left-behind", "manual-changeover", "two-node",
              "passwords", "postfix", "neighbour", WITNESS, "watchdog-two-node", "watchdog-timeouts")
 
@@ -78,7 +80,7 @@ class Topics(NamedTuple):
 
     def blocks_takeover(self, finding: Finding) -> bool:
         """Return whether the standby could certainly not take over."""
-        return finding.check in _BLOCKING or finding.check == "fencing" \
+        return finding.check in BLOCKING or finding.check == "fencing" \
             and finding.level == CRITICAL or finding.check == WITNESS and not finding.node
 
     def endangers_takeover(self, finding: Finding) -> bool:

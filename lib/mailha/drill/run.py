@@ -1,0 +1,219 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Run a drill: check the cluster, cause the fault, wait for the mail, and count the losses."""
+
+from __future__ import annotations
+
+import contextlib
+import imaplib
+import os
+import time
+from typing import Callable, Sequence
+
+from mailha.check import safety
+from mailha.check.finding import CRITICAL, WARNING
+from mailha.cluster import cib, pacemaker, witness
+from mailha.common import errors
+from mailha.drill import failover, final_check, probe_messages, report, watchdog
+from mailha.drill.failover import Event
+from mailha.drill.mail import DrillAccount, DrillMailbox, DrillSender, Imap
+from mailha.drill.reasons import Reasons
+from mailha.drill.report import DrillReport
+from mailha.flow.clients import REFUSED
+from mailha.node.machine import Machine
+from mailha.site import history
+from mailha.status.topics import BLOCKING
+
+RISKY_FINDINGS = (*BLOCKING, "fence-device-failed", "move-left-behind")
+"""With one of these findings the mail may not come back, so the drill does not start."""
+
+TIMEOUT = 900.0
+"""Seconds to wait for the mail service, and then for the old active node. A large database needs
+time to recover, and greylisting takes some minutes."""
+
+AFTERWARDS = 5.0
+"""Seconds for which messages are still delivered after the mail service is back."""
+
+
+class Drill:
+    """One drill. The constructor checks the cluster and changes nothing. Raises errors.Failed.
+
+    inform, warn: print a paragraph for the administrator.
+    """
+
+    def __init__(self, machine: Machine, inform: Callable[[str], None], warn: Callable[[str], None],
+                 *, switchover: bool, by_watchdog: bool) -> None:
+        self._machine, self._inform, self._warn = machine, inform, warn
+        self._switchover = switchover
+        self._reasons = Reasons(machine.clock, inform)
+        try:
+            self._cib = cib.read(machine, failover.QUESTION)
+        except cib.CibUnreadable as error:
+            raise errors.Failed(
+                f"cannot connect to the cluster on this machine: {error.reason}",
+                remedy="start Pacemaker, or create a cluster with 'mailha setup'") from None
+        self.group = failover.find(machine, self._cib)
+        active = self.group.node
+        self._here = pacemaker.own_name(machine, failover.QUESTION)
+        others = [node.name for node in self._cib.members() if node.name != active]
+        self.by_watchdog = by_watchdog or not switchover and watchdog.is_only_way(self._cib, active)
+        if active == self._here and not switchover:
+            effect = "reset it" if self.by_watchdog else "cut its power"
+            raise errors.Failed(f"{active} is the active node, and this command would {effect}",
+                                remedy=f"run it on {others[0]}, or use --switchover")
+        if self.by_watchdog:
+            watchdog.earlier_levels(self._cib, active)
+        self._require_spare_vote()
+        self.target = self._here if self._here != active else others[0]
+        self._has_ssh = self._require_ready()
+
+    @property
+    def description(self) -> str:
+        """The fault that the drill causes."""
+        name, node = self.group.name, self.group.node
+        if self._switchover:
+            return f"'{name}' moves from {node} to {self.target}"
+        if self.by_watchdog:
+            return f"the watchdog resets {node}, which runs '{name}'"
+        return f"the drill cuts the power of {node}, which runs '{name}'"
+
+    def run(self, account: DrillAccount, addresses: Sequence[str], *, require_smtp: bool
+            ) -> tuple[DrillReport, list[str]]:
+        """Return the report, and what the new active node refuses to the old one.
+
+        addresses: the possible email addresses of the account; none for a drill without SMTP.
+        require_smtp: fail if none of them works. Raises errors.Failed.
+        """
+        senders = [DrillSender(Imap(account))]
+        require_login(senders[0])
+        mailbox = DrillMailbox(account)
+        if addresses:
+            senders += self._smtp_senders(mailbox, addresses, require_smtp)
+        self._require_spare_vote()      # again: the questions and greylisting may take minutes
+        begin = self._fail_over(senders)
+        final, refused = self._final_check(senders[-1].way.account)
+        accepted = [*(tag for sender in senders for tag, _ in sender.taken), *final]
+        lost = probe_messages.missing(self._machine, mailbox, accepted, self._reasons, TIMEOUT)
+        events = failover.events(self._machine, self.group, begin)
+        for sender, protocol in zip(senders, ("IMAP", "SMTP")):
+            resumed = sender.outage(begin)[1]
+            events.append(Event(f"first {protocol} message accepted again", resumed, resumed))
+        events.sort(key=lambda event: event.end)
+        stopped, resumed = senders[0].outage(begin)
+        return DrillReport(self.description, begin, events, resumed - stopped, len(accepted),
+                           lost), refused
+
+    def _require_spare_vote(self) -> None:
+        if not self._switchover:
+            witness.require_spare_vote(self._machine, "a drill")
+
+    def _require_ready(self) -> bool:
+        """Warn about the findings of `mailha check`; return True if another node answers by SSH.
+
+        Raises errors.Failed if the mail may not come back.
+        """
+        result = safety.examine(self._machine, [], login=True)
+        for finding in result.findings:
+            if finding.level == CRITICAL or finding.check in RISKY_FINDINGS:
+                raise errors.Failed(f"the mail may not come back: {finding.found}",
+                                    remedy=finding.remedy)
+            if finding.level == WARNING:
+                self._warn(f"{finding.found}; {finding.remedy}")
+        if self.target not in pacemaker.status(self._machine, failover.QUESTION).online:
+            raise errors.Failed(f"{self.target} is not online, so it cannot take over",
+                                remedy="'mailha check' shows more")
+        return bool(result.compared)
+
+    def _smtp_senders(self, mailbox: DrillMailbox, addresses: Sequence[str], is_required: bool
+                      ) -> list[DrillSender]:
+        """Return the sender for the first address that works, or no sender."""
+        try:
+            return [probe_messages.choose(self._machine, mailbox, addresses, self._reasons.tell_of,
+                                          TIMEOUT)]
+        except errors.Failed as error:
+            remedy = f"'postqueue -p' on {self.group.node} shows the queued messages; specify " \
+                "another address of the account with --mail-to"
+            if is_required:
+                raise errors.Failed(error.reason, remedy=remedy) from None
+            self._warn(f"this drill does not test SMTP: {error.reason}; {remedy}")
+            return []
+
+    def _fail_over(self, senders: Sequence[DrillSender]) -> float:
+        """Cause the fault while the senders run, and wait for the mail. Return the start time."""
+        machine, group = self._machine, self.group
+        for sender in senders:
+            sender.start()
+        begin, deadline = machine.clock.wall(), machine.clock.monotonic() + TIMEOUT
+        fault = contextlib.ExitStack()
+        try:
+            if self._switchover:
+                failover.move(machine, group, self.target)
+            elif self.by_watchdog:
+                fault.enter_context(watchdog.resetting(machine, self._cib, group.node))
+            else:
+                failover.cut_power(machine, self._cib, group.node)
+            self._inform("The drill has started. Waiting until messages are accepted again.")
+            self._wait_for_mail(senders, deadline)
+            if self._switchover:
+                failover.release(machine, group)
+            machine.clock.sleep(AFTERWARDS)
+        except KeyboardInterrupt:
+            raise KeyboardInterrupt(
+                f"The drill has already started, and is not undone: {self.description}, if that "
+                "has not happened yet. 'mailha status' shows the result. The test messages stay "
+                f"in the inbox of {senders[0].way.account.name}.") from None
+        finally:
+            fault.close()
+            for sender in senders:
+                sender.stop()
+        return begin
+
+    def _wait_for_mail(self, senders: Sequence[DrillSender], deadline: float) -> None:
+        """Wait until the group has moved, and each sender has delivered a message since then."""
+        clock, moved_at = self._machine.clock, 0.0
+        while not moved_at or any(sender.taken[-1][1] < moved_at for sender in senders):
+            if clock.monotonic() > deadline:
+                reasons = "; ".join(f"{sender.way.place()}: {sender.refusal}"
+                                    for sender in senders if sender.refusal)
+                raise errors.Failed(f"the mail is not back after {TIMEOUT:.0f} s. {reasons}",
+                                    remedy="'mailha check' and 'crm_mon -1rf' show why")
+            clock.sleep(1.0)
+            self._reasons.tell_of(senders)
+            if not moved_at and failover.is_over(self._machine, self.group):
+                moved_at = clock.wall()
+
+    def _final_check(self, account: DrillAccount) -> tuple[list[str], list[str]]:
+        """Test a login and a message from the old active node; see final_check.wait()."""
+        node = self.group.node
+        if self._here != self.target:
+            return [], []
+        if not self._has_ssh:
+            self._warn(f"{node} cannot be queried by SSH, so no login and no message were tested "
+                       "from there")
+            return [], []
+        self._inform(f"The mail is back. Waiting for {node}, to test a login and a message from "
+                     "there. Ctrl-C ends this wait.")
+        accepted, refused = final_check.wait(self._machine, node, account, TIMEOUT)
+        if not accepted and not refused:
+            self._warn(f"{node} has not come back, so no login and no message were tested from "
+                       "there")
+        return accepted, refused
+
+
+def require_login(sender: DrillSender) -> None:
+    """Deliver the first message. Raises errors.Failed if the server refuses it."""
+    try:
+        sender.deliver()
+    except REFUSED as error:
+        remedy = "specify an account that can log in by IMAP" \
+            if isinstance(error, imaplib.IMAP4.error) else "'mailha check' shows whether the " \
+            "mail server runs; specify its IMAP port with --port"
+        raise errors.Failed("cannot store a message in the mailbox. "
+                            f"{sender.way.place()}: {sender.refusal}", remedy=remedy) from None
+
+
+def write_page(machine: Machine, result: DrillReport) -> str:
+    """Store the report as an HTML page, and return its path."""
+    path = f"{history.DRILLS}/{time.strftime(history.DRILL_PAGE, time.localtime(result.begin))}"
+    machine.files.make_directory(os.path.dirname(path), 0o755)
+    machine.files.write_atomic(path, report.page(result).encode("utf-8", "replace"))
+    return path
