@@ -6,11 +6,15 @@ from __future__ import annotations
 from typing import Iterator
 
 from mailha.check.cluster import Situation
-from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
+from mailha.check.finding import CRITICAL, LEVELS, NOTE, WARNING, Finding
+from mailha.check.safety import SafetyReport
 from mailha.cluster import quorum
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.prove import proof, reading, verdict
+
+TIMEOUT = 20.0
+"""Seconds for the simulation. A pair with one mail server needs two."""
 
 _SAID_BY = {
     verdict.DOUBLED: ("fencing", "starts-without-fencing"),
@@ -19,6 +23,14 @@ _SAID_BY = {
     verdict.MANUAL: ("manual-changeover",),
     verdict.QUORUM: ("two-node",), verdict.ONE_NODE: ("move-left-behind",)}
 """By what a fault shows, the rules that need no fault for it. One of them is enough."""
+
+
+def add_to(machine: Machine, report: SafetyReport) -> None:
+    """Add the findings of the simulation to a report about a running cluster."""
+    if report.situation:
+        report.findings += examine(machine, report.situation,
+                                   {finding.check for finding in report.findings}, TIMEOUT)
+        report.findings.sort(key=lambda finding: LEVELS.index(finding.level))
 
 
 def examine(machine: Machine, found: Situation, known: set[str], seconds: float

@@ -42,9 +42,6 @@ FORMAT = 1
 TROUBLE = 3
 """The exit code where there is no answer, for Nagios, too: UNKNOWN."""
 
-FAULTS = 20.0
-"""Seconds for the simulation of faults, at most. A pair with one mail server takes two."""
-
 LARGEST_FACTS = 64 << 20
 """Bytes in the output of --facts, which has some lines for each user of the system."""
 
@@ -80,10 +77,8 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
     given = [_read(path) for path in options.given]
     try:
         report = safety.examine(machine, given, login=not options.nagios)
-        if report.situation and not options.nagios:
-            report.findings += faults.examine(
-                machine, report.situation, {finding.check for finding in report.findings}, FAULTS)
-            report.findings.sort(key=lambda finding: LEVELS.index(finding.level))
+        if not options.nagios:
+            faults.add_to(machine, report)
     except errors.MailhaError as error:
         if options.json:
             terminal.line(json.dumps({"format": FORMAT, "safe": None, "error": str(error)}))
