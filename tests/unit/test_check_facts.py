@@ -10,10 +10,8 @@ from types import SimpleNamespace
 import pytest
 from fake_machine import FakeMachine, FakeUnit, Program, Script
 
-from mailha.check import block_lists as block_list_rule
 from mailha.check import certificates, logins
-from mailha.products.postfix import block_lists
-from mailha.products.postfix.settings import MAIN_CF
+from mailha.products.postfix import block_lists, settings
 from mailha.node.machine import Machine
 from mailha.products.cyrus.imapd import SASLAUTHD
 from mailha.products.cyrus.product import PRODUCT as CYRUS
@@ -37,7 +35,7 @@ def asked(monkeypatch):
 
 def listed(client="", sites="", action="enforce"):
     node = FakeMachine()
-    node.files.put(MAIN_CF, b"")
+    node.files.put(settings.MAIN_CF, b"")
     node.children.answer(block_lists.SETTINGS,
                          stdout=MAIN_CF.format(client, sites, action).encode())
     return block_lists.rejecting_all(node)

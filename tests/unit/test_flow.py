@@ -168,5 +168,5 @@ def test_mail_is_stuck_if_two_local_mailboxes_have_waited_past_their_retry(other
     machine.children.answer(["/usr/sbin/postmap"], function=lambda ran: Finished(
         int("in-a-table.example" not in ran.argv)))
     outcome = queue.judge(site, queue.local(machine, site, [waiting("a@example.com"),
-                                                                     other]), 1000)
+                                                            other]), 1000)
     assert outcome.state == state and (state == "ok" or REFUSED in outcome.text)
