@@ -1,13 +1,18 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Is this cluster safe, now? What `mailha check` finds, without changing anything.
+"""The rules of `mailha check`: is this cluster safe now? They change nothing.
 
-node        what one node says of itself: mounts, units, versions, files; the others send the same
-cluster     what Pacemaker and Corosync say: where resources run, what has failed, which links work
-fencing, disks, services, maintenance, nodes     the rules, each with the damage that it prevents
-flow, space, watching   the last probe of the mail's path; full disks; the settings of the timer
-sbd, watchdog   what a node says of its sbd; the rules for the watchdog and the witness
-outages     why a resource runs on no node
-faults      what the next fault would do, by mailha.prove
+safety          collects the facts and applies all rules
+finding         one result of a rule
+node            the facts of one node: mounts, units, versions, files
+cluster         the state of Pacemaker and Corosync, with the facts of all nodes
+services, outages, maintenance      resources that do not run, and why
+fencing, power, reboot              fencing devices
+sbd, watchdog   the facts about sbd; the rules for the watchdog and the witness
+disks, space, addresses             disks and floating addresses
+nodes, site, companions, postfix    differences between the nodes
+certificates, logins, block_lists, mailboxes, settings      the mail server and the MTA
+flow, watch_settings                the last probe of the mail path; the settings of the timer
+faults          the effect of the next fault, simulated by mailha.prove
 
-A rule that is not certain says nothing: whoever is told of ordinary things stops reading.
+A rule reports only what is certain, because administrators ignore a tool that raises false alarms.
 """

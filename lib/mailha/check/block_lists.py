@@ -10,12 +10,12 @@ from mailha.products.postfix.settings import MAIN_CF
 
 
 def examine(lists: Mapping[str, Sequence[str]]) -> Iterator[Finding]:
-    """Yield the nodes on which Postfix rejects every letter. lists: by node, from collect()."""
+    """Yield the nodes on which Postfix rejects all mail. lists: the names of the lists, by node."""
     for node, names in lists.items():
         if names:
             yield Finding(
                 "block-list", CRITICAL,
-                f"{' and '.join(names)} {'says' if len(names) == 1 else 'say'} 'listed' of every "
-                f"sender when {node} asks", f"Postfix on {node} rejects all mail from outside.",
-                "let the node ask a resolver of its own, such as unbound, and not a public one "
-                f"(/etc/resolv.conf); or take the list out of {MAIN_CF}", node)
+                f"{' and '.join(names)} {'reports' if len(names) == 1 else 'report'} every sender "
+                f"as listed to {node}", f"Postfix on {node} rejects all mail from outside.",
+                "use a local resolver such as unbound instead of a public one (/etc/resolv.conf); "
+                f"or remove the list from {MAIN_CF}", node)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""All that the rules look at, and what Corosync says of its links."""
+"""The input of all rules, and the state of Corosync's links."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ LINKS = ("/usr/sbin/corosync-cfgtool", "-s")
 
 @dataclass
 class Situation:
-    """All that the rules look at.
+    """The state of the cluster and its nodes: the input of all rules.
 
-    here: the name of this node. facts: what the nodes say of themselves, by name; those that could
-    not be asked are missing. silent: those that should have answered, and did not. links: what
-    Corosync says of its connections. fencing: what the guard would say of fencing, if it were asked
-    now. strangers: who else has a floating address of this node, by address. tried: see
-    mailha.check.fencing.TRIED. power: what the fencing devices say of the nodes. ballot: the
-    present votes; None without a witness or a disk for sbd.
+    here: the name of this node. facts: the facts of each node that could be queried, by name.
+    silent: the nodes that were expected to answer and did not. links: the output of
+    corosync-cfgtool. fencing: the verdict that the fencing guard would give now. strangers: the MAC
+    of another machine that has a floating address of this node, by address. tried: the content of
+    mailha.check.fencing.TRIED. power: the power states that the fencing devices report. ballot: the
+    current votes; None without a witness or a disk for sbd.
     """
 
     here: str
@@ -53,40 +53,41 @@ class Situation:
 
     @property
     def is_pair(self) -> bool:
-        """Whether the commands for a pair work here: two nodes, and a mail server."""
+        """True if the commands for a pair work here: there are two nodes and a mail server."""
         return self.service is not None and len(self.status.nodes) == 2
 
     @property
     def votes(self) -> quorum.Quorum:
-        """How the nodes vote."""
+        """The quorum settings in corosync.conf."""
         return quorum.parse_partial(self.corosync)
 
 
 def is_on(cib: Cib, name: str) -> bool:
-    """Tell whether a property of the cluster is, or may be, true."""
+    """Return True if a cluster property is true, or a rule may make it true."""
     return any(value and boolean(value) for value in property_values(cib, name))
 
 
 def links(machine: Machine, timeout: float) -> str:
-    """Return what Corosync says of its links. Raises errors.Failed."""
-    answer = machine.children.run(LINKS, timeout=timeout, accept=(0, 1))
-    return answer.stdout.decode("utf-8", "replace")
+    """Return the link status that Corosync prints. Raises errors.Failed."""
+    result = machine.children.run(LINKS, timeout=timeout, accept=(0, 1))
+    return result.stdout.decode("utf-8", "replace")
 
 
-def broken_links(said: str) -> list[tuple[str, str]]:
-    """Return number and trouble of each link that does not work, by corosync-cfgtool.
+def broken_links(output: str) -> list[tuple[str, str]]:
+    """Return the number and the problem of each broken link in the output of corosync-cfgtool.
 
-    Corosync 3 lists the nodes of each link ("nodeid:  2:  disconnected"), 2 says "FAULTY".
+    Corosync 3 lists the nodes of each link ("nodeid:  2:  disconnected"). Corosync 2 prints
+    "FAULTY".
     """
-    found = []
+    broken = []
     link = ""
-    for line in said.splitlines():
+    for line in output.splitlines():
         head = re.match(r"(?:LINK|RING) ID (\d+)", line)
         if head:
             link = head[1]
         state = re.match(r"\s*nodeid:?\s+(\d+):?\s+(disconnected)", line)
         if state:
-            found.append((link, f"node {state[1]} is {state[2]}"))
+            broken.append((link, f"node {state[1]} is {state[2]}"))
         elif "FAULTY" in line:
-            found.append((link, "it is marked as faulty"))
-    return found
+            broken.append((link, "it is marked as faulty"))
+    return broken

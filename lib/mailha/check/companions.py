@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What runs on a node beside the cluster's own: filters, backups, a webmail, cron jobs.
+"""Companion services, which run outside the cluster: filters, backups, a webmail, cron jobs.
 
-Users miss these after a failover if they run on one node alone. What belongs to the machine itself
-is left out.
+If one runs on a single node only, users miss it after a failover. Services of the operating system
+are ignored.
 """
 
 from __future__ import annotations
@@ -21,17 +21,17 @@ from mailha.node.machine import Machine
 from mailha.products.catalog import PRODUCTS, in_cluster
 
 STAYS = "/etc/mailha/one-node"
-"""Names of neighbours that run on one node alone, and are to; one a line. `mailha setup` writes it
-on both nodes."""
+"""The names of the companion services that are meant to run on one node only, one per line. `mailha
+setup` writes the file on both nodes."""
 
 TIMEOUT = 10.0
-"""Seconds for each question to systemd, which takes a while on a busy machine."""
+"""Seconds for each query to systemd, which is slow on a busy machine."""
 
 LIST_ACTIVE = ("systemctl", "list-units", "--plain", "--no-legend", "--full",
                "--type=service,timer", "--state=active")
 
 ENABLED = ("/etc/systemd/system", "/run/systemd/generator.late")
-"""Where the links to units lie that start at boot; the second one has init scripts."""
+"""The directories with links to the units that start at boot. The second is for init scripts."""
 
 OF_THE_MACHINE = """
     *getty* accounts-daemon acpid alsa* apparmor* apport* apt-* atd auditd autovt@* blk-availability
@@ -50,32 +50,33 @@ OF_THE_MACHINE = """
     udev* udisks2 ufw unattended-upgrades update-* upower* user-runtime-dir@* user@* uuidd vboxadd*
     vgauth* vmtoolsd watchdog* wpa_supplicant* x11-common xe-* xen* zed zfs* *node[-_]exporter*
 """.split()
-"""Patterns of the services and timers that any machine or cluster has, without their ending."""
+"""Patterns of the services and timers that belong to any machine or cluster, without suffix."""
 
 CRON_OF_THE_MACHINE = """
     0* anacron apport apt-compat aptitude bsdmainutils certbot cracklib-runtime dailyjobs dpkg
     e2scrub* fstrim locate logrotate man-db mdadm mlocate ntp* passwd php plocate popularity-contest
     raid-check rhsmd rpm sysstat ubuntu-* update-* zfs*
 """.split()
-"""The same for files of cron. certbot's is idle where systemd runs: there it has a timer."""
+"""The same for cron files. certbot's cron job does nothing under systemd, which has a timer for
+it."""
 
 CRON = "/etc/cron.d"
 CRONTABS = ("/var/spool/cron/crontabs", "/var/spool/cron/tabs", "/var/spool/cron")
-"""Of users; one of them, by the distribution."""
+"""The directories for the crontabs of users. Each distribution uses one of them."""
 SCRIPTS = ("/etc/cron.hourly", "/etc/cron.daily", "/etc/cron.weekly", "/etc/cron.monthly")
 
 SMTP = 25
 OF_THIS_NODE = ("127.0.0.1", "::1")
-"""Addresses at which only programs of the node itself reach a service."""
+"""The loopback addresses: only local programs can reach a service there."""
 
 BY_SETUP = "mailha setup"
-BY_HAND = ("start it there, too, or let the cluster run it; if it is to be on one node alone, "
-           f"write its name into {STAYS} on both")
-"""How a difference is settled in a cluster that `mailha setup` has made, and in others."""
+BY_HAND = ("start it there too, or let the cluster run it; if it should run on one node only, "
+           f"add its name to {STAYS} on both nodes")
+"""The remedies for a difference: in a cluster that `mailha setup` has built, and in any other."""
 
-BY_CONVERSION = ("mailha setup, and let it convert the pair ('convert: yes'); if it is to be on "
-                 f"one node alone, write its name into {STAYS} on both")
-"""What setup can do for a pair that does not move its whole site."""
+BY_CONVERSION = ("mailha setup, and let it convert the pair ('convert: yes'); if it should run on "
+                 f"one node only, add its name to {STAYS} on both nodes")
+"""The remedy for a pair that setup has built, but that does not move its whole site."""
 
 _PLURAL = {"runs": "run", "starts at boot": "start at boot", "has jobs": "have jobs"}
 
@@ -84,9 +85,10 @@ _PLURAL = {"runs": "run", "starts at boot": "start at boot", "has jobs": "have j
 class Neighbour:
     """A service, a timer, or a file of cron jobs.
 
-    runs: now. at_boot: whether it starts at boot. listens: its ports and sockets. jobs: a digest of
-    each line of a crontab, which may hold a password. on_demand: whether the cluster starts it here
-    when the mail needs it. takes_letters: whether it takes letters from other machines.
+    runs: it is running now. at_boot: it starts at boot. listens: its ports and sockets. jobs: a
+    digest of each crontab line, because a line may contain a password. on_demand: the cluster
+    starts it on this node when the mail server needs it. takes_letters: it accepts mail from other
+    machines.
     """
 
     runs: bool
@@ -98,124 +100,128 @@ class Neighbour:
 
 
 def collect(machine: Machine, cib: Cib) -> dict[str, Neighbour]:
-    """Return the neighbours of the cluster's own by name: that of the unit, or the path for cron.
+    """Return the companion services by unit name, or by path for cron jobs.
 
     Raises errors.Failed.
     """
-    started = [unit for resource in every(cib) for each in PRODUCTS
-               if resource.agent == each.type for unit in each.starts]
-    found = dict(_units(machine, _own(cib), started))
-    _add_listeners(machine, found)
-    found.update(_cron(machine))
-    return found
+    started = [unit for resource in every(cib) for product in PRODUCTS
+               if resource.agent == product.type for unit in product.starts]
+    companions = dict(_units(machine, _managed_units(cib), started))
+    _add_listeners(machine, companions)
+    companions.update(_cron(machine))
+    return companions
 
 
 def settled(machine: Machine) -> list[str]:
-    """Return the names of those that are to run on one node alone.
+    """Return the names of the services that are meant to run on one node only.
 
-    One unit stands for all of the same program: Debian's Postfix has two.
+    One unit stands for all units of the same program: Debian's Postfix has two.
     """
-    found = text_files.names("\n".join(_lines(machine, STAYS)))
-    return found + [unit for each in PRODUCTS if not set(found).isdisjoint(each.units)
-                    for unit in each.units if unit not in found]
+    names = text_files.names("\n".join(_lines(machine, STAYS)))
+    return names + [unit for product in PRODUCTS if not set(names).isdisjoint(product.units)
+                    for unit in product.units if unit not in names]
 
 
-def missing(there: Mapping[str, Neighbour], other: Mapping[str, Neighbour]) -> dict[str, str]:
-    """Return what one node has and another one has not: by name, the verb that says it."""
-    found = {}
-    for name, here in there.items():
-        same = other.get(name, Neighbour(False, False))
-        if same.on_demand:
+def missing(first: Mapping[str, Neighbour], second: Mapping[str, Neighbour]) -> dict[str, str]:
+    """Return the services that the first node has and the second lacks, each with its verb."""
+    verbs = {}
+    for name, companion in first.items():
+        counterpart = second.get(name, Neighbour(False, False))
+        if counterpart.on_demand:
             continue
-        if here.runs and not same.runs:
-            found[name] = "runs"
-        elif here.at_boot and not same.at_boot:
-            found[name] = "starts at boot"
-        elif set(here.jobs) - set(same.jobs):
-            found[name] = "has jobs"
-    return found
+        if companion.runs and not counterpart.runs:
+            verbs[name] = "runs"
+        elif companion.at_boot and not counterpart.at_boot:
+            verbs[name] = "starts at boot"
+        elif set(companion.jobs) - set(counterpart.jobs):
+            verbs[name] = "has jobs"
+    return verbs
 
 
-def examine(neighbours: Mapping[str, Mapping[str, Neighbour]], known: Collection[str],
-            homes: Collection[str], remedy: str) -> Iterator[Finding]:
-    """Yield what will be missing after a failover.
+def examine(companions: Mapping[str, Mapping[str, Neighbour]], one_node: Collection[str],
+            active_nodes: Collection[str], remedy: str) -> Iterator[Finding]:
+    """Yield the services that will be missing after a failover.
 
-    neighbours: by node. known: names of those that are to run on one node alone. homes: the nodes
-    with mail. remedy: BY_SETUP or BY_HAND.
+    companions: by node. one_node: the names of the services that are meant to run on one node only.
+    active_nodes: the nodes that run a mail server. remedy: BY_SETUP or BY_HAND.
     """
-    for home, node in permutations(neighbours, 2):
-        absent = missing(neighbours[home], neighbours[node]) if home in homes else {}
+    for active, node in permutations(companions, 2):
+        absent = missing(companions[active], companions[node]) if active in active_nodes else {}
         for verb in dict.fromkeys(absent.values()):
-            names = [name for name in absent if absent[name] == verb and name not in known]
+            names = [name for name in absent if absent[name] == verb and name not in one_node]
             if names:
-                does = verb if len(names) == 1 else _PLURAL[verb]
+                predicate = verb if len(names) == 1 else _PLURAL[verb]
                 yield Finding("neighbour", WARNING,
-                              f"{', '.join(names)} {does} on {home} and not on {node}",
-                              f"After a failover to {node} users miss what that does.",
-                              *((BY_CONVERSION, home) if remedy == BY_SETUP else (remedy, node)))
+                              f"{', '.join(names)} {predicate} on {active} but not on {node}",
+                              f"After a failover to {node} users miss this service.",
+                              *((BY_CONVERSION, active) if remedy == BY_SETUP else (remedy, node)))
 
 
-def _own(cib: Cib) -> list[str]:
+def _managed_units(cib: Cib) -> list[str]:
     """Return patterns of the units that the cluster starts and stops."""
-    found = [unit for each in in_cluster(cib).values() for unit in (*each.units, *each.other_units)]
+    patterns = [unit for product in in_cluster(cib).values()
+                for unit in (*product.units, *product.other_units)]
     for resource in every(cib):
         kind, _, name = resource.agent.partition(":")
         if kind in ("systemd", "service", "lsb"):
-            found += [name, f"{name}.service"]
-    return found
+            patterns += [name, f"{name}.service"]
+    return patterns
 
 
-def _fits(name: str, patterns: Sequence[str]) -> bool:
+def _matches(name: str, patterns: Sequence[str]) -> bool:
     return any(fnmatch(name, pattern) for pattern in patterns)
 
 
-def _units(machine: Machine, own: Sequence[str], started: Sequence[str]
+def _units(machine: Machine, managed: Sequence[str], started: Sequence[str]
            ) -> Iterator[tuple[str, Neighbour]]:
     """Yield services and timers that run, start at boot, or are started by the cluster.
 
-    own: patterns of units that are no neighbours. started: names of those that the cluster starts.
+    managed: patterns of the units that the cluster manages. started: the units that an agent starts
+    on demand.
     """
-    said = machine.children.run(LIST_ACTIVE, timeout=TIMEOUT).stdout.decode("utf-8", "replace")
-    active = {line.split()[0] for line in said.splitlines() if line.strip()}
-    # For a list of all unit files systemd reads each of them, which takes seconds on a busy node.
+    output = machine.children.run(LIST_ACTIVE, timeout=TIMEOUT).stdout.decode("utf-8", "replace")
+    active = {line.split()[0] for line in output.splitlines() if line.strip()}
+    # list-unit-files would read every unit file, which takes seconds on a busy node.
     enabled = {name for directory in ENABLED for wants in machine.files.names(directory)
                if wants.endswith((".wants", ".requires"))
                for name in machine.files.names(f"{directory}/{wants}")}
     names = [name for name in sorted({*active, *enabled, *started})
-             if name.endswith((".service", ".timer")) and "@." not in name and not _fits(name, own)
-             and not _fits(name.rpartition(".")[0], OF_THE_MACHINE)]
-    seen = machine.systemd.units(names, timeout=TIMEOUT) if names else {}
+             if name.endswith((".service", ".timer")) and "@." not in name
+             and not _matches(name, managed)
+             and not _matches(name.rpartition(".")[0], OF_THE_MACHINE)]
+    units = machine.systemd.units(names, timeout=TIMEOUT) if names else {}
     for name in names:
         at_boot = name in enabled
-        # What cannot be enabled runs because something else has started it.
-        by_itself = name in active and seen[name].enabled not in ("static", "alias", "transient")
-        if seen[name].load != "not-found" and (at_boot or by_itself or name in started):
+        # A unit that cannot be enabled runs only because another unit has started it.
+        is_standalone = name in active and units[name].enabled not in ("static", "alias",
+                                                                       "transient")
+        if units[name].load != "not-found" and (at_boot or is_standalone or name in started):
             yield name, Neighbour(name in active, at_boot, on_demand=name in started)
 
 
-def _add_listeners(machine: Machine, found: Mapping[str, Neighbour]) -> None:
-    """Find out on which ports and sockets the services listen."""
+def _add_listeners(machine: Machine, companions: Mapping[str, Neighbour]) -> None:
+    """Add the ports and sockets on which each service listens."""
     listeners = machine.sockets.listeners()
-    ends = {each.inode: f"port {each.port}" for each in listeners}
-    ends.update((inode, path) for path, inodes in machine.sockets.unix_listeners().items()
-                for inode in inodes)
-    letters = {each.inode for each in listeners
-               if each.port == SMTP and each.address not in OF_THIS_NODE}
-    for name, neighbour in found.items():
-        if neighbour.runs and name.endswith(".service"):
+    endpoints = {listener.inode: f"port {listener.port}" for listener in listeners}
+    endpoints.update((inode, path) for path, inodes in machine.sockets.unix_listeners().items()
+                     for inode in inodes)
+    smtp_inodes = {listener.inode for listener in listeners
+                   if listener.port == SMTP and listener.address not in OF_THIS_NODE}
+    for name, companion in companions.items():
+        if companion.runs and name.endswith(".service"):
             held = {inode for pid in machine.cgroups.processes(usual(name))
-                    for inode in machine.sockets.owned_inodes(pid) if inode in ends}
-            neighbour.listens = sorted({ends[inode] for inode in held})
-            neighbour.takes_letters = not held.isdisjoint(letters)
+                    for inode in machine.sockets.owned_inodes(pid) if inode in endpoints}
+            companion.listens = sorted({endpoints[inode] for inode in held})
+            companion.takes_letters = not held.isdisjoint(smtp_inodes)
 
 
 def _cron(machine: Machine) -> Iterator[tuple[str, Neighbour]]:
-    """Yield the files with jobs of cron."""
+    """Yield the files that contain cron jobs."""
     for directory in (CRON, *SCRIPTS, *CRONTABS):
         for name in machine.files.names(directory):
             path = f"{directory}/{name}"
-            # Of the names of packages cron reads none with a dot in it.
-            if directory not in CRONTABS and ("." in name or _fits(name, CRON_OF_THE_MACHINE)):
+            # Except for crontabs, cron ignores files with a dot in their name.
+            if directory not in CRONTABS and ("." in name or _matches(name, CRON_OF_THE_MACHINE)):
                 continue
             if directory in SCRIPTS:
                 yield path, Neighbour(True, True)
@@ -227,7 +233,7 @@ def _cron(machine: Machine) -> Iterator[tuple[str, Neighbour]]:
 
 
 def _lines(machine: Machine, path: str) -> list[str]:
-    """Return the lines of a file that say something, none if it cannot be read."""
+    """Return the lines of a file without blank lines and comments; none if it cannot be read."""
     try:
         text = text_files.decode(machine.files.read(path))
     except OSError:

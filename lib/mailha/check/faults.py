@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the next fault would do to the cluster as it runs: `mailha prove`, as far as time allows."""
+"""Simulate the next fault on the running cluster: `mailha prove` with a time limit."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from mailha.prove import proof, reading, verdict
 TIMEOUT = 20.0
 """Seconds for the simulation. A pair with one mail server needs two."""
 
-_SAID_BY = {
+_RULES_BY_CAUSE = {
     verdict.DOUBLED: ("fencing", "starts-without-fencing"),
     verdict.UNFENCED: ("fencing", "fence-device-name"),
     verdict.WATCHDOG: ("fencing", "watchdog-two-node"),
     verdict.MANUAL: ("manual-changeover",),
     verdict.QUORUM: ("two-node",), verdict.ONE_NODE: ("move-left-behind",)}
-"""By what a fault shows, the rules that need no fault for it. One of them is enough."""
+"""The rules that detect each cause without a simulation. If one of them has, it is not repeated."""
 
 
 def add_to(machine: Machine, report: SafetyReport) -> None:
@@ -33,33 +33,34 @@ def add_to(machine: Machine, report: SafetyReport) -> None:
         report.findings.sort(key=lambda finding: LEVELS.index(finding.level))
 
 
-def examine(machine: Machine, found: Situation, known: set[str], seconds: float
+def examine(machine: Machine, situation: Situation, reported: set[str], seconds: float
             ) -> Iterator[Finding]:
-    """Yield what single faults would do. known: the rules that have found something already.
+    """Yield the effects of single faults.
 
-    seconds: as long as it may take.
+    reported: the names of the rules that already have a finding. seconds: the time limit.
     """
     try:
         cib = reading.running(machine.children)
-        # Looking for remedies may take as long as playing the faults.
-        report = proof.prove(cib, quorum.parse(found.corosync), limit=seconds / 2)
+        # The search for remedies may take as long as the simulation itself.
+        report = proof.prove(cib, quorum.parse(situation.corosync), limit=seconds / 2)
     except errors.MailhaError as error:
-        yield _left_out(f"no failure was simulated: {error.reason}")
+        yield _not_simulated(f"no failure was simulated: {error.reason}")
         return
-    for each in report.counter_examples:
-        if each.fault and not known.intersection(_SAID_BY.get(each.cause, ())):
-            happens, _, then = each.story.partition(". ")
-            endangers = each.severity == verdict.DATA
-            level = CRITICAL if endangers else NOTE if each.depends_on else WARNING
-            what = "data are in danger" if endangers else "something stays down"
-            yield Finding("fault", level, f"after this failure {what}: {happens}"
-                          + (f" (if {each.depends_on})" if each.depends_on else ""), f"{then}.",
-                          "; ".join(filter(None, [each.remedy, "'mailha prove' says more"])))
+    for example in report.counter_examples:
+        if example.fault and not reported.intersection(_RULES_BY_CAUSE.get(example.cause, ())):
+            fault, _, effect = example.story.partition(". ")
+            endangers_data = example.severity == verdict.DATA
+            level = CRITICAL if endangers_data else NOTE if example.depends_on else WARNING
+            damage = "data are in danger" if endangers_data else "a service stays down"
+            yield Finding("fault", level, f"after this failure {damage}: {fault}"
+                          + (f" (if {example.depends_on})" if example.depends_on else ""),
+                          f"{effect}.",
+                          "; ".join(filter(None, [example.remedy, "'mailha prove' shows more"])))
     if report.missed:
-        yield _left_out(f"only {report.single} failures were simulated: {report.missed}")
+        yield _not_simulated(f"only {report.single} failures were simulated: {report.missed}")
 
 
-def _left_out(why: str) -> Finding:
-    return Finding("faults-not-played", NOTE, why,
-                   "What the next failure of a node, its power or a service does is not known.",
+def _not_simulated(reason: str) -> Finding:
+    return Finding("faults-not-played", NOTE, reason,
+                   "The effect of the next failure of a node, its power or a service is unknown.",
                    "mailha prove")

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Rules about fencing: can each node be switched off, and is it the right one?"""
+"""Rules about fencing: can each node be powered off, and does each device control the right
+node?"""
 
 from __future__ import annotations
 
@@ -12,146 +13,150 @@ from mailha.cluster.cib import every, is_zero, property_values
 from mailha.cluster.devices import devices, hosts_of_map, shared_addresses, wrong_names
 
 TRIED = "/var/lib/mailha/setup/proved"
-"""The devices with which `mailha setup` has switched a node off and on: "NODE ADDRESS PLUG"."""
+"""The devices with which `mailha setup` has power-cycled a node, as lines of "NODE ADDRESS
+PLUG"."""
 
 _DELAYS = ("pcmk_delay_base", "pcmk_delay_max", "delay", "race_delay")
 
 
-def examine(found: Situation) -> Iterator[Finding]:
-    """Yield what is wrong with fencing."""
-    yield from _verdict(found)
-    yield from _failed_devices(found)
-    yield from _names(found)
-    yield from _shared_address(found)
-    yield from _race(found)
-    yield from _without_fencing(found)
-    yield from _never_fired(found)
+def examine(situation: Situation) -> Iterator[Finding]:
+    """Yield the problems of fencing."""
+    yield from _verdict(situation)
+    yield from _failed_devices(situation)
+    yield from _names(situation)
+    yield from _shared_address(situation)
+    yield from _race(situation)
+    yield from _without_fencing(situation)
+    yield from _never_fired(situation)
 
 
-def _verdict(found: Situation) -> Iterator[Finding]:
-    """Yield what the guard of a group would refuse a start for, or warn of."""
-    verdict = found.fencing
-    manual = next((each.value("manual_node") for each in every(found.cib)
-                   if each.value("manual_node")), "")
+def _verdict(situation: Situation) -> Iterator[Finding]:
+    """Yield the problem for which the fencing guard would refuse a start, or log a warning."""
+    verdict = situation.fencing
+    manual = next((resource.value("manual_node") for resource in every(situation.cib)
+                   if resource.value("manual_node")), "")
     if verdict.reason and manual:
         yield Finding("manual-changeover", NOTE, f"only '{manual}' may run the mail (manual_node)",
-                      "When it dies nothing takes over before an administrator says so.",
-                      "give each node a fencing device, if there is any way to switch it off")
+                      "If it fails, no node takes over until an administrator decides so.",
+                      "give each node a fencing device, if there is any way to power it off")
     elif verdict.reason:
         yield Finding("fencing", CRITICAL, verdict.reason,
-                      "When that node dies no other one may take over, and nobody gets mail.",
+                      "If that node fails, no other node may take over, and users get no mail.",
                       verdict.remedy)
     elif verdict.warning is not None \
             and "can fence nothing" not in verdict.warning.reason:      # see _names
         yield Finding("fencing", WARNING, verdict.warning.reason,
-                      "A node that still runs could count as off, or a dead one as running.",
+                      "A running node could be treated as off, or a dead node as running.",
                       verdict.warning.remedy)
 
 
-def _failed_devices(found: Situation) -> Iterator[Finding]:
-    """Yield the devices that do not run, without those that have just answered this node.
+def _failed_devices(situation: Situation) -> Iterator[Finding]:
+    """Yield the failed devices, except those that have just answered this node.
 
-    Pacemaker shows a failure for minutes after its end, and fences with the device all the same.
+    Pacemaker shows a failure for minutes after it is over, and still fences with the device.
     """
-    answering = {each.device for each in found.power if not each.failure
-                 and each.node != found.here}
-    for name, device in devices(found.cib).items():
-        if name in found.status.failed and not device.is_stopped and name not in answering:
-            reason = found.status.failed[name]
+    answering = {reading.device for reading in situation.power if not reading.failure
+                 and reading.node != situation.here}
+    for name, device in devices(situation.cib).items():
+        if name in situation.status.failed and not device.is_stopped and name not in answering:
+            reason = situation.status.failed[name]
             yield Finding(
                 "fence-device-failed", WARNING,
                 f"the fencing device '{name}' has failed{': ' + reason if reason else ''}",
-                "When its node dies it may not be switched off, and then nothing takes over.",
+                "If its node fails, fencing may fail, and then no node takes over.",
                 f"journalctl -t {device.agent} shows why; then: crm_resource --cleanup -r {name}")
 
 
-def _names(found: Situation) -> Iterator[Finding]:
-    """Yield the devices that are for no node, or for two different ones."""
-    for warning in wrong_names(found.cib):
+def _names(situation: Situation) -> Iterator[Finding]:
+    """Yield the devices that are configured for no node, or for two different nodes."""
+    for warning in wrong_names(situation.cib):
         yield Finding("fence-device-name", CRITICAL, warning.reason,
-                      "When that node dies it is not switched off, and nothing takes over.",
+                      "If that node fails, it is not fenced, and no node takes over.",
                       warning.remedy)
-    nodes = {each.name.lower() for each in found.cib.nodes()}
-    for name, device in devices(found.cib).items():
+    nodes = {node.name.lower() for node in situation.cib.nodes()}
+    for name, device in devices(situation.cib).items():
         if device.node in nodes and device.nodes and device.node not in device.nodes:
             yield Finding(
                 "fence-device-name", CRITICAL,
-                f"the fencing device '{name}' is for '{device.node}' by node, and for "
-                f"'{' '.join(sorted(device.nodes))}' by pcmk_host_list",
-                "It refuses to switch off either of them.", "say the same node in both")
+                f"the fencing device '{name}' has '{device.node}' as node, but "
+                f"'{' '.join(sorted(device.nodes))}' as pcmk_host_list",
+                "It refuses to power off either node.", "set both parameters to the same node")
 
 
-def _shared_address(found: Situation) -> Iterator[Finding]:
-    """Yield two devices that switch off different nodes by the controller of one machine."""
-    for first, second, address in shared_addresses(found.cib):
+def _shared_address(situation: Situation) -> Iterator[Finding]:
+    """Yield each two devices that use the same BMC to fence different nodes."""
+    for first, second, address in shared_addresses(situation.cib):
         yield Finding(
             "fence-address-twice", CRITICAL,
-            f"'{first}' and '{second}' switch off different nodes at the same address, {address}",
-            "One of them switches off the wrong machine, perhaps the healthy one.",
+            f"'{first}' and '{second}' fence different nodes through the same address, {address}",
+            "One of them powers off the wrong machine, perhaps the healthy one.",
             "give each device the address of its own node's BMC; 'ipmitool lan print' on a "
             "node shows it")
 
 
-def _race(found: Situation) -> Iterator[Finding]:
-    """Yield that two nodes which lose each other both switch the other one off."""
-    known = devices(found.cib)
-    if len(found.cib.members()) != 2 or len(known) < 2 or found.votes.device_votes \
-            or found.votes.tie_breaker:
+def _race(situation: Situation) -> Iterator[Finding]:
+    """Yield a finding if two nodes that lose contact would fence each other at the same time."""
+    configured = devices(situation.cib)
+    if len(situation.cib.members()) != 2 or len(configured) < 2 or situation.votes.device_votes \
+            or situation.votes.tie_breaker:
         return
-    delay = property_values(found.cib, "priority-fencing-delay")
-    if any(each and not is_zero(each) for each in delay) or any(
-            each.value(name) and not is_zero(each.value(name))
-            for each in every(found.cib) if each.identifier in known for name in _DELAYS):
+    delay = property_values(situation.cib, "priority-fencing-delay")
+    if any(value and not is_zero(value) for value in delay) or any(
+            resource.value(name) and not is_zero(resource.value(name))
+            for resource in every(situation.cib) if resource.identifier in configured
+            for name in _DELAYS):
         return
     yield Finding(
-        "fence-race", WARNING, "no node has to wait before it switches the other one off",
-        "When the network between them fails, both switch each other off at once.",
-        f"crm_resource -r {next(iter(known))} --set-parameter pcmk_delay_base "
+        "fence-race", WARNING, "no fencing delay is configured for either node",
+        "If the network between the nodes fails, they power each other off at the same time.",
+        f"crm_resource -r {next(iter(configured))} --set-parameter pcmk_delay_base "
         "--parameter-value 5s")
 
 
-def _without_fencing(found: Situation) -> Iterator[Finding]:
-    """Yield disks that may be mounted before a lost node has been switched off."""
-    for resource in every(found.cib):
+def _without_fencing(situation: Situation) -> Iterator[Finding]:
+    """Yield the disks that may be mounted before a lost node is fenced."""
+    for resource in every(situation.cib):
         for value in resource.meta("requires"):
             if resource.agent == "ocf:heartbeat:Filesystem" and value in ("nothing", "quorum"):
                 yield Finding(
                     "starts-without-fencing", CRITICAL,
-                    f"'{resource.identifier}' may start before a lost node is off "
+                    f"'{resource.identifier}' may start before a lost node is fenced "
                     f"(requires={value})",
-                    "Two nodes mount the same disk, and destroy what is on it.",
-                    "take the meta-attribute 'requires' away from it, its group and rsc_defaults")
+                    "Two nodes mount the same disk, and destroy its data.",
+                    "remove the meta-attribute 'requires' from it, its group and rsc_defaults")
 
 
-def _tried(found: Situation) -> set[str]:
-    """Return the nodes that setup has switched off by the devices that are configured now."""
-    known = devices(found.cib)
+def _tried(situation: Situation) -> set[str]:
+    """Return the nodes that setup has fenced with the devices that are configured now."""
+    configured = devices(situation.cib)
     nodes = set()
-    for line in found.tried.lower().splitlines():
+    for line in situation.tried.lower().splitlines():
         node, *tried = line.split()
-        wanted = {word for each in every(found.cib) if each.identifier in known
-                  and known[each.identifier].may_fence(node)
-                  for word in (each.value("ip").lower(),
-                               hosts_of_map(each.value("pcmk_host_map").lower()).get(node, ""))}
-        if wanted - {""} and wanted <= {"", *tried}:
+        required = {word for resource in every(situation.cib) if resource.identifier in configured
+                    and configured[resource.identifier].may_fence(node)
+                    for word in (resource.value("ip").lower(),
+                                 hosts_of_map(resource.value("pcmk_host_map").lower()).get(node,
+                                                                                           ""))}
+        if required - {""} and required <= {"", *tried}:
             nodes.add(node)
     return nodes
 
 
-def _never_fired(found: Situation) -> Iterator[Finding]:
-    """Yield the nodes of which Pacemaker remembers no success; it forgets when all are restarted.
+def _never_fired(situation: Situation) -> Iterator[Finding]:
+    """Yield the nodes that have no successful fencing in Pacemaker's history.
 
-    Not where fencing has a finding already, nor for devices that setup has tried.
+    The history is lost when all nodes restart. Skip the devices that setup has tested, and report
+    nothing if fencing already has a finding.
     """
-    if found.fencing.reason:
+    if situation.fencing.reason:
         return
-    fenced = {each.lower() for each in found.status.fenced} | _tried(found)
-    names = [each.name for each in found.cib.members() if each.name.lower() not in fenced]
+    fenced = {node.lower() for node in situation.status.fenced} | _tried(situation)
+    names = [node.name for node in situation.cib.members() if node.name.lower() not in fenced]
     if names:
         yield Finding(
             "never-fired", NOTE,
-            f"since this cluster was started, {' and '.join(names)} "
-            f"{'was' if len(names) == 1 else 'were'} never switched off by it",
-            "A BMC with the address or the password of another one is found by a test alone.",
-            "at a quiet hour, while the mail is elsewhere: "
+            f"{' and '.join(names)} {'was' if len(names) == 1 else 'were'} never fenced since this "
+            "cluster was started",
+            "Only a test reveals a device that has the address or password of another BMC.",
+            "at a quiet hour, while the mail runs on another node: "
             f"stonith_admin --reboot {shlex.quote(names[0])}")

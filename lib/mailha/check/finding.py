@@ -1,18 +1,18 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""One thing that is wrong with a cluster, and how bad it is."""
+"""A problem of a cluster, and its severity."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
 CRITICAL = "critical"
-"""Mail or its data are in danger now, or nobody gets mail."""
+"""The mail or its data are in danger now, or no user gets mail."""
 
 WARNING = "warning"
-"""Mail may be disturbed, or the next failure will cost more than it should."""
+"""Mail may be disrupted, or the next failure will cost more than necessary."""
 
 NOTE = "note"
-"""Advice. It makes no cluster unsafe."""
+"""Advice. A note does not make the cluster unsafe."""
 
 LEVELS = (CRITICAL, WARNING, NOTE)
 """The worst first."""
@@ -20,12 +20,11 @@ LEVELS = (CRITICAL, WARNING, NOTE)
 
 @dataclass(frozen=True)
 class Finding:
-    """What was found.
+    """One result of a rule.
 
-    check: the name of the rule, which does not change from release to release. found: one sentence
-    with the names of what it is about. why: the damage. remedy: the command that mends it, or what
-    to do. node: where that is to be done, "" for any node of the cluster. resource: the one that
-    is degraded, else "".
+    check: the name of the rule, which is the same in all releases. found: one sentence that names
+    the problem and its objects. why: the damage. remedy: the command that repairs it, or what to
+    do. node: where to apply the remedy, "" for any node. resource: the degraded resource, or "".
     """
 
     check: str

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Rules about the last probe of the mail's path: is mail refused or stuck?
+"""Rules about the last probe of the mail path: is mail refused or stuck?
 
-They are silent about a single failure, which may be the restart of a service.
+A single failure is not reported, because a service may just be restarting.
 """
 
 from __future__ import annotations
@@ -17,38 +17,39 @@ from mailha.site.watch_settings import TIMER
 MAIL_FLOW, NOT_PROBED, PROBE_OLD = "mail-flow", "not-probed", "probe-old"
 
 OVERDUE = 300.0
-"""Seconds after the start of the mail after which the timer must have probed it."""
+"""Seconds after the start of the mail server within which the timer must have probed it."""
 
 ENABLE = f"systemctl enable --now {TIMER}"
 
 
-def last_probe(found: Situation) -> tuple[ProbeResult, float] | None:
-    """Return the last probe and its age, if it is recent and of the mail as it runs now."""
-    service = found.service
-    facts = found.facts.get(service.node(found.status) or "") if service else None
+def last_probe(situation: Situation) -> tuple[ProbeResult, float] | None:
+    """Return the last probe and its age, if it is recent and newer than the mail server's start."""
+    service = situation.service
+    facts = situation.facts.get(service.node(situation.status) or "") if service else None
     if service is None or facts is None or facts.probe is None:
         return None
     age = facts.time - facts.probe.time
-    is_current = abs(age) <= result.VALID and facts.probe.time >= (service.since(found.status) or 0)
+    is_current = abs(age) <= result.VALID and facts.probe.time >= (service.since(situation.status)
+                                                                   or 0)
     return (facts.probe, max(age, 0.0)) if is_current else None
 
 
-def examine(found: Situation) -> Iterator[Finding]:
+def examine(situation: Situation) -> Iterator[Finding]:
     """Yield each test that keeps failing, or why there is no probe."""
-    service = found.service
-    active = service.node(found.status) if service else None
-    if service is None or active is None or active not in found.facts:
+    service = situation.service
+    active = service.node(situation.status) if service else None
+    if service is None or active is None or active not in situation.facts:
         return
-    facts, probed = found.facts[active], last_probe(found)
+    facts, probed = situation.facts[active], last_probe(situation)
     for test in probed[0].failed if probed else ():
         is_outage = test.state == result.CRITICAL
         yield Finding(MAIL_FLOW, CRITICAL if is_outage else WARNING, test.headline,
                       "The cluster does not fail over for this."
-                      if is_outage else "Mail may be disturbed.", test.remedy, active)
+                      if is_outage else "Mail may be disrupted.", test.remedy, active)
     if facts.has_timer is False:
         yield not_probed(active)
-    elif facts.has_timer and not probed and not service.is_changing(found.status) \
-            and facts.time - (service.since(found.status) or 0) > OVERDUE:
+    elif facts.has_timer and not probed and not service.is_changing(situation.status) \
+            and facts.time - (service.since(situation.status) or 0) > OVERDUE:
         yield Finding(PROBE_OLD, WARNING, f"the timer on {active} has stopped probing the mail",
                       "No alert is sent when mail stops.",
                       f"systemctl restart {TIMER}; 'journalctl -u mailha-watch' shows its errors",

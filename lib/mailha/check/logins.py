@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Whether everybody can log in on each node: saslauthd, the system's users, and sasldb2."""
+"""Check that all users can log in on each node: saslauthd, system accounts and sasldb2."""
 
 from __future__ import annotations
 
@@ -16,20 +16,20 @@ from mailha.products.cyrus import users as cyrus
 from mailha.products.product import Accounts
 
 TIMEOUT = 2.0
-"""Seconds for a list of passwords."""
+"""Seconds to list the entries of sasldb2."""
 
 
 @dataclass
 class Logins:
-    """What a node says of its logins.
+    """The facts of one node about logins.
 
-    saslauthd: the socket where Cyrus expects that daemon, "" where it does not. silent: whether
-    nobody listens there. on_demand: whether the cluster starts it here when the mail comes. users:
-    the system's users with a password, by name: a digest of it, and the day of its last change;
-    None where the mail server asks something else. numbers: theirs, where the mail on the disk
-    belongs to them. sasldb, realm: where Cyrus has passwords of its own, and under which name.
-    unread: a newer file of passwords that nobody reads. strange: users whose passwords are valid
-    under the name of this node alone, for which Cyrus does not ask.
+    saslauthd: the socket on which Cyrus expects that daemon, "" if it does not use it. silent: no
+    process listens on that socket. on_demand: the cluster starts saslauthd when this node becomes
+    active. users: the system accounts with a password, each with a digest of the hash and the day
+    of its last change; None if the mail server does not use system accounts. numbers: their uids,
+    if they own the mail on the disk. sasldb, realm: the password file of Cyrus, and its realm.
+    unread: a newer password file that no program reads. strange: the users whose passwords are
+    valid only for this node's host name, which is not the realm of Cyrus.
     """
 
     saslauthd: str = ""
@@ -44,91 +44,95 @@ class Logins:
 
 
 def collect(machine: Machine, accounts: Iterable[Accounts]) -> Logins:
-    """Return what this node says. accounts: of its mail servers. Raises errors.MailhaError."""
-    where = next((each for each in accounts if each != Accounts()), Accounts())
-    found = Logins(where.saslauthd, sasldb=where.sasldb, realm=where.realm)
-    if where.system:
-        found.users = _system_users(machine)
-        found.numbers = {name: number for name, _, number, *_ in
+    """Return the facts of this node. accounts: those of its mail servers.
+
+    Raises errors.MailhaError.
+    """
+    source = next((candidate for candidate in accounts if candidate != Accounts()), Accounts())
+    facts = Logins(source.saslauthd, sasldb=source.sasldb, realm=source.realm)
+    if source.system:
+        facts.users = _system_users(machine)
+        facts.numbers = {name: uid for name, _, uid, *_ in
                          (line.split(":") for line in
                           _text(machine, "/etc/passwd").splitlines() if line.count(":") > 2)
-                         if name in found.users}
-    if where.saslauthd:
-        found.silent = not saslauthd.listens(machine, where.saslauthd)
+                         if name in facts.users}
+    if source.saslauthd:
+        facts.silent = not saslauthd.listens(machine, source.saslauthd)
         if cyrus.saslauthd_uses_system_users(machine):
-            found.users = _system_users(machine)
-    used = machine.files.modified(where.sasldb) if where.sasldb else None
-    if used is not None:
-        if where.unread and (machine.files.modified(where.unread) or 0) > used:
-            found.unread = where.unread
-        if where.realm:
-            found.strange = cyrus.only_in_host_realm(machine, where.sasldb, where.realm, TIMEOUT)
-    return found
+            facts.users = _system_users(machine)
+    modified = machine.files.modified(source.sasldb) if source.sasldb else None
+    if modified is not None:
+        if source.unread and (machine.files.modified(source.unread) or 0) > modified:
+            facts.unread = source.unread
+        if source.realm:
+            facts.strange = cyrus.only_in_host_realm(machine, source.sasldb, source.realm, TIMEOUT)
+    return facts
 
 
 def examine(logins: Mapping[str, Logins]) -> Iterator[Finding]:
-    """Yield what keeps people from logging in on a node. logins: by node, from collect()."""
-    for node, each in logins.items():
-        if each.silent and not each.on_demand:
+    """Yield the problems that prevent logins on a node. logins: the facts, by node."""
+    for node, facts in logins.items():
+        if facts.silent and not facts.on_demand:
             yield Finding(
                 "no-logins", WARNING,
-                f"saslauthd does not listen at {each.saslauthd} on {node}",
-                "Cyrus asks it for every password: without it nobody can log in there.",
-                "systemctl enable saslauthd; systemctl restart saslauthd (Debian 12 wants "
-                f"START=yes in {saslauthd.SETTINGS[0]} before)", node)
-        if each.unread:
+                f"saslauthd does not listen at {facts.saslauthd} on {node}",
+                "Cyrus needs it to verify every password, so no user can log in on that node.",
+                "systemctl enable saslauthd; systemctl restart saslauthd (on Debian 12, first set "
+                f"START=yes in {saslauthd.SETTINGS[0]})", node)
+        if facts.unread:
             yield Finding(
                 "passwords-unread", WARNING,
-                f"passwords were changed in {each.unread} of {node}, and Cyrus reads {each.sasldb}",
-                "New users cannot log in, and deleted ones still can.",
-                f"ln -sf {shlex.join([each.sasldb, each.unread])}; then make those changes again: "
-                "saslpasswd2 " + (f"-u {shlex.quote(each.realm)} " if each.realm else "")
+                f"passwords were changed in {facts.unread} on {node}, but Cyrus reads "
+                f"{facts.sasldb}",
+                "New users cannot log in, and deleted users still can.",
+                f"ln -sf {shlex.join([facts.sasldb, facts.unread])}; then repeat the changes: "
+                "saslpasswd2 " + (f"-u {shlex.quote(facts.realm)} " if facts.realm else "")
                 + "-c NAME", node)
-        if each.strange:
+        if facts.strange:
             yield Finding(
                 "passwords-unread", WARNING,
-                f"{listed(each.strange)} can log in under the name {node} alone, and Cyrus asks "
-                f"for {each.realm}", "Their passwords are refused.",
-                shlex.join(["saslpasswd2", "-u", each.realm, "-c", each.strange[0]]), node)
-    yield from _numbers(logins)
-    asking = {node: each.users for node, each in logins.items() if each.users is not None}
-    for node, users in asking.items():
-        others = {name for other, known in asking.items() if other != node for name in known}
+                f"the passwords of {listed(facts.strange)} are for the realm {node}, but Cyrus "
+                f"uses {facts.realm}", "Their passwords are refused.",
+                shlex.join(["saslpasswd2", "-u", facts.realm, "-c", facts.strange[0]]), node)
+    yield from _different_uids(logins)
+    users_by_node = {node: facts.users for node, facts in logins.items() if facts.users is not None}
+    for node, users in users_by_node.items():
+        others = {name for peer, names in users_by_node.items() if peer != node for name in names}
         missing = sorted(others - set(users))
         if missing:
             first = shlex.quote(missing[0])
             yield Finding(
-                "user-missing", WARNING, f"{listed(missing)} can log in on the other node, and "
-                f"not on {node}", "After a failover they get no mail.", "make them there, too: "
+                "user-missing", WARNING, f"{listed(missing)} can log in on the other node, but "
+                f"not on {node}", "After a failover they get no mail.", "create them there too: "
                 f"useradd -M -s /usr/sbin/nologin {first}; passwd {first}", node)
-    everybody = sorted({name for each in asking.values() for name in each})
-    differing = [name for name in everybody
-                 if _differ([each[name] for each in asking.values() if name in each])]
+    all_users = sorted({name for names in users_by_node.values() for name in names})
+    differing = [name for name in all_users
+                 if _differ([names[name] for names in users_by_node.values() if name in names])]
     if differing:
         yield Finding(
             "user-password", NOTE, f"the password of {listed(differing)} was changed on one node "
-            "alone", "The new one is refused after a failover.",
-            "change it there, too: passwd " + shlex.quote(differing[0]))
+            "only", "The new password is refused after a failover.",
+            "change it on the other node too: passwd " + shlex.quote(differing[0]))
 
 
-def _numbers(logins: Mapping[str, Logins]) -> Iterator[Finding]:
-    """Yield users to whom their mail would not belong on another node."""
-    known = [each.numbers for each in logins.values()]
-    differing = [name for name in sorted({name for each in known for name in each})
-                 if len({each[name] for each in known if name in each}) > 1]
+def _different_uids(logins: Mapping[str, Logins]) -> Iterator[Finding]:
+    """Yield the users whose uid differs between the nodes."""
+    uids = [facts.numbers for facts in logins.values()]
+    differing = [name for name in sorted({name for of_node in uids for name in of_node})
+                 if len({of_node[name] for of_node in uids if name in of_node}) > 1]
     if differing:
         first = shlex.quote(differing[0])
         yield Finding("user-number", WARNING,
-                      f"{listed(differing)} {'has' if len(differing) == 1 else 'have'} another "
-                      "number on each node", "After a failover they cannot open their mail.",
-                      f"on the node without the mail: usermod --uid N {first}, with the "
-                      f"number that 'id -u {first}' shows on the other one")
+                      f"{listed(differing)} {'has' if len(differing) == 1 else 'have'} a different "
+                      "uid on each node", "After a failover they cannot open their mail.",
+                      f"on the standby: usermod --uid N {first}, with the uid that 'id -u {first}' "
+                      "shows on the active node")
 
 
 def _differ(passwords: list[list[str]]) -> bool:
-    """Tell whether one user's passwords were changed on one node alone.
+    """Return True if a user's password was changed on one node only.
 
-    Typed on both, the same password has another hash on each, and the same day.
+    The same password, set on both nodes, has two different hashes but the same day of change.
     """
     return len({digest for digest, _ in passwords}) > 1 and len({day for _, day in passwords}) > 1
 
@@ -141,10 +145,11 @@ def _text(machine: Machine, path: str) -> str:
 
 
 def _system_users(machine: Machine) -> dict[str, list[str]]:
-    """Return who has a password on this node, with a digest of its hash and the day of its change.
+    """Return the users with a password, each with a digest of the hash and the day of its change.
 
-    Nobody can find a password by that, because the hash has a salt. Root's is left out: each node
-    may have its own. Services have none, but the user cyrus, by which mailboxes are made.
+    The digest does not reveal the password, because the hash is salted. root is skipped, because
+    each node may have its own root password. Service accounts have no password, except for the user
+    cyrus, who creates mailboxes.
     """
     return {fields[0]: [hashlib.sha256(fields[1].encode()).hexdigest()[:16], fields[2]]
             for fields in (line.split(":") for line in

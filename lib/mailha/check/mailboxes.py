@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Mailboxes that nobody can open, and those that were mended, on the node with the mail."""
+"""Rules about damaged, dropped and repaired mailboxes on the active node."""
 
 from __future__ import annotations
 
@@ -11,44 +11,44 @@ from mailha.node.machine import Machine
 from mailha.products.product import MailboxState, Product
 
 MOST_NAMES = 5
-"""Mailboxes that a finding names."""
+"""The maximum number of mailboxes that a finding names."""
 
 
-def collect(machine: Machine, cib: Cib, used: Iterable[Product], unknown: list[str]
+def collect(machine: Machine, cib: Cib, products: Iterable[Product], unknown: list[str]
             ) -> dict[str, MailboxState]:
-    """Return the state of the mailboxes that run on this node, by resource.
+    """Return the state of the mailboxes on this node, by resource.
 
-    unknown: gets what could not be found out.
+    unknown: a list to which the checks that could not be done are added.
     """
-    found: dict[str, MailboxState] = {}
-    for product in used:
-        found.update(product.mailboxes(machine, cib, unknown))
-    return found
+    states: dict[str, MailboxState] = {}
+    for product in products:
+        states.update(product.mailboxes(machine, cib, unknown))
+    return states
 
 
-def examine(found: Mapping[str, Mapping[str, MailboxState]]) -> Iterator[Finding]:
-    """Yield closed, dropped and mended mailboxes. found: by node, what it has collected."""
-    for node, states in found.items():
+def examine(by_node: Mapping[str, Mapping[str, MailboxState]]) -> Iterator[Finding]:
+    """Yield damaged, dropped and repaired mailboxes. by_node: the results of collect()."""
+    for node, states in by_node.items():
         for resource, state in states.items():
             if state.closed:
                 yield Finding("closed-mailbox", CRITICAL,
-                              f"nobody can open {_names(state.closed)} of '{resource}'",
-                              "Letters for them wait, and bounce after days.",
-                              f"mailha mailboxes --mend {resource}", node)
+                              f"cannot open {_names(state.closed)} of '{resource}'",
+                              "Mail for these mailboxes is deferred, and bounces after some days.",
+                              f"mailha mailboxes --repair {resource}", node)
             if state.dropped:
                 yield Finding("dropped-mailbox", CRITICAL,
                               f"an upgrade has dropped {_names(state.dropped)} of '{resource}'",
-                              "Letters for them bounce at once.",
-                              "bring them back as 'man mailha-cyrus' says, or give them up: "
+                              "Mail for these mailboxes bounces immediately.",
+                              "restore them as 'man mailha-cyrus' describes, or discard them: "
                               f"mailha mailboxes --forget {resource}", node)
             if state.mended:
                 yield Finding("mended-mailbox", NOTE,
-                              f"a power cut had closed {_names(state.mended)} of '{resource}'",
-                              "They were opened again, with all flags. Copies from before are kept "
-                              "for 14 days.", f"journalctl -u 'mailha-mailboxes@{resource}'", node)
+                              f"a power cut had damaged {_names(state.mended)} of '{resource}'",
+                              "They were repaired, with all flags. Backup copies are kept for 14 "
+                              "days.", f"journalctl -u 'mailha-mailboxes@{resource}'", node)
 
 
 def _names(names: Sequence[str]) -> str:
-    """Return names for a sentence."""
+    """Return the names, quoted and shortened for a message."""
     more = f" and {len(names) - MOST_NAMES} more" if len(names) > MOST_NAMES else ""
-    return ", ".join(f"'{each}'" for each in names[:MOST_NAMES]) + more
+    return ", ".join(f"'{name}'" for name in names[:MOST_NAMES]) + more

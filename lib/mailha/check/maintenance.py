@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Rules about maintenance: what Pacemaker leaves alone, and where that may run without being seen.
+"""Rules about maintenance: unmanaged resources, and where they may run unseen.
 
-An administrator who updates Pacemaker stops it on a node, and lets the mail run there. crm_mon then
-shows that mail nowhere. Maintenance can be set for the cluster, for a node, or for a resource.
+To update Pacemaker, an administrator stops it on a node and leaves the mail server running. crm_mon
+then shows the mail server on no node. Maintenance can be set for the cluster, a node or a resource.
 """
 
 from __future__ import annotations
@@ -16,36 +16,37 @@ from mailha.cluster.cib import Cib, Resource, boolean, every, find, pairs
 from mailha.products.catalog import in_cluster
 
 MODE = "maintenance-mode"
-"""The property with which Pacemaker leaves all resources alone."""
+"""The property that makes all resources unmanaged."""
 
-_LEFT_ALONE = {"maintenance": True, "is-managed": False}
-"""The meta-attributes with which it leaves one resource alone, and their values for that."""
+_UNMANAGED_BY = {"maintenance": True, "is-managed": False}
+"""The meta-attributes that make one resource unmanaged, with the value that does so."""
 
 
-def examine(found: Situation) -> Iterator[Finding]:
+def examine(situation: Situation) -> Iterator[Finding]:
     """Yield each setting that keeps Pacemaker from recovering the mail."""
-    status = found.status
+    status = situation.status
     for node in status.online:
         if node not in status.watched and node not in status.standby:
             yield Finding("node-standby", WARNING, f"{node} is in maintenance",
                           "Pacemaker recovers nothing there.",
                           f"crm_attribute --node {shlex.quote(node)} --name maintenance --delete")
-    everything = is_on(found.cib, MODE)
-    if everything:
+    is_global = is_on(situation.cib, MODE)
+    if is_global:
         yield Finding(MODE, WARNING, f"{MODE} is on, so Pacemaker recovers nothing",
-                      "Whatever dies now stays dead.",
-                      _after(_away(found), f"crm_attribute --name {MODE} --delete"))
-    managed = in_cluster(found.cib)
-    for resource in every(found.cib):
+                      "A service that fails now stays down.",
+                      _end_maintenance(_offline(situation),
+                                       f"crm_attribute --name {MODE} --delete"))
+    managed = in_cluster(situation.cib)
+    for resource in every(situation.cib):
         name, settings = resource.identifier, _settings(resource)
         if name not in managed:
             continue
         if settings:
-            remedy = _after(unseen(found, name), "; ".join(
-                removal(found.cib, resource, each) for each in settings))
-        elif name in status.unmanaged and not everything \
+            remedy = _end_maintenance(unseen(situation, name), "; ".join(
+                removal(situation.cib, resource, setting) for setting in settings))
+        elif name in status.unmanaged and not is_global \
                 and status.places[name] <= set(status.watched):
-            # Pacemaker has given it up by itself, as after a stop that failed.
+            # Pacemaker itself has made it unmanaged, for example after a failed stop.
             remedy = f"when the cause is removed: crm_resource --cleanup -r {name}"
         else:
             continue
@@ -53,45 +54,46 @@ def examine(found: Situation) -> Iterator[Finding]:
                       "Pacemaker does not recover it.", remedy)
 
 
-def unseen(found: Situation, name: str) -> list[str]:
-    """Return the nodes on which a resource may run though Pacemaker does not see them.
+def unseen(situation: Situation, name: str) -> list[str]:
+    """Return the nodes that Pacemaker does not see, and on which a resource may still run.
 
-    There are none if it is seen to run on another node.
+    Return none if Pacemaker sees the resource run on another node.
     """
-    status, resource = found.status, find(found.cib, name)
+    status, resource = situation.status, find(situation.cib, name)
     if status.places.get(name, set()).intersection(status.online):
         return []
-    is_alone = resource is not None and bool(_settings(resource))
-    return [node for node in _away(found) if is_on(found.cib, MODE) or node not in status.watched
-            or (is_alone and node in status.occupied)]
+    is_unmanaged = resource is not None and bool(_settings(resource))
+    return [node for node in _offline(situation) if is_on(situation.cib, MODE)
+            or node not in status.watched
+            or (is_unmanaged and node in status.occupied)]
 
 
-def places(found: Situation, name: str) -> set[str]:
+def places(situation: Situation, name: str) -> set[str]:
     """Return the nodes on which a resource runs, or may run without being seen."""
-    return {*found.status.places.get(name, ()), *unseen(found, name)}
+    return {*situation.status.places.get(name, ()), *unseen(situation, name)}
 
 
-def _away(found: Situation) -> list[str]:
-    return [node for node in found.status.nodes if node not in found.status.online]
+def _offline(situation: Situation) -> list[str]:
+    return [node for node in situation.status.nodes if node not in situation.status.online]
 
 
-def _after(away: list[str], command: str) -> str:
-    """Return how maintenance is ended. Pacemaker switches off a node that is still away then."""
-    return f"start corosync and pacemaker on {away[0]} first, and then: {command}" if away \
+def _end_maintenance(offline: list[str], command: str) -> str:
+    """Return the remedy that ends maintenance. Pacemaker would fence an offline node."""
+    return f"start corosync and pacemaker on {offline[0]} first, and then: {command}" if offline \
         else command
 
 
 def _settings(resource: Resource) -> list[str]:
-    """Return the meta-attributes for which Pacemaker leaves a resource alone, or may."""
-    return [name for name, wanted in _LEFT_ALONE.items()
-            if any(value and boolean(value) is wanted for value in resource.meta(name))]
+    """Return the meta-attributes that make a resource unmanaged, or may do so by a rule."""
+    return [name for name, expected in _UNMANAGED_BY.items()
+            if any(value and boolean(value) is expected for value in resource.meta(name))]
 
 
 def removal(cib: Cib, resource: Resource, setting: str) -> str:
-    """Return the command that deletes a meta-attribute where a resource has it from."""
+    """Return the command that deletes a meta-attribute of a resource at the level that sets it."""
     for holder in (resource.identifier, *reversed(resource.containers)):
         element = cib.by_id(holder)
-        if element is not None and any(setting in dict(pairs(cib, each))
-                                       for each in cib.children(element, "meta_attributes")):
+        if element is not None and any(setting in dict(pairs(cib, attributes))
+                                       for attributes in cib.children(element, "meta_attributes")):
             return f"crm_resource -r {holder} --meta --delete-parameter {setting}"
     return f"crm_attribute --type rsc_defaults --name {setting} --delete"

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What one node says of itself, for a comparison with the other nodes.
+"""The facts of one node, for the comparison with the other nodes.
 
-`mailha check --facts` prints it as JSON, and the node that compares reads that. There is no secret
-in it: of files it has digests, and of passwords how many there are.
+`mailha check --facts` prints them as JSON, and the comparing node reads that. The facts contain no
+secret: only digests of files, and the number of passwords.
 """
 
 from __future__ import annotations
@@ -42,14 +42,14 @@ from mailha.site.watch_settings import LINK
 from mailha.sync.cluster import addresses as floating_addresses
 
 FORMAT = 1
-"""Of the JSON document. Members are only added to it."""
+"""The version of the JSON document. Keys are only added, never changed."""
 
 UNKNOWN = "unknown"
-"""The release of what did not answer in time: it may be there, and the same."""
+"""The version of a product that did not answer in time. It may be installed, and equal."""
 
 TIMEOUT = 5.0
-"""Seconds for each question that has an answer in a few hundredths of one on an idle node, and in
-several on a very busy one."""
+"""Seconds for each query. An idle node needs a few hundredths of a second, a very busy node several
+seconds."""
 
 FSTAB = "/etc/fstab"
 
@@ -61,9 +61,10 @@ _DEVICES = ("/dev/", "UUID=", "LABEL=", "PARTUUID=", "PARTLABEL=", "-U", "-L")
 class Disk:
     """The disk of a Filesystem resource as the node sees it.
 
-    present: whether there is such a device. mounted: where, in the order of the mounts; what only a
-    container or a service still sees has that in brackets behind it. at_boot: the line of fstab
-    that mounts it. errors: how many the file system has recorded since its last check.
+    present: the device exists. mounted: its mount points in mount order; a mount that only a
+    container or service still sees is followed by the process in parentheses. at_boot: the fstab
+    line that mounts it. errors: the number of errors that the file system has recorded since its
+    last check.
     """
 
     device: str
@@ -75,7 +76,7 @@ class Disk:
 
 @dataclass
 class UnitFacts:
-    """A unit of a managed service. held: whether only the cluster starts it, or only its disk."""
+    """A unit of a managed service. held: it starts only by the cluster, or only with its disk."""
 
     name: str
     load: str
@@ -86,7 +87,7 @@ class UnitFacts:
 
 @dataclass
 class Passwords:
-    """The file with Cyrus's own passwords. own: how many are valid under this node's name alone."""
+    """The password file of Cyrus. own: the number of passwords that are valid only on this node."""
 
     file: str
     users: int
@@ -96,19 +97,19 @@ class Passwords:
 
 @dataclass
 class Facts:
-    """A node.
+    """The facts of one node.
 
-    disks and units: by resource. versions and users: by name. groups: those that a user is a member
-    of, by his name. files: by path, the digest, and that without the names of this node. mirrors:
-    why another node could not take over a resource of DRBD, "" if it could. addresses: all that it
-    has. neighbours: what runs beside the cluster's own, None where that is not known. one_node: the
-    names of those that are to run on one node alone. dangers: as in mailha.check.settings.
-    certificates, block_lists, logins, mailboxes, site, watch: see the modules with these names.
-    old_addresses: by file, an address that setup has written and the cluster no longer has.
-    boot_delay: whether Corosync waits after a boot; None from a release without that delay.
-    has_timer: whether mailha-watch.timer is enabled; None from a release without it. probe: the
-    last one. space: the mail's file systems that are mounted here. own_space: the node's own.
-    sbd: None from a release that does not report it.
+    disks, units: by resource. versions, users: by name. groups: the groups of each user. files: two
+    digests for each path, with and without the names of this node. mirrors: for each DRBD resource,
+    why another node could not take it over, or "". addresses: all addresses of the node.
+    neighbours: the companion services, None if unknown. one_node: the companion services that are
+    meant to run on one node only. dangers: see mailha.check.settings. certificates, block_lists,
+    logins, mailboxes, site, watch: see the modules with these names. old_addresses: for each file,
+    an address that setup has written and the cluster no longer has. boot_delay: Corosync waits
+    after a boot; None from a release without that delay. has_timer: mailha-watch.timer is enabled;
+    None from a release without it. probe: the last probe. space: the file systems of the mail that
+    are mounted here. own_space: the local file systems. sbd: None from a release that does not
+    report it.
     """
 
     node: str
@@ -146,95 +147,98 @@ class Facts:
         return json.dumps({"format": FORMAT, **asdict(self)}, sort_keys=True)
 
     def quick_part(self) -> Facts:
-        """Return the members that collect_quickly() has, too."""
+        """Return only the facts that collect_quickly() also collects."""
         return Facts(self.node, self.time, mirrors=self.mirrors, has_timer=self.has_timer,
                      probe=self.probe, space=self.space)
 
 
 def parse(document: str) -> Facts:
-    """Return what another node has said. Raises errors.Failed for what is no such document."""
+    """Parse the facts of another node. Raises errors.Failed for any other text."""
     try:
-        given: dict[str, Any] = json.loads(document)
-        passwords = given.get("passwords")
-        beside = given.get("neighbours")        # 0.1.0 does not say it
+        data: dict[str, Any] = json.loads(document)
+        passwords = data.get("passwords")
+        services = data.get("neighbours")        # 0.1.0 does not send it
         return Facts(
-            node=str(given["node"]), time=float(given["time"]), release=str(given["release"]),
-            disks={name: Disk(**_known(Disk, each)) for name, each in given["disks"].items()},
-            units={name: [UnitFacts(**_known(UnitFacts, each)) for each in several]
-                   for name, several in given["units"].items()},
-            versions=dict(given["versions"]), users=dict(given["users"]),
-            groups=dict(given.get("groups", {})), files=dict(given["files"]),
-            passwords=Passwords(**_known(Passwords, passwords)) if passwords else None,
-            mirrors=dict(given.get("mirrors", {})), addresses=list(given.get("addresses", [])),
-            certificates=dict(given.get("certificates", {})),
-            block_lists=list(given.get("block_lists", [])),
-            neighbours=None if beside is None else {
-                name: Neighbour(**_known(Neighbour, each)) for name, each in beside.items()},
-            one_node=list(given.get("one_node", [])),
-            dangers=[[each, why, remedy] for each, why, remedy in given.get("dangers", [])],
-            mailboxes={name: MailboxState(**_known(MailboxState, each))
-                       for name, each in given.get("mailboxes", {}).items()},
-            logins=Logins(**_known(Logins, given.get("logins", {}))),
-            site=SiteFacts(**_known(SiteFacts, given.get("site", {}))),
-            old_addresses=dict(given.get("old_addresses", {})),
-            boot_delay=given.get("boot_delay"), has_timer=given.get("has_timer"),
-            probe=documents.load(ProbeResult, given["probe"]) if given.get("probe") else None,
-            space=[documents.load(Space, members) for members in given.get("space", [])],
-            own_space=[documents.load(Space, members) for members in given.get("own_space", [])],
-            watch=documents.load(WatchFacts, given.get("watch", {})),
-            sbd=documents.load(SbdFacts, given["sbd"]) if given.get("sbd") else None,
-            unknown=list(given["unknown"]))
+            node=str(data["node"]), time=float(data["time"]), release=str(data["release"]),
+            disks={name: Disk(**_known_fields(Disk, values))
+                   for name, values in data["disks"].items()},
+            units={name: [UnitFacts(**_known_fields(UnitFacts, values)) for values in units]
+                   for name, units in data["units"].items()},
+            versions=dict(data["versions"]), users=dict(data["users"]),
+            groups=dict(data.get("groups", {})), files=dict(data["files"]),
+            passwords=Passwords(**_known_fields(Passwords, passwords)) if passwords else None,
+            mirrors=dict(data.get("mirrors", {})), addresses=list(data.get("addresses", [])),
+            certificates=dict(data.get("certificates", {})),
+            block_lists=list(data.get("block_lists", [])),
+            neighbours=None if services is None else {
+                name: Neighbour(**_known_fields(Neighbour, values))
+                for name, values in services.items()},
+            one_node=list(data.get("one_node", [])),
+            dangers=[[setting, why, remedy] for setting, why, remedy in data.get("dangers", [])],
+            mailboxes={name: MailboxState(**_known_fields(MailboxState, values))
+                       for name, values in data.get("mailboxes", {}).items()},
+            logins=Logins(**_known_fields(Logins, data.get("logins", {}))),
+            site=SiteFacts(**_known_fields(SiteFacts, data.get("site", {}))),
+            old_addresses=dict(data.get("old_addresses", {})),
+            boot_delay=data.get("boot_delay"), has_timer=data.get("has_timer"),
+            probe=documents.load(ProbeResult, data["probe"]) if data.get("probe") else None,
+            space=[documents.load(Space, members) for members in data.get("space", [])],
+            own_space=[documents.load(Space, members) for members in data.get("own_space", [])],
+            watch=documents.load(WatchFacts, data.get("watch", {})),
+            sbd=documents.load(SbdFacts, data["sbd"]) if data.get("sbd") else None,
+            unknown=list(data["unknown"]))
     except (ValueError, TypeError, KeyError, AttributeError):
-        raise errors.Failed("this is not what 'mailha check --facts' prints",
+        raise errors.Failed("this is not the output of 'mailha check --facts'",
                             remedy="use the same release of mailha on all nodes") from None
 
 
-def _known(kind: type[Any], given: dict[str, Any]) -> dict[str, Any]:
-    """Return the members that this release knows; a later one may send more."""
-    return {name: value for name, value in given.items() if name in kind.__dataclass_fields__}
+def _known_fields(kind: type[Any], data: dict[str, Any]) -> dict[str, Any]:
+    """Return the keys that this release knows. A later release may send more."""
+    return {name: value for name, value in data.items() if name in kind.__dataclass_fields__}
 
 
 def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts:
-    """Return what this node says of itself; what cannot be found out is named in `unknown`.
+    """Return the facts of this node. Their field `unknown` lists the checks that could not be done.
 
-    cib: None without a cluster: then all mail servers are looked for. name: of this node.
-    release: of mailha.
+    cib: None without a cluster; all products are then searched for. name: the name of this node.
+    release: the version of mailha.
     """
     facts = Facts(name, machine.clock.wall()) if cib is None \
         else collect_quickly(machine, cib, name)
     facts.release, facts.boot_delay = release, machine.files.exists(boot.LINK)
-    used = list(dict.fromkeys(in_cluster(cib).values())) if cib else list(PRODUCTS)
+    products = list(dict.fromkeys(in_cluster(cib).values())) if cib else list(PRODUCTS)
     parts: list[Callable[[], None]] = [
-        lambda: _versions(machine, used, facts), lambda: _users(machine, used, facts),
-        lambda: _files(machine, used, facts), lambda: _passwords(machine, cib, used, facts),
+        lambda: _versions(machine, products, facts), lambda: _users(machine, products, facts),
+        lambda: _files(machine, products, facts), lambda: _passwords(machine, cib, products, facts),
         lambda: facts.addresses.extend(sorted(machine.sockets.local_addresses())),
         lambda: facts.certificates.update(certificates.collect(machine, facts.files)),
         lambda: facts.block_lists.extend(block_lists.rejecting_all(machine)),
-        lambda: facts.dangers.extend(settings.collect(machine, cib, used)),
-        lambda: _logins(machine, cib, used, facts), lambda: _watch(machine, facts),
+        lambda: facts.dangers.extend(settings.collect(machine, cib, products)),
+        lambda: _logins(machine, cib, products, facts), lambda: _watch(machine, facts),
         lambda: _sbd(machine, facts)]
     if cib is not None:
-        known = cib
-        parts += [lambda: _disks(machine, known, facts), lambda: _units(machine, known, facts),
-                  lambda: (_site if site.has_site(known) else _neighbours)(machine, known, facts),
-                  lambda: _old_addresses(machine, known, facts),
+        cluster = cib
+        parts += [lambda: _disks(machine, cluster, facts), lambda: _units(machine, cluster, facts),
+                  lambda: (_site if site.has_site(cluster) else _companions)(machine, cluster,
+                                                                             facts),
+                  lambda: _old_addresses(machine, cluster, facts),
                   lambda: facts.mailboxes.update(
-                      mailboxes.collect(machine, known, used, facts.unknown))]
+                      mailboxes.collect(machine, cluster, products, facts.unknown))]
     return _fill(facts, parts)
 
 
 def collect_quickly(machine: Machine, cib: Cib, name: str) -> Facts:
-    """Return the facts that change from minute to minute, and that take no time."""
+    """Return the facts that change from minute to minute and are quick to read."""
     facts = Facts(name, machine.clock.wall(), has_timer=machine.files.exists(LINK),
                   probe=result.read(machine))
     parts: list[Callable[[], None]] = [lambda: _space(machine, cib, facts)]
-    if any(each.agent == mirrors.AGENT for each in every(cib)):
+    if any(resource.agent == mirrors.AGENT for resource in every(cib)):
         parts.append(lambda: _mirrors(machine, facts))
     return _fill(facts, parts)
 
 
 def _fill(facts: Facts, parts: Iterable[Callable[[], None]]) -> Facts:
-    """Return the facts after each part has added its members, or why it could not."""
+    """Run each collector, record its error if it fails, and return the facts."""
     for part in parts:
         try:
             part()
@@ -244,7 +248,7 @@ def _fill(facts: Facts, parts: Iterable[Callable[[], None]]) -> Facts:
 
 
 def _watch(machine: Machine, facts: Facts) -> None:
-    """Find out whether the settings of the timer can work."""
+    """Add whether the settings of the timer can work."""
     facts.watch = watch_settings.collect(machine)
 
 
@@ -255,12 +259,12 @@ def _sbd(machine: Machine, facts: Facts) -> None:
 # Disks
 
 def _space(machine: Machine, cib: Cib, facts: Facts) -> None:
-    """Find out how full the disks are, in a cluster with a mail server."""
+    """Add the usage of the disks, if the cluster has a mail server."""
     mail = service.find(cib)
     if mail is None:
         return
     table = mounts.mounts(machine)
-    # Below a disk that is not mounted is the root file system.
+    # For a disk that is not mounted, the directory would show the root file system.
     mounted = [directory for directory in mail.directories if directory.startswith("/")
                and table.find(directory).device != table.find("/").device]
     for measured in space.measure(machine, [*mounted, *OWN_DIRECTORIES], TIMEOUT):
@@ -268,14 +272,14 @@ def _space(machine: Machine, cib: Cib, facts: Facts) -> None:
 
 
 def local_disks(cib: Cib) -> list[Resource]:
-    """Return the Filesystem resources of block devices that one node at a time may mount."""
-    return [each for each in disks.filesystems(cib)
-            if each.value("device").startswith(_DEVICES)
-            and "bind" not in each.value("options").split(",")]
+    """Return the Filesystem resources of block devices that only one node at a time may mount."""
+    return [resource for resource in disks.filesystems(cib)
+            if resource.value("device").startswith(_DEVICES)
+            and "bind" not in resource.value("options").split(",")]
 
 
 def _disks(machine: Machine, cib: Cib, facts: Facts) -> None:
-    """Find out where the cluster's disks are mounted, and what would mount them at boot."""
+    """Add where the cluster's disks are mounted, and the fstab lines that mount them at boot."""
     numbers = {}
     for resource in local_disks(cib):
         device = resource.value("device")
@@ -289,12 +293,12 @@ def _disks(machine: Machine, cib: Cib, facts: Facts) -> None:
     table = _fstab(machine)
     for name, number in numbers.items():
         disk = facts.disks[name]
-        for each in held:
-            # Services with mounts of their own see ours as well, and lose them with us.
-            if (each.mount.device == number or each.mount.source == disk.device) \
-                    and each.mount.mount_point not in disk.mounted:
-                seen = "" if each.process == "self" else f" (process {each.process})"
-                disk.mounted.append(f"{each.mount.mount_point}{seen}")
+        for holder in held:
+            # A service with its own mount namespace also sees our mounts, until we unmount them.
+            if (holder.mount.device == number or holder.mount.source == disk.device) \
+                    and holder.mount.mount_point not in disk.mounted:
+                suffix = "" if holder.process == "self" else f" (process {holder.process})"
+                disk.mounted.append(f"{holder.mount.mount_point}{suffix}")
         disk.at_boot = next((line for device, line in table if device == disk.device
                              or disks.device_number(machine, device) == number), "")
         kernel = name_of(machine, number)
@@ -302,67 +306,67 @@ def _disks(machine: Machine, cib: Cib, facts: Facts) -> None:
 
 
 def _mirrors(machine: Machine, facts: Facts) -> None:
-    """Find out whether the disks that DRBD mirrors are the same on all nodes."""
+    """Add whether the DRBD resources are in sync."""
     facts.mirrors = {name: drbd.trouble(machine, mirror)
                      for name, mirror in drbd.status(machine, TIMEOUT).items()}
 
 
 def _fstab(machine: Machine) -> list[tuple[str, str]]:
-    """Return device and line of what is mounted at boot."""
-    found = []
+    """Return the device and the line of each fstab entry that is mounted at boot."""
+    entries = []
     for line in content_of(machine, FSTAB).splitlines():
         fields = line.partition("#")[0].split()
         if len(fields) >= 3 and fields[0].startswith(_DEVICES) and fields[2] != "swap" \
                 and fields[1] != "/" and "noauto" not in "".join(fields[3:4]).split(","):
-            found.append((fields[0].replace('"', ""), " ".join(fields)))
-    return found
+            entries.append((fields[0].replace('"', ""), " ".join(fields)))
+    return entries
 
 
 # Units
 
 def _units(machine: Machine, cib: Cib, facts: Facts) -> None:
-    """Find out whether the managed units run, start at boot, or can be started by hand."""
+    """Add whether the managed units run, start at boot, or can be started by hand."""
     managed = in_cluster(cib)
     for resource in every(cib):
         if resource.identifier not in managed:
             continue
-        names = _names(machine, cib, resource, managed[resource.identifier])
-        for seen in machine.systemd.units(names, timeout=TIMEOUT).values():
+        names = _unit_names(machine, cib, resource, managed[resource.identifier])
+        for unit in machine.systemd.units(names, timeout=TIMEOUT).values():
             facts.units.setdefault(resource.identifier, []).append(
-                UnitFacts(seen.name, seen.load, seen.active, seen.enabled,
-                          _is_held(machine, seen, resource.identifier)))
+                UnitFacts(unit.name, unit.load, unit.active, unit.enabled,
+                          _is_held(machine, unit, resource.identifier)))
 
 
-def _names(machine: Machine, cib: Cib, resource: Resource, product: Product) -> list[str]:
+def _unit_names(machine: Machine, cib: Cib, resource: Resource, product: Product) -> list[str]:
     """Return the units of a resource."""
     if resource.agent == product.type:
         services = product.parse("services", resource.value("services"))
-        seen = product.units_of(machine, services, TIMEOUT,
-                                ManagedResource(resource.identifier, product, cib, resource))
-        return [each.name for each in seen.values()]
+        units = product.units_of(machine, services, TIMEOUT,
+                                 ManagedResource(resource.identifier, product, cib, resource))
+        return [unit.name for unit in units.values()]
     name = resource.agent.partition(":")[2]
     return [name if name.endswith(".service") else f"{name}.service"]
 
 
 def _is_held(machine: Machine, unit: systemd.Unit, resource: str) -> bool:
-    """Tell whether a unit does not start on a node without the data, whoever starts it."""
+    """Return True if a unit cannot start on a node without the data, not even by hand."""
     return not guards.flaw(machine, unit, resource) or any(
-        _NEEDS_MOUNT.search(machine.files.read(each)) for each in unit.files)
+        _NEEDS_MOUNT.search(machine.files.read(path)) for path in unit.files)
 
 
-def _neighbours(machine: Machine, cib: Cib, facts: Facts) -> None:
-    """Find out what else runs here, and what of it an administrator wants on one node alone."""
+def _companions(machine: Machine, cib: Cib, facts: Facts) -> None:
+    """Add the companion services, and those that the administrator wants on one node only."""
     facts.one_node = companions.settled(machine)
     facts.neighbours = companions.collect(machine, cib)
 
 
 def _site(machine: Machine, cib: Cib, facts: Facts) -> None:
-    """Find out what is not the operating system here, and does not move with the mail."""
+    """Add the parts of the site that do not move with the mail."""
     facts.site = site.collect(machine, cib, facts.node)
 
 
 def _old_addresses(machine: Machine, cib: Cib, facts: Facts) -> None:
-    """Find the files that a change of the floating address has left behind."""
+    """Add the files that still contain a previous floating address."""
     mail = service.find(cib)
     if mail and mail.address and len(cib.members()) == 2:
         facts.old_addresses = addresses.leftovers(
@@ -370,56 +374,57 @@ def _old_addresses(machine: Machine, cib: Cib, facts: Facts) -> None:
             is_active=canonical(mail.address) in facts.addresses)
 
 
-# What has to be alike on all nodes
+# Facts that must be equal on all nodes
 
-def _versions(machine: Machine, used: Iterable[Product], facts: Facts) -> None:
-    """Find out which release of each mail server and database is installed."""
-    for each in used:
+def _versions(machine: Machine, products: Iterable[Product], facts: Facts) -> None:
+    """Add the installed version of each mail server and database."""
+    for product in products:
         try:
-            facts.versions[each.name] = str(each.installed_version(machine, TIMEOUT))
+            facts.versions[product.name] = str(product.installed_version(machine, TIMEOUT))
         except errors.NotInstalled:
             pass
         except (errors.MailhaError, OSError) as error:
-            facts.versions[each.name] = UNKNOWN
+            facts.versions[product.name] = UNKNOWN
             facts.unknown.append(str(error))
 
 
-def _users(machine: Machine, used: Iterable[Product], facts: Facts) -> None:
-    """Find out the numbers of the users who own the data: the disk knows them by these alone."""
-    wanted = {user for each in used for user in each.users}
-    numbered = {user for each in used if not each.any_number for user in each.users}
-    member: dict[str, list[str]] = {}
+def _users(machine: Machine, products: Iterable[Product], facts: Facts) -> None:
+    """Add the uid, gid and groups of the users who own the data. The disk stores only the ids."""
+    owners = {user for product in products for user in product.users}
+    with_fixed_id = {user for product in products if not product.any_number
+                     for user in product.users}
+    memberships: dict[str, list[str]] = {}
     for line in machine.files.read("/etc/passwd").decode("utf-8", "replace").splitlines():
         fields = line.split(":")
-        if fields[0] in wanted and len(fields) > 3:
-            member[fields[0]] = []
-            if fields[0] in numbered:
+        if fields[0] in owners and len(fields) > 3:
+            memberships[fields[0]] = []
+            if fields[0] in with_fixed_id:
                 facts.users[fields[0]] = f"{fields[2]}:{fields[3]}"
     for line in content_of(machine, "/etc/group").splitlines():
         fields = line.split(":")
-        for user in wanted.intersection(fields[-1].split(",") if len(fields) == 4 else ()):
-            member.setdefault(user, []).append(fields[0])
-    facts.groups = {user: " ".join(sorted(names)) for user, names in member.items()}
+        for user in owners.intersection(fields[-1].split(",") if len(fields) == 4 else ()):
+            memberships.setdefault(user, []).append(fields[0])
+    facts.groups = {user: " ".join(sorted(names)) for user, names in memberships.items()}
 
 
-def _files(machine: Machine, used: Iterable[Product], facts: Facts) -> None:
-    """Make a digest of each file of the configuration."""
-    own = _own_names(machine, facts.node)
-    for pattern in (stonith.COROSYNC, *(file for each in used for file in each.files)):
+def _files(machine: Machine, products: Iterable[Product], facts: Facts) -> None:
+    """Add a digest of each configuration file."""
+    own_names = _own_names(machine, facts.node)
+    for pattern in (stonith.COROSYNC, *(file for product in products for file in product.files)):
         directory, _, name = pattern.rpartition("/")
-        for found in machine.files.names(directory) if "*" in name else [name]:
-            if fnmatch(found, name):
-                path = f"{directory}/{found}"
+        for entry in machine.files.names(directory) if "*" in name else [name]:
+            if fnmatch(entry, name):
+                path = f"{directory}/{entry}"
                 try:
                     content = machine.files.read(path)
                 except OSError:
                     continue
-                # A file may name its own node, or be the same everywhere and name one of them.
-                facts.files[path] = f"{_digest(content, [])} {_digest(content, own)}"
+                # A file may contain the name of its own node, or the same node name everywhere.
+                facts.files[path] = f"{_digest(content, [])} {_digest(content, own_names)}"
 
 
 def content_of(machine: Machine, path: str) -> str:
-    """Return a file of this node, "" if there is none."""
+    """Return the text of a file, "" if it cannot be read."""
     try:
         return text_files.decode(machine.files.read(path))
     except OSError:
@@ -427,7 +432,7 @@ def content_of(machine: Machine, path: str) -> str:
 
 
 def _own_names(machine: Machine, node: str) -> list[str]:
-    """Return this node's name and its fixed addresses, by which its files may differ."""
+    """Return this node's name and fixed addresses. Its files may differ in these."""
     corosync = content_of(machine, stonith.COROSYNC)
     for section in re.findall(r"\bnode\s*\{([^}]*)\}", corosync):
         values = dict(re.findall(r"^\s*(\w+):\s*(\S+)", section, re.MULTILINE))
@@ -436,13 +441,13 @@ def _own_names(machine: Machine, node: str) -> list[str]:
     return [node]
 
 
-def _digest(content: bytes, own: Iterable[str]) -> str:
-    """Return a digest of what a file says: without comments, empty lines and this node's names."""
+def _digest(content: bytes, own_names: Iterable[str]) -> str:
+    """Return a digest of a file without comments, blank lines and this node's names."""
     lines = []
     for line in content.decode("utf-8", "replace").splitlines():
         plain = " ".join(line.split())
         if plain and plain[0] not in "#;":
-            for name in own:
+            for name in own_names:
                 plain = re.sub(rf"(?<![\w.-]){re.escape(name)}(?![\w-])", "NODE", plain)
             lines.append(plain)
     return hashlib.sha256("\n".join(lines).encode()).hexdigest()[:16]
@@ -450,30 +455,35 @@ def _digest(content: bytes, own: Iterable[str]) -> str:
 
 # Passwords
 
-def _logins(machine: Machine, cib: Cib | None, used: Iterable[Product], facts: Facts) -> None:
-    """Find out whether users can log in here."""
-    facts.logins = logins.collect(machine, [each.accounts(machine, TIMEOUT) for each in used])
+def _logins(machine: Machine, cib: Cib | None, products: Iterable[Product], facts: Facts) -> None:
+    """Add whether users can log in on this node."""
+    facts.logins = logins.collect(machine,
+                                  [product.accounts(machine, TIMEOUT) for product in products])
     if cib is not None:
-        starting = [resource.identifier for resource in every(cib) for each in used
-                    if each.starts and resource.agent == each.type]
+        starting = [resource.identifier for resource in every(cib) for product in products
+                    if product.starts and resource.agent == product.type]
         facts.logins.on_demand = bool(starting) and not any(
             records.is_active(machine, name) for name in starting)
 
 
-def _passwords(machine: Machine, cib: Cib | None, used: Iterable[Product], facts: Facts) -> None:
-    """Find out whether users' passwords are in a file of this node, and not on the mail's disk."""
-    shared = [each.value("directory") for each in disks.filesystems(cib)] if cib else []
-    file = next(filter(None, (each.accounts(machine, TIMEOUT).sasldb for each in used)), "")
+def _passwords(machine: Machine, cib: Cib | None, products: Iterable[Product],
+               facts: Facts) -> None:
+    """Add the users' passwords if they are stored in a local file instead of on the mail disk."""
+    shared = [resource.value("directory") for resource in disks.filesystems(cib)] if cib else []
+    file = next(filter(None, (product.accounts(machine, TIMEOUT).sasldb for product in products)),
+                "")
     if cib is not None and site.has_site(cib):
-        return          # config-sync copies the file, and setup has fixed the realm
-    if not file or any(file.startswith(f"{each.rstrip('/')}/") for each in shared if each) \
+        return          # config-sync copies the file, and setup has set a fixed realm
+    if not file or any(file.startswith(f"{directory.rstrip('/')}/")
+                       for directory in shared if directory) \
             or not machine.files.exists(file):
         return
     entries = cyrus.list_sasldb(machine, file, TIMEOUT)
     if entries is None:
         return
     realms = cyrus.password_realms(entries)
-    own = [each for each in realms if each.partition(".")[0].lower() == facts.node.lower()]
-    facts.passwords = Passwords(file, len(realms), len(own),
+    host_realms = [realm
+                   for realm in realms if realm.partition(".")[0].lower() == facts.node.lower()]
+    facts.passwords = Passwords(file, len(realms), len(host_realms),
                                 hashlib.sha256("\n".join(sorted(entries)).encode())
                                 .hexdigest()[:16])

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Does Postfix move with the mail? In a cluster of an earlier release, or made by hand, it may not.
+"""Check that Postfix moves with the mail. In an old or hand-built cluster it may not.
 
-Then messages that it has accepted wait on a dead node, or no message arrives after a failover.
+In that case accepted messages wait on a dead node, or no message arrives after a failover.
 """
 
 from __future__ import annotations
@@ -20,9 +20,10 @@ ADDRESS = "ocf:heartbeat:IPaddr2"
 
 
 class PostfixPlace(NamedTuple):
-    """Where Postfix belongs in a cluster: what it starts after.
+    """The resources after which Postfix must start.
 
-    server: the mail server. address: that of the mail. filesystems: the disks that move with both.
+    server: the mail server. address: its floating address. filesystems: the disks that move with
+    both.
     """
 
     server: Resource
@@ -31,63 +32,64 @@ class PostfixPlace(NamedTuple):
 
 
 def place(cib: Cib) -> PostfixPlace | None:
-    """Return where Postfix belongs in a cluster that does not run it.
+    """Return where Postfix belongs in a cluster that does not run it yet.
 
-    That is None where the mail server brings a Postfix of its own, where several mail servers can
-    be on different nodes, and where no disk or address moves with it.
+    Return None if the mail server includes its own Postfix, if several mail servers can run on
+    different nodes, or if no disk or no address moves with the mail server.
     """
     resources = every(cib)
-    servers = [each for each in resources if each.identifier in in_cluster(cib)
-               and in_cluster(cib)[each.identifier].has_mailboxes]
-    if not servers or any(POSTFIX.runs_with_any_agent(each) for each in resources):
+    servers = [resource for resource in resources if resource.identifier in in_cluster(cib)
+               and in_cluster(cib)[resource.identifier].has_mailboxes]
+    if not servers or any(POSTFIX.runs_with_any_agent(resource) for resource in resources):
         return None
-    near = on_same_node(cib, servers[0].identifier)
+    colocated = on_same_node(cib, servers[0].identifier)
     product = of_resource(servers[0])
-    if not {each.identifier for each in servers} <= near \
+    if not {server.identifier for server in servers} <= colocated \
             or product is None or POSTFIX.name in product.contains:
         return None
-    disks = {each.identifier for each in node.local_disks(cib)}
-    addresses = _nearest(servers[0], [each for each in resources if each.identifier in near
-                                      and each.agent == ADDRESS])
-    filesystems = _nearest(servers[0], [each for each in resources if each.identifier in near
-                                        and each.identifier in disks])
+    disks = {disk.identifier for disk in node.local_disks(cib)}
+    nearby = [resource for resource in resources if resource.identifier in colocated]
+    addresses = _nearest(servers[0], [resource for resource in nearby if resource.agent == ADDRESS])
+    filesystems = _nearest(servers[0], [resource for resource in nearby
+                                        if resource.identifier in disks])
     if not addresses or not filesystems:
         return None
     return PostfixPlace(servers[0], addresses[0], filesystems)
 
 
-def _nearest(server: Resource, found: list[Resource]) -> list[Resource]:
-    """Return those in the group of the mail server, or all if none is there.
+def _nearest(server: Resource, candidates: list[Resource]) -> list[Resource]:
+    """Return the candidates in the group of the mail server, or all if the group has none.
 
-    A database with a disk and an address of its own may have to be on the same node.
+    A database with its own disk and address may be colocated with the mail server.
     """
-    return [each for each in found if each.containers == server.containers] or found
+    return [resource
+            for resource in candidates if resource.containers == server.containers] or candidates
 
 
-def outside(neighbours: Mapping[str, Neighbour]) -> list[str]:
-    """Return the units of a Postfix that takes letters from outside, and is not in the cluster."""
-    units = [name for name in neighbours if POSTFIX.runs_unit(name)]
-    return units if any(neighbours[name].takes_letters for name in units) else []
+def outside(companions: Mapping[str, Neighbour]) -> list[str]:
+    """Return the units of a Postfix that accepts mail from outside and is not in the cluster."""
+    units = [name for name in companions if POSTFIX.runs_unit(name)]
+    return units if any(companions[name].takes_letters for name in units) else []
 
 
-def examine(cib: Cib, neighbours: Mapping[str, Mapping[str, Neighbour]], known: Collection[str],
-            homes: Collection[str]) -> Iterator[Finding]:
-    """Yield that Postfix stays where it is when the mail moves.
+def examine(cib: Cib, companions: Mapping[str, Mapping[str, Neighbour]], one_node: Collection[str],
+            active_nodes: Collection[str]) -> Iterator[Finding]:
+    """Yield a finding if Postfix stays on its node in a failover.
 
-    It is silent about a Postfix that only sends the node's own letters, and about one that is to
-    stay: known has the names of those. neighbours: by node. homes: the nodes with mail.
+    A Postfix that only sends the node's local mail is ignored. companions: by node. one_node: the
+    units that are meant to stay on one node. active_nodes: the nodes that run a mail server.
     """
     remedy = BY_SETUP if len(cib.members()) == 2 else \
         "add a resource of ocf:mailha:postfix: 'man ocf_mailha_postfix'"
-    for home in homes:
-        units = outside(neighbours.get(home, {}))
-        if not units or not set(units).isdisjoint(known) or place(cib) is None:
+    for active in active_nodes:
+        units = outside(companions.get(active, {}))
+        if not units or not set(units).isdisjoint(one_node) or place(cib) is None:
             continue
-        others = [outside(each) for node, each in neighbours.items() if node != home]
+        others = [outside(of_node) for node, of_node in companions.items() if node != active]
         if all(others):
-            yield Finding("postfix", NOTE, f"Postfix on {home} does not move with the mail",
-                          "Letters that it has accepted and not delivered yet stay on a dead node "
-                          "until that is repaired.", remedy, home)
+            yield Finding("postfix", NOTE, f"Postfix on {active} does not move with the mail",
+                          "Messages that it has accepted but not yet delivered stay on a dead node "
+                          "until the node is repaired.", remedy, active)
         else:
-            yield Finding("postfix", WARNING, f"Postfix on {home} does not move with the mail",
-                          "After a failover no message arrives.", remedy, home)
+            yield Finding("postfix", WARNING, f"Postfix on {active} does not move with the mail",
+                          "After a failover no message arrives.", remedy, active)

@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Do the fencing devices say "on" of nodes that run? One that does not is that of another machine.
+"""Check that each fencing device reports its running node as on.
 
-Pacemaker's monitor only sees whether a device answers. A BMC that was replaced, an address, an
-outlet or a virtual machine that was exchanged is found here, and not on the night it matters.
+A device that reports "off" controls another machine. Pacemaker's monitor only tests whether a
+device answers. So this rule finds a replaced BMC, or a swapped address, outlet or virtual machine,
+before a real failure does.
 """
 
 from __future__ import annotations
@@ -20,16 +21,16 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 
 DOUBT = 8.0
-"""Seconds until a node that reads "off" is looked at again: it may have died this moment, and
-Corosync takes as long to notice."""
+"""Seconds before a node that reads "off" is checked again. It may have just died, and Corosync
+needs this long to notice."""
 
 
 OWN = 3.0
-"""Seconds for the device of this node, which may be out of its reach."""
+"""Seconds for the device of this node, which the node itself may be unable to reach."""
 
 
 class PowerReading(NamedTuple):
-    """What a device says of a node that is online. failure: why it says nothing, else ""."""
+    """The power state of an online node, as read by a device. failure: why it is unknown, or ""."""
 
     device: str
     node: str
@@ -39,12 +40,12 @@ class PowerReading(NamedTuple):
 
 def read(machine: Machine, cib: Cib, here: str, status: Status, seconds: float
          ) -> list[PowerReading]:
-    """Return what the devices say, all asked at once. seconds: for the answer of each."""
-    asked = [(device, node) for device in devices(cib).values()
-             if power.can_be_read(device) and not device.is_stopped
-             for node in status.online if _is_for(device, node)]
+    """Query all devices in parallel for the power states. seconds: the timeout for each device."""
+    queries = [(device, node) for device in devices(cib).values()
+               if power.can_be_read(device) and not device.is_stopped
+               for node in status.online if _is_for(device, node)]
 
-    def ask(pair: tuple[Device, str]) -> PowerReading:
+    def query(pair: tuple[Device, str]) -> PowerReading:
         device, node = pair
         try:
             is_on = power.is_on(machine, cib, device, node,
@@ -57,36 +58,40 @@ def read(machine: Machine, cib: Cib, here: str, status: Status, seconds: float
         except errors.MailhaError as error:
             return PowerReading(device.name, node, True, error.reason)
 
-    if not asked:
+    if not queries:
         return []
-    with ThreadPoolExecutor(len(asked)) as executor:
-        return list(executor.map(ask, asked))
+    with ThreadPoolExecutor(len(queries)) as executor:
+        return list(executor.map(query, queries))
 
 
 def _is_for(device: Device, node: str) -> bool:
-    """Tell whether a device is certainly for a node, by its list or by the plug of that name."""
+    """Return True if a device certainly fences a node, by its host list or by the plug name."""
     if device.nodes is None:
         return device.node == node.lower() or PLUG[0] in device.method.chosen_by
     return device.may_fence(node) and device.node in ("", node.lower())
 
 
 def examine(readings: Sequence[PowerReading], here: str, status: Status) -> Iterator[Finding]:
-    """Yield what is wrong with them.
+    """Yield the devices that report a running node as off, or that do not answer.
 
-    Silent where a device does not answer a node that does not use it: many a BMC cannot be reached
-    from its own machine. Also where Pacemaker says that it has failed.
+    A missing answer is ignored on a node that does not run the device, because many BMCs cannot be
+    reached from their own machine. It is also ignored if Pacemaker already shows the device as
+    failed.
     """
-    for each in readings:
-        if not each.is_on:
+    for reading in readings:
+        if not reading.is_on:
             yield Finding(
-                "fence-power", CRITICAL, f"'{each.device}' says that {each.node} is off, and it "
-                "runs", "It switches off another machine, or none. When the nodes lose each other, "
-                f"{each.node} goes on writing to the disk that the other one mounts.",
+                "fence-power", CRITICAL, f"'{reading.device}' reports {reading.node} as off, but "
+                "the node is running", "The device controls another machine, or none. If the nodes "
+                f"lose contact, {reading.node} keeps writing to the disk that the other node "
+                "mounts.",
                 "correct its address, or its outlet or virtual machine (plug, pcmk_host_map)")
-        elif each.failure and here in status.places.get(each.device, ()) \
-                and each.device not in status.failed:
+        elif reading.failure and here in status.places.get(reading.device, ()) \
+                and reading.device not in status.failed:
             yield Finding(
                 "fence-silent", WARNING,
-                f"'{each.device}' does not say whether {each.node} is on: {each.failure}",
-                f"When {each.node} dies it may not be switched off, and then nothing takes over.",
-                "see whether it answers in a minute; if not, look at the device and at its cable")
+                f"'{reading.device}' cannot read the power state of {reading.node}: "
+                f"{reading.failure}",
+                f"If {reading.node} fails, fencing may fail, and then no node takes over.",
+                "try again in a minute; if it still does not answer, check the device and its "
+                "cable")

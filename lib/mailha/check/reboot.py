@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Rules about a fenced node that comes back: too early, or with the memory that it had."""
+"""Rules about a fenced node that comes back too early, or with its old memory contents."""
 
 from __future__ import annotations
 
@@ -14,48 +14,49 @@ from mailha.cluster.cib import every, property_values
 from mailha.cluster.devices import devices
 
 
-def examine(found: Situation) -> Iterator[Finding]:
-    """Yield what can go wrong when a fenced node is switched on again."""
-    yield from _too_early(found)
-    yield from _resumed(found)
+def examine(situation: Situation) -> Iterator[Finding]:
+    """Yield the problems that can occur when a fenced node is powered on again."""
+    yield from _too_early(situation)
+    yield from _resumed(situation)
 
 
-def _too_early(found: Situation) -> Iterator[Finding]:
-    """Yield the nodes without a delay at boot. Silent without fencing, and about older releases.
+def _too_early(situation: Situation) -> Iterator[Finding]:
+    """Yield the nodes without a boot delay. Skip clusters without fencing, and older releases.
 
-    It is a note: most servers boot slowly enough, and a node that stays out is a warning itself.
-    But few servers need as long as the wait for a watchdog.
+    Normally this is only a note: most servers boot slowly enough, and a node that stays out of the
+    cluster causes its own warning. With a watchdog it is a warning, because few servers take as
+    long to boot as Pacemaker waits for the watchdog.
     """
-    is_diskless = watchdog.is_diskless(found.cib)
-    if not devices(found.cib) and not is_diskless:
+    is_diskless = watchdog.is_diskless(situation.cib)
+    if not devices(situation.cib) and not is_diskless:
         return
-    for node, facts in found.facts.items():
-        if facts.boot_delay is False and is_diskless and found.service:
-            yield Finding("boot-delay", WARNING, f"Corosync starts on {node} at once after a boot",
+    for node, facts in situation.facts.items():
+        if facts.boot_delay is False and is_diskless and situation.service:
+            yield Finding("boot-delay", WARNING, f"Corosync starts on {node} without a boot delay",
                           "If the node is back before the wait for its watchdog is over, it is "
                           "reset again and delays the failover.", f"systemctl enable {boot.UNIT}",
                           node)
         elif facts.boot_delay is False:
-            yield Finding("boot-delay", NOTE, f"Corosync starts on {node} at once after a boot",
+            yield Finding("boot-delay", NOTE, f"Corosync starts on {node} without a boot delay",
                           "If the node is back before its fencing is reported, its Pacemaker "
-                          "stops, and nothing can take over.", f"systemctl enable {boot.UNIT}",
+                          "stops, and it cannot take over.", f"systemctl enable {boot.UNIT}",
                           node)
 
 
-def _resumed(found: Situation) -> Iterator[Finding]:
-    """Yield the devices that resume a suspended virtual machine. Silent if they leave it off."""
-    known = devices(found.cib)
+def _resumed(situation: Situation) -> Iterator[Finding]:
+    """Yield the devices that resume a suspended virtual machine, unless they leave it off."""
+    configured = devices(situation.cib)
     is_left_off = any(action in ("off", "poweroff") for name in ("stonith-action", "fencing-action")
-                      for action in property_values(found.cib, name))
-    for resource in every(found.cib):
-        device = known.get(resource.identifier)
+                      for action in property_values(situation.cib, name))
+    for resource in every(situation.cib):
+        device = configured.get(resource.identifier)
         if device is None or not device.method.resumes or device.is_stopped or is_left_off \
                 or resource.value("pcmk_reboot_action") == "off":
             continue
         remedy = f"crm_resource -r {shlex.quote(device.name)} --set-parameter pcmk_reboot_action " \
-            "--parameter-value off; then start a fenced machine yourself, and never by resuming it"
+            "--parameter-value off; then start a fenced machine by hand, and never resume it"
         yield Finding(
             "fence-resumes", WARNING, f"the fencing device '{device.name}' ({device.agent}) treats "
             "a suspended virtual machine as off, and its reboot resumes it",
-            "That node has the disk still mounted, and two nodes write to it.",
+            "That node still has the disk mounted, so two nodes write to it.",
             "use fence_libvirt: man fence_libvirt" if device.agent == "fence_virsh" else remedy)

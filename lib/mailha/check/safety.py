@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Ask this node, the cluster and the other nodes, within seconds, and apply all rules."""
+"""Query this node, the cluster and the other nodes within seconds, and apply all rules."""
 
 from __future__ import annotations
 
@@ -23,24 +23,25 @@ from mailha.node.machine import Machine
 from mailha.sync import link, peers, ssh
 
 QUESTION, HURRY = 5.0, 4.0
-"""Seconds for one answer of Pacemaker or Corosync, and where Nagios waits. An idle node takes a few
-hundredths of one, a very busy one several. The CIB has twice as long, and Nagios has to hear of a
-Pacemaker that hangs within ten seconds."""
+"""Seconds for one query to Pacemaker or Corosync: normally, and for Nagios. An idle node needs a
+few hundredths of a second, a very busy node several seconds. Reading the CIB may take twice as
+long, and Nagios must learn within ten seconds that Pacemaker hangs."""
 
 LOGIN = 15.0
-"""Seconds for another node to say what it has; all are asked at once. An idle one takes one."""
+"""Seconds for the other nodes to send their facts, all in parallel. An idle node needs one
+second."""
 
 NAGIOS = 5.0
-"""Seconds for the fencing devices where Nagios waits, which often gives up after ten."""
+"""Seconds for the fencing devices with --nagios, because Nagios often gives up after ten."""
 
 
 @dataclass
 class SafetyReport:
-    """All that was found, the worst first.
+    """All findings, the worst first.
 
-    unknown: what could not be found out. has_mail: whether the cluster has a mail server. probe,
-    probe_state: the verdict of the last probe of the mail's path; "" and unknown without one.
-    situation: what the rules have looked at, None without a cluster.
+    unknown: the checks that could not be done. has_mail: the cluster has a mail server. probe,
+    probe_state: the verdict of the last probe of the mail path; "" and unknown without a probe.
+    situation: the input of the rules, None without a cluster.
     """
 
     node: str
@@ -54,12 +55,12 @@ class SafetyReport:
 
     @property
     def safe(self) -> bool:
-        """Whether nothing was found but notes."""
-        return not any(each.level in LEVELS[:2] for each in self.findings)
+        """True if all findings are notes."""
+        return not any(finding.level in LEVELS[:2] for finding in self.findings)
 
 
 def own_facts(machine: Machine) -> Facts:
-    """Return what this node says of itself, with or without a cluster."""
+    """Return the facts of this node, with or without a cluster."""
     try:
         cib = read(machine, QUESTION)
         name = pacemaker.own_name(machine, QUESTION)
@@ -71,60 +72,61 @@ def own_facts(machine: Machine) -> Facts:
 def examine(machine: Machine, given: list[Facts], *, login: bool) -> SafetyReport:
     """Return all findings about the cluster of this node.
 
-    given: what other nodes have said, carried here by somebody. login: whether the others are asked
-    by SSH. Raises errors.Failed if Pacemaker runs and does not answer.
+    given: facts of other nodes that the administrator has supplied. login: query the other nodes by
+    SSH. Raises errors.Failed if Pacemaker runs but does not answer.
     """
-    question = QUESTION if login else HURRY
+    timeout = QUESTION if login else HURRY
     try:
-        cib = read(machine, 2 * question)
+        cib = read(machine, 2 * timeout)
     except CibUnreadable:
         if is_pacemaker_active(machine):
             raise
         return _without_cluster(machine, given)
-    found = _situation(machine, cib, question, quick=False)
-    found.facts.update((each.node, each) for each in given)
-    report = SafetyReport(found.here)
+    situation = _situation(machine, cib, timeout, quick=False)
+    situation.facts.update((facts.node, facts) for facts in given)
+    report = SafetyReport(situation.here)
     with ThreadPoolExecutor(2) as executor:
-        readings = executor.submit(power.read, machine, cib, found.here, found.status,
+        readings = executor.submit(power.read, machine, cib, situation.here, situation.status,
                                    LOGIN if login else NAGIOS)
-        strangers = executor.submit(addresses.ask, machine, replace(found, facts=dict(found.facts)))
-        moments = _ask_others(machine, found, report) if login else {}
-    found.strangers = strangers.result()
-    found.power = readings.result()
-    _judge(found, moments, report)
-    report.findings.sort(key=lambda each: LEVELS.index(each.level))
+        strangers = executor.submit(addresses.ask, machine,
+                                    replace(situation, facts=dict(situation.facts)))
+        moments = _add_other_nodes(machine, situation, report) if login else {}
+    situation.strangers = strangers.result()
+    situation.power = readings.result()
+    _apply_rules(situation, moments, report)
+    report.findings.sort(key=lambda finding: LEVELS.index(finding.level))
     return report
 
 
 def quickly(machine: Machine) -> Situation:
-    """Return what of_cluster() needs, within a fraction of a second. Raises errors.Failed."""
+    """Return the input for of_cluster(), within a fraction of a second. Raises errors.Failed."""
     return _situation(machine, cibs.parse(pacemaker.ask(machine, cibs.QUERY, QUESTION)), QUESTION,
                       quick=True)
 
 
-def of_cluster(found: Situation) -> list[Finding]:
+def of_cluster(situation: Situation) -> list[Finding]:
     """Return the findings that Pacemaker, Corosync, the disks and the last probe show."""
-    return [*flow.examine(found), *watchdog.of_cluster(found), *fencing.examine(found),
-            *disks.examine(found), *services.examine(found),
-            *space.of_mail({node: facts.space for node, facts in found.facts.items()})]
+    return [*flow.examine(situation), *watchdog.of_cluster(situation), *fencing.examine(situation),
+            *disks.examine(situation), *services.examine(situation),
+            *space.of_mail({node: facts.space for node, facts in situation.facts.items()})]
 
 
 def compare(machine: Machine) -> tuple[SafetyReport, Situation]:
-    """Return the findings that need all facts of the nodes: those that quickly() leaves out.
+    """Return the findings that need the full facts of the nodes, and so are not in the quick check.
 
-    It asks no BMC and simulates no fault. Raises errors.Failed.
+    No BMC is queried and no fault is simulated. Raises errors.Failed.
     """
-    found = _situation(machine, read(machine, 2 * QUESTION), QUESTION, quick=False)
-    report = SafetyReport(found.here)
-    _judge(found, _ask_others(machine, found, report), report)
-    quick = of_cluster(replace(found, facts={node: facts.quick_part()
-                                             for node, facts in found.facts.items()}))
+    situation = _situation(machine, read(machine, 2 * QUESTION), QUESTION, quick=False)
+    report = SafetyReport(situation.here)
+    _apply_rules(situation, _add_other_nodes(machine, situation, report), report)
+    quick = of_cluster(replace(situation, facts={node: facts.quick_part()
+                                                 for node, facts in situation.facts.items()}))
     report.findings = [finding for finding in report.findings if finding not in quick]
-    return report, found
+    return report, situation
 
 
 def is_pacemaker_active(machine: Machine) -> bool:
-    """Return whether systemd runs Pacemaker."""
+    """Return True if systemd runs Pacemaker."""
     unit = "pacemaker.service"
     return machine.systemd.running() and machine.systemd.units([unit])[unit].active == "active"
 
@@ -132,66 +134,67 @@ def is_pacemaker_active(machine: Machine) -> bool:
 def no_cluster(machine: Machine, node: str) -> Finding:
     """Return the finding that Pacemaker does not run on this node."""
     return Finding("no-cluster", CRITICAL, f"Pacemaker does not run on {node}",
-                   "Nothing watches the mail here, and nothing takes over.",
+                   "This node does not monitor the mail, and cannot take over.",
                    "systemctl start corosync pacemaker" if machine.files.exists(stonith.COROSYNC)
-                   else "'mailha setup' makes a new pair; if this machine replaces a node, call "
-                   f"'mailha replace {node}' on the other one", node)
+                   else "'mailha setup' creates a new pair; if this machine replaces a node, run "
+                   f"'mailha replace {node}' on the other node", node)
 
 
-def _situation(machine: Machine, cib: Cib, question: float, *, quick: bool) -> Situation:
-    """Return what the cluster and this node say. question: seconds for each answer."""
-    here = pacemaker.own_name(machine, question)
-    status = pacemaker.status(machine, question)
+def _situation(machine: Machine, cib: Cib, timeout: float, *, quick: bool) -> Situation:
+    """Return the state of the cluster and the facts of this node. timeout: seconds per query."""
+    here = pacemaker.own_name(machine, timeout)
+    status = pacemaker.status(machine, timeout)
     facts = collect_quickly(machine, cib, here) if quick \
         else collect(machine, cib, here, mailha.__version__)
-    found = Situation(here, cib, status, {here: facts},
-                      corosync=content_of(machine, stonith.COROSYNC),
-                      tried=content_of(machine, fencing.TRIED))
+    situation = Situation(here, cib, status, {here: facts},
+                          corosync=content_of(machine, stonith.COROSYNC),
+                          tried=content_of(machine, fencing.TRIED))
     try:
-        found.links = cluster.links(machine, question)
-        if found.votes.device_votes or watchdog.sbd_devices(cib):
-            found.ballot = witness.ask(machine, question)
-        found.fencing = stonith.examine(machine, cib, here, "", question)
+        situation.links = cluster.links(machine, timeout)
+        if situation.votes.device_votes or watchdog.sbd_devices(cib):
+            situation.ballot = witness.ask(machine, timeout)
+        situation.fencing = stonith.examine(machine, cib, here, "", timeout)
     except errors.MailhaError as error:
         facts.unknown.append(str(error))
-    return found
+    return situation
 
 
-def _ask_others(machine: Machine, found: Situation, report: SafetyReport) -> dict[str, float]:
+def _add_other_nodes(machine: Machine, situation: Situation, report: SafetyReport) -> dict[str,
+                                                                                           float]:
     """Add the facts of the nodes that answer; return when each one did, by this node's clock."""
     moments = {}
-    others = [node for node in found.status.online if node not in found.facts]
-    for node, facts in _ask(machine, others).items():
+    others = [node for node in situation.status.online if node not in situation.facts]
+    for node, facts in _query_nodes(machine, others).items():
         if isinstance(facts, Facts):
-            found.facts[facts.node] = facts
+            situation.facts[facts.node] = facts
             moments[facts.node] = machine.clock.wall()
         elif facts:
-            report.unknown.append(f"what {node} has: {facts}")
-            found.silent.append(node)
+            report.unknown.append(f"the facts of {node}: {facts}")
+            situation.silent.append(node)
     return moments
 
 
-def _judge(found: Situation, moments: dict[str, float], report: SafetyReport) -> None:
+def _apply_rules(situation: Situation, moments: dict[str, float], report: SafetyReport) -> None:
     """Apply all rules, and complete the report."""
-    report.situation = found
-    report.compared = [node for node in found.facts if node != found.here]
-    report.unknown = [*found.facts[found.here].unknown, *report.unknown,
+    report.situation = situation
+    report.compared = [node for node in situation.facts if node != situation.here]
+    report.unknown = [*situation.facts[situation.here].unknown, *report.unknown,
                       *(f"on {node}: {reason}" for node in report.compared
-                        for reason in found.facts[node].unknown)]
-    report.findings = [*of_cluster(found), *nodes.examine(found, moments),
-                       *addresses.examine(found),
-                       *power.examine(found.power, found.here, found.status),
-                       *reboot.examine(found), *watchdog.of_nodes(found),
+                        for reason in situation.facts[node].unknown)]
+    report.findings = [*of_cluster(situation), *nodes.examine(situation, moments),
+                       *addresses.examine(situation),
+                       *power.examine(situation.power, situation.here, situation.status),
+                       *reboot.examine(situation), *watchdog.of_nodes(situation),
                        *mailboxes.examine({node: facts.mailboxes
-                                           for node, facts in found.facts.items()})]
-    report.has_mail, probed = found.service is not None, flow.last_probe(found)
+                                           for node, facts in situation.facts.items()})]
+    report.has_mail, probed = situation.service is not None, flow.last_probe(situation)
     if probed:
         report.probe_state, text = probed[0].verdict()
         report.probe = f"{text} (probed {duration(probed[1])} ago)"
 
 
-def _ask(machine: Machine, others: list[str]) -> dict[str, Facts | str]:
-    """Return what other nodes say of themselves, or why not; see _facts_of."""
+def _query_nodes(machine: Machine, others: list[str]) -> dict[str, Facts | str]:
+    """Return the facts of other nodes, or the reason why they are missing; see _facts_of()."""
     if not others:
         return {}
     with ThreadPoolExecutor(len(others)) as executor:
@@ -199,33 +202,33 @@ def _ask(machine: Machine, others: list[str]) -> dict[str, Facts | str]:
 
 
 def _facts_of(machine: Machine, node: str) -> Facts | str:
-    """Return what another node says of itself, or why it does not.
+    """Return the facts of another node, or the reason why they are missing.
 
-    That is "" for a node that is not paired and lets root in by no key: it is not meant to answer.
+    The reason is "" if no answer is expected: the node is not paired, and root has no key for it.
     """
-    why = ""
+    reason = ""
     try:
-        for said in ssh.ask(machine, node, ssh.FACTS, LOGIN):
+        for output in ssh.ask(machine, node, ssh.FACTS, LOGIN):
             try:
-                return parse(said.decode("utf-8", "replace"))
+                return parse(output.decode("utf-8", "replace"))
             except errors.MailhaError as error:
-                why = str(error)
+                reason = str(error)
     except ChildTimedOut:
         return f"it did not answer within {LOGIN:g} s, so it may hang"
     except ChildFailed as error:
         return str(link.explain(peers.find(machine, node), error.stderr.decode("utf-8", "replace"))
                    if error.stderr else error)
-    return why if node in machine.files.names(peers.PEERS) else ""
+    return reason if node in machine.files.names(peers.PEERS) else ""
 
 
 def _without_cluster(machine: Machine, given: list[Facts]) -> SafetyReport:
-    """Return what can be said before there is a cluster, or while this node is out of it."""
+    """Return the report for a node that has no cluster yet, or is currently outside it."""
     facts = own_facts(machine)
-    everybody = {facts.node: facts, **{each.node: each for each in given}}
+    all_facts = {facts.node: facts, **{supplied.node: supplied for supplied in given}}
     findings = [*watchdog.without_pacemaker(machine, facts.node), no_cluster(machine, facts.node),
-                *nodes.differences(everybody)]
+                *nodes.differences(all_facts)]
     if facts.sbd:
         findings += watchdog.unused(
             watchdog.stored_cib(machine), facts.node, facts.sbd,
             quorum.parse_partial(content_of(machine, stonith.COROSYNC)).two_node)
-    return SafetyReport(facts.node, findings, list(everybody)[1:], facts.unknown)
+    return SafetyReport(facts.node, findings, list(all_facts)[1:], facts.unknown)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a node says of its sbd and its watchdog. mailha.check.watchdog has the rules."""
+"""The facts about sbd and the watchdog of a node. mailha.check.watchdog has the rules."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ TIMEOUT = 5.0
 class SbdFacts:
     """sbd on one node.
 
-    timeout: of the watchdog, in seconds; with a disk, the one in its header. message_wait: msgwait
+    timeout: the watchdog timeout in seconds; with a disk, from its header. message_wait: msgwait
     in that header, 0 without a disk that answers. is_virtual: True in a virtual machine.
     """
 
@@ -45,7 +45,7 @@ class SbdFacts:
 
 
 def collect(machine: Machine) -> SbdFacts:
-    """Return the facts of this node. Without sbd it starts no program. Raises errors.Failed."""
+    """Return the facts of this node. Without sbd, no command is run. Raises errors.Failed."""
     settings, is_enabled = watchdog.read(machine), machine.files.exists(watchdog.LINK)
     if settings is None and not is_enabled:
         return SbdFacts()
@@ -54,7 +54,7 @@ def collect(machine: Machine) -> SbdFacts:
                      settings.delays_start)
     if facts.is_running:
         name = os.path.basename(settings.device)
-        # /dev/watchdog is a second name of the first watchdog.
+        # /dev/watchdog is an alias of the first watchdog.
         identity = f"/sys/class/watchdog/{name}{'0' * (name == 'watchdog')}/identity"
         facts.is_softdog = text(machine, identity) == SOFTDOG
         facts.is_virtual = machine.children.run(["systemd-detect-virt", "--vm", "--quiet"],
@@ -65,7 +65,7 @@ def collect(machine: Machine) -> SbdFacts:
 
 
 def is_running(machine: Machine) -> bool:
-    """Return whether sbd runs. Raises errors.Failed."""
+    """Return True if sbd runs. Raises errors.Failed."""
     return machine.systemd.units([UNIT], timeout=TIMEOUT)[UNIT].active == "active"
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Rules about what runs: the cluster's resources, and their units outside of the cluster."""
+"""Rules about the cluster's resources, and about their units when they run outside the cluster."""
 
 from __future__ import annotations
 
@@ -17,96 +17,103 @@ from mailha.products.catalog import in_cluster, mail_servers
 from mailha.site.model import SYNC, is_mta
 from mailha.site.service import MailService
 
-BOUNCES = "It has no mailboxes there, and returns all mail that reaches it."
+BOUNCES = "It has no mailboxes there, and bounces all mail that reaches it."
 
-NO_TAKEOVER = "When the active node dies, nothing takes over."
+NO_TAKEOVER = "If the active node fails, no node takes over."
 
 LONG_START = 60.0
-"""Seconds after which a start is worth a warning. A shorter one is part of an ordinary move."""
+"""Seconds after which a start causes a warning. A shorter start is normal in a failover."""
 
-_FOR_A_FAILOVER = ("ocf:mailha:fencing-guard", "ocf:mailha:config-sync")
-"""Agents that no user needs now. Any other one that is degraded may serve all users, or none."""
+_ONLY_FOR_FAILOVER = ("ocf:mailha:fencing-guard", "ocf:mailha:config-sync")
+"""Agents that only a failover needs. If any other agent is degraded, users may be affected."""
 
 _BANNED, _BOUND = "cli-ban-", "cli-prefer-"
-"""How the ids of constraints begin that 'crm_resource --ban' and '--move' leave behind."""
+"""The prefixes of the constraints that 'crm_resource --ban' and '--move' leave behind."""
 
 
-def examine(found: Situation) -> Iterator[Finding]:
-    """Yield what is wrong with resources, units, constraints and the cluster itself."""
-    yield from _nodes(found)
-    yield from maintenance.examine(found)
-    yield from _resources(found)
-    yield from _units(found)
-    yield from _constraints(found)
-    yield from _corosync(found)
+def examine(situation: Situation) -> Iterator[Finding]:
+    """Yield the problems of resources, units, constraints and the cluster itself."""
+    yield from _nodes(situation)
+    yield from maintenance.examine(situation)
+    yield from _resources(situation)
+    yield from _units(situation)
+    yield from _constraints(situation)
+    yield from _corosync(situation)
 
 
-def _nodes(found: Situation) -> Iterator[Finding]:
+def _nodes(situation: Situation) -> Iterator[Finding]:
     """Yield nodes that cannot take over."""
-    away = [name for name in found.status.nodes if name not in found.status.online]
-    if not found.status.quorate and found.votes.two_node and len(away) == 1:
-        yield Finding("quorum", CRITICAL, f"{found.here} has started alone, and waits for "
-                      f"{away[0]}", "It starts nothing before it has seen the other node once.",
-                      f"switch {away[0]} on; if it is dead: "
-                      + outages.go_on_without(found, away[0]), found.here)
-    elif not found.status.quorate and found.votes.device_votes and found.is_pair and away:
-        yield Finding("quorum", CRITICAL, f"{found.here} reaches neither {away[0]} nor the witness",
+    offline = [name for name in situation.status.nodes if name not in situation.status.online]
+    if not situation.status.quorate and situation.votes.two_node and len(offline) == 1:
+        yield Finding("quorum", CRITICAL, f"{situation.here} has started alone, and waits for "
+                      f"{offline[0]}", "It starts nothing before it has seen the other node once.",
+                      f"power on {offline[0]}; if it is dead: "
+                      + outages.go_on_without(situation, offline[0]), situation.here)
+    elif not situation.status.quorate and situation.votes.device_votes and situation.is_pair \
+            and offline:
+        yield Finding("quorum", CRITICAL,
+                      f"{situation.here} can reach neither {offline[0]} nor the witness",
                       "It has no quorum, and starts nothing.",
-                      outages.go_on_without(found, away[0]), found.here)
-    elif not found.status.quorate:
+                      outages.go_on_without(situation, offline[0]), situation.here)
+    elif not situation.status.quorate:
         yield Finding("quorum", CRITICAL, "this part of the cluster has no quorum",
-                      "It starts nothing, and stops what runs.",
-                      "see with 'corosync-quorumtool' which nodes are missing")
-    for name in found.status.nodes:
-        if name not in found.status.online:
+                      "It starts nothing, and stops all running resources.",
+                      "'corosync-quorumtool' shows which nodes are missing")
+    for name in situation.status.nodes:
+        if name not in situation.status.online:
             yield Finding("node-offline", WARNING, f"{name} is not online", NO_TAKEOVER,
-                          _bring_back(found, name), name)
-        elif name in found.status.standby:
+                          _bring_back(situation, name), name)
+        elif name in situation.status.standby:
             yield Finding("node-standby", WARNING, f"{name} is in standby", NO_TAKEOVER,
-                          outages.leave_standby(found, name))
-    services = [each.identifier for each in every(found.cib)
-                if not each.agent.startswith("stonith:")]
-    for name, node in found.status.worn_out:
-        if name in services and node not in found.status.places.get(name, ()):
+                          outages.leave_standby(situation, name))
+    services = [resource.identifier for resource in every(situation.cib)
+                if not resource.agent.startswith("stonith:")]
+    for name, node in situation.status.worn_out:
+        if name in services and node not in situation.status.places.get(name, ()):
             yield Finding("failed-too-often", WARNING,
-                          f"'{name}' has failed on {node} as often as it may, and is not started "
-                          "there", NO_TAKEOVER,
+                          f"'{name}' has reached its migration-threshold on {node}, and no longer "
+                          "starts there", NO_TAKEOVER,
                           f"when the cause is removed: crm_resource --cleanup -r {name}")
-    for each in found.status.failures:
-        if each.code in outages.HARD and each.resource in services \
-                and (each.resource, each.node) not in found.status.worn_out \
-                and each.node not in found.status.places.get(each.resource, ()):
-            yield Finding("failed-too-often", WARNING, f"'{each.resource}' may not start on "
-                          f"{each.node} any more: {each.reason or 'it failed there'}", NO_TAKEOVER,
-                          f"when the cause is removed: crm_resource --cleanup -r {each.resource}")
-    if is_on(found.cib, "stop-all-resources"):
+    for failure in situation.status.failures:
+        if failure.code in outages.HARD and failure.resource in services \
+                and (failure.resource, failure.node) not in situation.status.worn_out \
+                and failure.node not in situation.status.places.get(failure.resource, ()):
+            yield Finding("failed-too-often", WARNING, f"'{failure.resource}' may not start on "
+                          f"{failure.node} any more: {failure.reason or 'it failed there'}",
+                          NO_TAKEOVER,
+                          "when the cause is removed: crm_resource --cleanup -r "
+                          f"{failure.resource}")
+    if is_on(situation.cib, "stop-all-resources"):
         yield Finding("stop-all-resources", WARNING,
                       "stop-all-resources is on, so Pacemaker runs nothing",
-                      "Whatever dies now stays dead.", outages.RESUME)
+                      "A service that fails now stays down.", outages.RESUME)
 
 
-def _bring_back(found: Situation, node: str) -> str:
+def _bring_back(situation: Situation, node: str) -> str:
     """Return what to do on a node that is not online."""
-    remedy = "switch it on; if it is on: systemctl start corosync pacemaker"
-    if not (found.is_pair and found.service and found.service.node(found.status)):
+    remedy = "power it on; if it is on: systemctl start corosync pacemaker"
+    if not (situation.is_pair and situation.service and situation.service.node(situation.status)):
         return remedy
-    if node in found.status.lost:       # until it is fenced, no failed service is restarted
-        return f"{remedy}; if its BMC is dead, too: 'mailha takeover' on {found.here}"
-    if any(resource.agent == SYNC for resource in every(found.cib)):
-        return f"{remedy}; for a new machine: 'mailha replace {shlex.quote(node)}' on {found.here}"
+    if node in situation.status.lost:       # until it is fenced, no failed service is restarted
+        return f"{remedy}; if its BMC is also dead: 'mailha takeover' on {situation.here}"
+    if any(resource.agent == SYNC for resource in every(situation.cib)):
+        return f"{remedy}; for a new machine: 'mailha replace {shlex.quote(node)}' on " \
+            f"{situation.here}"
     return remedy
 
 
-def _resources(found: Situation) -> Iterator[Finding]:
-    """Yield resources that do not run, run twice, or say that they are degraded."""
-    managed = {*in_cluster(found.cib), *(server.identifier for server in mail_servers(found.cib))}
-    for resource in every(found.cib):
+def _resources(situation: Situation) -> Iterator[Finding]:
+    """Yield the resources that do not run, run twice, or are degraded."""
+    managed = {*in_cluster(situation.cib),
+               *(server.identifier for server in mail_servers(situation.cib))}
+    for resource in every(situation.cib):
         name = resource.identifier
-        places = sorted(found.status.places.get(name, ()))
-        hidden = maintenance.unseen(found, name)
-        degraded = [each for each in found.status.failures
-                    if each.resource == name and each.code in DEGRADED and each.node in places
-                    and not watchdog.is_about_witness(found, each)]
+        places = sorted(situation.status.places.get(name, ()))
+        hidden = maintenance.unseen(situation, name)
+        degraded = [failure for failure in situation.status.failures
+                    if failure.resource == name and failure.code in DEGRADED
+                    and failure.node in places
+                    and not watchdog.is_about_witness(situation, failure)]
         if name in managed and len(places) > 1:
             yield Finding("active-twice", CRITICAL,
                           f"'{name}' is active on {' and '.join(places)}",
@@ -114,32 +121,32 @@ def _resources(found: Situation) -> Iterator[Finding]:
                           f"systemctl stop pacemaker, on {places[-1]}")
         elif name in managed and hidden and not resource.is_stopped:
             yield Finding("not-seen", WARNING, f"'{name}' may run on {hidden[0]}, which is in "
-                          "maintenance and out of sight", "Nobody watches it there, and nothing "
-                          "takes over.", "when the work is done: systemctl start corosync "
+                          "maintenance and offline", "Pacemaker does not monitor it there, and no "
+                          "node takes over.", "when the work is done: systemctl start corosync "
                           "pacemaker", hidden[0])
-        elif name in managed and places and places[0] not in found.status.online:
+        elif name in managed and places and places[0] not in situation.status.online:
             yield Finding("not-running", CRITICAL,
                           f"'{name}' was on {places[0]}, which is lost and has not been fenced",
-                          "Nobody gets mail. It starts elsewhere when that node is off for sure.",
-                          outages.go_on_without(found, places[0]))
-        elif name in managed and not places and name not in found.status.changing:
-            yield outages.explain(found, resource)
-        elif name in managed and places and found.status.starting.get(name, 0) >= LONG_START:
+                          "Users get no mail. It starts elsewhere once that node is fenced.",
+                          outages.go_on_without(situation, places[0]))
+        elif name in managed and not places and name not in situation.status.changing:
+            yield outages.explain(situation, resource)
+        elif name in managed and places and situation.status.starting.get(name, 0) >= LONG_START:
             yield Finding("starting", WARNING, f"'{name}' has been starting on {places[0]} for "
-                          f"{found.status.starting[name]:.0f} s",
+                          f"{situation.status.starting[name]:.0f} s",
                           "Users may get no mail until it has started.",
-                          "let it go on; 'journalctl -e' shows what it waits for", places[0])
-        elif degraded and (degraded[-1].is_monitored or name not in found.status.unmanaged):
+                          "wait; 'journalctl -e' shows what it waits for", places[0])
+        elif degraded and (degraded[-1].is_monitored or name not in situation.status.unmanaged):
             yield _degraded(resource, degraded[-1])
 
 
-def recovery(found: Situation, service: MailService, now: float, recent: float
+def recovery(situation: Situation, service: MailService, now: float, recent: float
              ) -> Iterator[Finding]:
     """Yield a finding if the mail server or the MTA is restarting after a failure.
 
     recent: the seconds for which a failure counts as the cause of a restart.
     """
-    status = found.status
+    status = situation.status
     restarting = [member.identifier for member in service.members
                   if member.identifier in status.changing
                   and (member.identifier == service.server or is_mta(member))]
@@ -155,113 +162,115 @@ def recovery(found: Situation, service: MailService, now: float, recent: float
 
 
 def _degraded(resource: Resource, failure: Failure) -> Finding:
-    """Return the finding for a resource whose monitor has said that it is degraded."""
-    what = f"'{failure.resource}' on {failure.node}"
-    said = failure.reason and f": {failure.reason}"
+    """Return the finding for a resource whose monitor has reported it as degraded."""
+    subject = f"'{failure.resource}' on {failure.node}"
+    detail = failure.reason and f": {failure.reason}"
     cleanup = f"crm_resource --cleanup -r {failure.resource}"
     if not failure.is_monitored:
-        return Finding("degraded", WARNING, f"{what} has no monitor result since it was "
-                       f"degraded{said}", "After maintenance Pacemaker does not start such a "
+        return Finding("degraded", WARNING, f"{subject} has no monitor result since it was "
+                       f"degraded{detail}", "After maintenance Pacemaker does not start this "
                        "monitor again, so a failure goes unnoticed.", cleanup,
                        resource=failure.resource)
-    why = "The next failover may go wrong." if resource.agent in _FOR_A_FAILOVER \
+    why = "The next failover may fail." if resource.agent in _ONLY_FOR_FAILOVER \
         else "Users may get no mail, and Pacemaker does nothing about it."
     if failure.since:       # Pacemaker keeps the first reason while the exit code stays
-        why += f" The reason is that of {failure.since}; the journal has the latest."
-    return Finding("degraded", WARNING, f"{what} says that it is degraded{said}", why,
+        why += f" This reason dates from {failure.since}; the journal has the latest one."
+    return Finding("degraded", WARNING, f"{subject} is degraded{detail}", why,
                    f"when the cause is removed: {cleanup}", resource=failure.resource)
 
 
-def _units(found: Situation) -> Iterator[Finding]:
+def _units(situation: Situation) -> Iterator[Finding]:
     """Yield units that run, or may run, outside of the cluster."""
-    for node, facts in found.facts.items():
+    for node, facts in situation.facts.items():
         for name, units in facts.units.items():
-            absent = [each.name for each in units if each.load == "not-found"]
-            masked = [each.name for each in units if each.load == "masked"]
+            absent = [unit.name for unit in units if unit.load == "not-found"]
+            masked = [unit.name for unit in units if unit.load == "masked"]
             if absent:
-                yield Finding("not-installed", WARNING, f"{node} has no {', '.join(absent)}",
+                yield Finding("not-installed", WARNING,
+                              f"{', '.join(absent)} is not installed on {node}",
                               f"The mail cannot move to {node}.", "install what is missing", node)
             if masked:
                 yield Finding("masked", WARNING, f"{', '.join(masked)} is masked on {node}",
-                              f"The cluster cannot start it there, so nothing moves to {node}.",
+                              f"The cluster cannot start it there, so {node} cannot take over.",
                               f"systemctl unmask {shlex.join(masked)}", node)
-            if node in maintenance.places(found, name) or name in found.status.changing:
+            if node in maintenance.places(situation, name) or name in situation.status.changing:
                 continue
-            running = [each.name for each in units if each.active in ("active", "activating")]
-            free = [each.name for each in units if each.load == "loaded" and not each.held]
+            running = [unit.name for unit in units if unit.active in ("active", "activating")]
+            unguarded = [unit.name for unit in units if unit.load == "loaded" and not unit.held]
             if running:
                 yield Finding("runs-outside", CRITICAL,
-                              f"{', '.join(running)} runs on {node}, and '{name}' does not",
+                              f"{', '.join(running)} runs on {node}, but '{name}' does not",
                               BOUNCES, f"systemctl stop {shlex.join(running)}", node)
-            if free:
-                enabled = [each.name for each in units if each.at_boot == "enabled"
-                           and each.name in free]
+            if unguarded:
+                enabled = [unit.name for unit in units if unit.at_boot == "enabled"
+                           and unit.name in unguarded]
                 yield Finding(
                     "unguarded", WARNING,
-                    f"{', '.join(free)} can be started on {node} without the cluster"
-                    + (", and is at each boot" if enabled else ""), BOUNCES,
+                    f"{', '.join(unguarded)} can be started on {node} outside the cluster"
+                    + (", and starts at each boot" if enabled else ""), BOUNCES,
                     (f"systemctl disable {shlex.join(enabled)}; and " if enabled else "")
-                    + _guard_for(found, name, free[0]), node)
+                    + _guard_for(situation, name, unguarded[0]), node)
 
 
-def _guard_for(found: Situation, resource: str, unit: str) -> str:
-    """Return how a unit is kept from starting by itself."""
-    agent = next((each.agent for each in every(found.cib) if each.identifier == resource), "")
+def _guard_for(situation: Situation, resource: str, unit: str) -> str:
+    """Return the remedy that prevents a unit from starting outside the cluster."""
+    agent = next((candidate.agent
+                  for candidate in every(situation.cib) if candidate.identifier == resource), "")
     if agent.startswith("ocf:mailha:"):
         return f"mailha guards on {resource}"
-    directory = in_cluster(found.cib)[resource].directories[0]
+    directory = in_cluster(situation.cib)[resource].directories[0]
     return (f"write AssertPathIsMountPoint={directory} below [Unit] with "
             f"'systemctl edit {shlex.quote(unit)}'")
 
 
-def _constraints(found: Situation) -> Iterator[Finding]:
-    """Yield what a move by hand has left behind; one with a lifetime ends by itself."""
-    for constraint in found.cib.section("constraints"):
+def _constraints(situation: Situation) -> Iterator[Finding]:
+    """Yield the constraints that a manual move has left behind, except those with a lifetime."""
+    for constraint in situation.cib.section("constraints"):
         name = constraint.get("id", "")
         resource = constraint.get("rsc", "")
-        if not name.startswith((_BANNED, _BOUND)) or _ends(constraint):
+        if not name.startswith((_BANNED, _BOUND)) or _has_lifetime(constraint):
             continue
         node = constraint.get("node", "") or next(
-            (each.get("value", "") for each in constraint.iter("expression")), "")
+            (expression.get("value", "") for expression in constraint.iter("expression")), "")
         if name.startswith(_BANNED):
             text, why = f"'{resource}' is banned from {node}", f"It cannot move to {node}."
         else:
             text = f"'{resource}' is bound to {node}"
-            why = f"After a failure it goes back as soon as {node} is there: a second outage."
+            why = f"After a failover it moves back as soon as {node} is online: a second outage."
         yield Finding("move-left-behind", WARNING, f"{text} by an earlier move ({name})", why,
                       f"crm_resource --clear -r {resource}"
-                      + "     # 'mailha switchover' leaves no constraint" * found.is_pair)
+                      + "     # 'mailha switchover' leaves no constraint" * situation.is_pair)
 
 
-def _ends(constraint: Element) -> bool:
+def _has_lifetime(constraint: Element) -> bool:
     return next(constraint.iter("date_expression"), None) is not None
 
 
-def _corosync(found: Situation) -> Iterator[Finding]:
-    """Yield what is wrong with the connection between the nodes."""
-    for link, trouble in broken_links(found.links):
+def _corosync(situation: Situation) -> Iterator[Finding]:
+    """Yield the problems of the connection between the nodes."""
+    for link, trouble in broken_links(situation.links):
         yield Finding("link-down", WARNING, f"Corosync's link {link} does not work: {trouble}",
-                      "The next cable that fails separates the nodes, and one is switched off.",
-                      "see cable, switch and firewall, and 'corosync-cfgtool -s'")
-    text = found.corosync
+                      "If another link fails, the nodes lose contact and one is fenced.",
+                      "check cable, switch and firewall, and 'corosync-cfgtool -s'")
+    text = situation.corosync
     if not text:
         return
-    votes, members = found.votes, found.cib.members()
+    votes, members = situation.votes, situation.cib.members()
     if len(members) == 2 and not votes.two_node and not votes.device_votes \
-            and "ignore" not in property_values(found.cib, "no-quorum-policy"):
+            and "ignore" not in property_values(situation.cib, "no-quorum-policy"):
         deciding = votes.tie_breakers({node.name: node.identifier for node in members})
         if deciding:
             yield Finding("two-node", WARNING, "corosync.conf has 'auto_tie_breaker: 1'",
-                          f"When {deciding[0]} dies the other node has no quorum, and stops the "
+                          f"If {deciding[0]} fails, the other node has no quorum, and stops the "
                           "mail.", "replace it with 'two_node: 1' or a quorum device on both "
                           "nodes, and restart Corosync on both")
         else:
-            yield Finding("two-node", WARNING, "corosync.conf does not say 'two_node: 1'",
-                          "When one node dies the other one has no quorum, and stops the mail.",
-                          "write it into the section 'quorum' on both nodes; then, on one: "
+            yield Finding("two-node", WARNING, "corosync.conf does not contain 'two_node: 1'",
+                          "If one node fails, the other node has no quorum, and stops the mail.",
+                          "add it to the section 'quorum' on both nodes; then, on one node: "
                           "corosync-cfgtool -R")
     addresses = re.findall(r"^\s*(?:ring(\d)_addr|linknumber):", text, re.M)
     if addresses and set(addresses) == {"0"}:
         yield Finding("one-link", NOTE, "Corosync has one link between the nodes",
-                      "When it fails one of two healthy nodes is switched off.",
-                      "where there is a second network, give each node a ring1_addr in it")
+                      "If the link fails, one of two healthy nodes is fenced.",
+                      "if there is a second network, give each node a ring1_addr in it")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Settings of a database or mail server that lose mail or keep it from starting, on any node."""
+"""Settings of a database or mail server that lose mail or prevent its start."""
 
 from __future__ import annotations
 
@@ -11,16 +11,17 @@ from mailha.node.machine import Machine
 from mailha.products.product import Product
 
 
-def collect(machine: Machine, cib: Cib | None, used: Iterable[Product]) -> list[list[str]]:
-    """Return what is dangerous on this node: the setting, the damage and the remedy of each."""
-    return [[f"{product.name} has {setting}", why, remedy] for product in used
-            for setting, why, remedy in product.dangers(machine, cib)]
+def collect(machine: Machine, cib: Cib | None, products: Iterable[Product]) -> list[list[str]]:
+    """Return the dangerous settings of this node, each as setting, damage and remedy."""
+    return [[f"{product.name} has {setting}", damage, remedy] for product in products
+            for setting, damage, remedy in product.dangers(machine, cib)]
 
 
-def examine(found: Mapping[str, Sequence[Sequence[str]]]) -> Iterator[Finding]:
-    """Yield each dangerous setting once. found: by node, what it has collected."""
-    for setting, why, remedy in dict.fromkeys(tuple(each) for several in found.values()
-                                              for each in several):
-        nodes = [node for node, several in found.items() if [setting, why, remedy] in several]
+def examine(dangers: Mapping[str, Sequence[Sequence[str]]]) -> Iterator[Finding]:
+    """Yield each dangerous setting once. dangers: the result of collect(), by node."""
+    for setting, damage, remedy in dict.fromkeys(tuple(danger) for of_node in dangers.values()
+                                                 for danger in of_node):
+        nodes = [node for node, of_node in dangers.items() if [setting, damage, remedy] in of_node]
         yield Finding("setting", WARNING, f"{setting} on {' and '.join(nodes)}",
-                      f"{why[:1].upper()}{why[1:]}.", remedy, nodes[0] if len(nodes) == 1 else "")
+                      f"{damage[:1].upper()}{damage[1:]}.", remedy, nodes[0] if len(nodes) == 1
+                      else "")

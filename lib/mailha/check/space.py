@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Rules about free space and inodes. A full disk refuses all mail."""
+"""Rules about free space and inodes. With a full disk, all mail is refused."""
 
 from __future__ import annotations
 
@@ -12,16 +12,16 @@ from mailha.services.data import LEAST_FREE
 MAIL_DISK, OWN_DISK = "disk-space", "own-disk-space"
 
 WARN = 90
-"""Percent."""
+"""The usage in percent at which a warning is reported."""
 
 NEAR = 88
-"""Percent from which on there is a note. An alert ends below it, so a disk that stays at about
-WARN does not send one each hour."""
+"""The usage in percent at which a note is reported. An alert ends only below it, so a disk that
+stays close to WARN does not cause an alert every hour."""
 
 OWN_DIRECTORIES = ("/", "/var", "/var/log", "/var/lib/pacemaker", "/var/spool/postfix")
 
 OWN_ENOUGH = 2 << 30
-"""Bytes that are enough on a node's own disk, however large it is: no mail is stored there."""
+"""Free bytes that are enough on a local disk of any size, because no mail is stored there."""
 
 
 def describe(space: Space) -> str:
@@ -32,18 +32,18 @@ def describe(space: Space) -> str:
 
 
 def of_mail(spaces: Mapping[str, Sequence[Space]]) -> Iterator[Finding]:
-    """Yield the mail's file systems that are full or nearly so. spaces: by node."""
+    """Yield the file systems of the mail that are full or nearly full. spaces: by node."""
     for node, space in _nearly_full(spaces):
         is_full = space.free < LEAST_FREE or space.inodes and not space.free_inodes
         yield Finding(MAIL_DISK, CRITICAL if is_full else _level(space),
-                      f"the mail's disk {describe(space)}", "Mail is refused, and waits at its "
+                      f"the mail disk {describe(space)}", "Mail is refused, and waits at its "
                       "senders." if is_full else "When it is full, mail is refused.",
                       "'mailha grow' enlarges the disk; or delete what is not needed: "
                       + _largest(space), node)
 
 
 def of_nodes(spaces: Mapping[str, Sequence[Space]]) -> Iterator[Finding]:
-    """Yield the nodes' own file systems that are nearly full. spaces: by node."""
+    """Yield the local file systems that are nearly full. spaces: by node."""
     for node, space in _nearly_full(spaces):
         if space.free < OWN_ENOUGH or space.lacks_inodes:
             yield Finding(OWN_DISK, _level(space), f"on {node}, {describe(space)}",
@@ -62,4 +62,4 @@ def _level(space: Space) -> str:
 
 def _largest(space: Space) -> str:
     return f"'du -xh{' --inodes' * space.lacks_inodes} -d 3 {space.path} | sort -h' shows what " \
-        "takes the room"
+        "uses the space"

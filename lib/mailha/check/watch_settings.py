@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Rules about the timer's settings: would an alert leave from either node?"""
+"""Rules about the timer's settings: can both nodes send an alert?"""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ SETTINGS = "watch-settings"
 
 @dataclass
 class WatchFacts:
-    """What a node says about its timer.
+    """The facts of one node about its timer.
 
-    faults: reason and remedy of each setting that cannot work. digest: of the settings that must
-    be equal on both nodes, without the secrets; "" from a release without them. drill, failover:
-    see mailha.site.history.
+    faults: the reason and remedy for each setting that cannot work. digest: the digest of the
+    settings that must be equal on both nodes, without secrets; "" from a release without these
+    settings. drill, failover: see mailha.site.history.
     """
 
     faults: list[list[str]] = field(default_factory=list)
@@ -37,7 +37,7 @@ class WatchFacts:
 
 
 def collect(machine: Machine) -> WatchFacts:
-    """Return what this node says."""
+    """Return the facts of this node."""
     settings, faults = watch_settings.read(machine)
     public = f"{delivery.describe(settings)} {settings.test_mailbox} {sorted(settings.ignored)}"
     return WatchFacts([[fault.reason, fault.remedy]
@@ -51,14 +51,13 @@ def _faults(machine: Machine, settings: WatchSettings) -> Iterator[errors.Failed
     yield from problems
     if settings.alert_relay and not problems and delivery.relay_host(settings) in (
             "localhost", *machine.sockets.local_addresses()):
-        yield errors.Failed("alert-relay is this cluster, so no alert leaves while mail is down",
-                            remedy=f"name a mail server elsewhere in {watch_settings.FILE}")
+        yield errors.Failed("alert-relay is this cluster, so no alert is sent while mail is down",
+                            remedy=f"set it to another mail server in {watch_settings.FILE}")
     directory = os.path.dirname(settings.prometheus_file)
     if settings.prometheus_file and not (os.path.isabs(directory)
                                          and machine.files.exists(directory)):
-        yield errors.Failed(f"prometheus-file in {watch_settings.FILE} is in no directory "
-                            "that exists",
-                            remedy="name the one that node_exporter reads")
+        yield errors.Failed(f"the directory of prometheus-file in {watch_settings.FILE} does not "
+                            "exist", remedy="use the directory that node_exporter reads")
     with contextlib.suppress(OSError):
         if (settings.alert_password or settings.alert_webhook or settings.test_password) \
                 and os.stat(machine.root + watch_settings.FILE).st_mode & stat.S_IROTH:
@@ -68,11 +67,11 @@ def _faults(machine: Machine, settings: WatchSettings) -> Iterator[errors.Failed
 
 def examine(facts: Mapping[str, WatchFacts]) -> Iterator[Finding]:
     """Yield settings that cannot work, or that differ. facts: by node."""
-    for node, said in facts.items():
-        for reason, remedy in said.faults:
+    for node, of_node in facts.items():
+        for reason, remedy in of_node.faults:
             yield Finding(SETTINGS, WARNING, reason, "An alert or a probe may fail.",
                           remedy or f"correct {watch_settings.FILE}", node)
-    if len({said.digest for said in facts.values() if said.digest}) > 1:
+    if len({of_node.digest for of_node in facts.values() if of_node.digest}) > 1:
         yield Finding("watch-differs", WARNING, f"{watch_settings.FILE} differs between "
                       f"{' and '.join(facts)}", "After a failover, alerts may not be sent.",
-                      "copy the right one to the other node; then: mailha alert test")
+                      "copy the correct file to the other node; then: mailha alert test")

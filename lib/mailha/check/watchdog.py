@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Rules about the witness and the watchdog (sbd).
 
-With a watchdog, Pacemaker counts a lost node as off when a time is over. These rules find what lets
-that node run longer, and what resets a healthy one. They are silent without sbd and a witness.
-The vendors' defaults are common, so outside of a mail cluster they are only notes.
+With a watchdog, Pacemaker treats a lost node as fenced after a timeout. These rules find settings
+that let such a node run longer, or that reset a healthy node. They report nothing without sbd and
+without a witness. Many clusters use the vendors' defaults, so these are only notes in a cluster
+without a mail server.
 """
 
 from __future__ import annotations
@@ -33,25 +34,26 @@ AWAY, DISARMED = "witness-away", "watchdog-disarmed"
 STONITH_TIMEOUT = 60.0
 """Pacemaker's default, in seconds."""
 
-_START = "systemctl start corosync pacemaker; do not end the maintenance before"
-_TWO_WRITERS = "The other node counts it as off after a wait, and mounts the same disk."
+_START = "systemctl start corosync pacemaker; do not end the maintenance before that"
+_TWO_WRITERS = "The other node treats it as fenced after a timeout, and mounts the same disk."
 
 
 def sbd_devices(cib: Cib) -> list[str]:
-    """Return the enabled fencing devices that write their order to a disk of sbd."""
+    """Return the enabled fencing devices that write their request to an sbd disk."""
     return [name for name, device in devices(cib).items()
             if device.method.kind == WATCHDOG and not device.is_stopped]
 
 
 def is_diskless(cib: Cib) -> bool:
-    """Return whether Pacemaker only waits for the watchdog of a lost node."""
+    """Return True if Pacemaker only waits for the watchdog of a lost node."""
     return uses_watchdog(cib) and not sbd_devices(cib)
 
 
 def counts_on_sbd(cib: Cib, node: str) -> bool:
-    """Return whether Pacemaker would count a node as off because of its watchdog."""
-    known = devices(cib)
-    return has_watchdog(cib, node) or any(known[name].may_fence(node) for name in sbd_devices(cib))
+    """Return True if Pacemaker would treat a node as fenced because of its watchdog."""
+    configured = devices(cib)
+    return has_watchdog(cib, node) or any(configured[name].may_fence(node)
+                                          for name in sbd_devices(cib))
 
 
 def of_cluster(situation: Situation) -> Iterator[Finding]:
@@ -65,7 +67,7 @@ def of_cluster(situation: Situation) -> Iterator[Finding]:
 
 
 def of_nodes(situation: Situation) -> Iterator[Finding]:
-    """Yield the findings about sbd on each node. Earlier releases say nothing of it."""
+    """Yield the findings about sbd on each node. Earlier releases do not report sbd."""
     timeouts: dict[Finding, None] = {}
     for node, facts in situation.facts.items():
         if facts.sbd is None:
@@ -95,21 +97,21 @@ def _witness_away(situation: Situation) -> Iterator[Finding]:
         yield Finding("quorum-device", WARNING, ballot.trouble,
                       "The cluster loses its quorum one node earlier.", remedy)
         return
-    without = [node for node, has_vote in ballot.members.items() if not has_vote]
-    ending = "resets itself" if is_diskless(situation.cib) else "stops its services"
+    without_vote = [node for node, has_vote in ballot.members.items() if not has_vote]
+    reaction = "resets itself" if is_diskless(situation.cib) else "stops its services"
     yield Finding(AWAY, WARNING, ballot.trouble, "Do not stop or restart a node: without a quorum, "
-                  f"the node that is left {ending}.", remedy,
-                  without[0] if len(without) == 1 < len(ballot.members) else "")
+                  f"the remaining node {reaction}.", remedy,
+                  without_vote[0] if len(without_vote) == 1 < len(ballot.members) else "")
 
 
 def is_about_witness(situation: Situation, failure: Failure) -> bool:
-    """Return whether a guard's monitor only reports the witness, whose present vote is known."""
+    """Return True if a guard is degraded only because of the witness, whose vote is known."""
     return situation.ballot is not None and failure.is_monitored and failure.reason.startswith(
         watchdog.witness_away(situation.corosync).reason.rpartition(": ")[0])
 
 
 def _heuristic(situation: Situation) -> Iterator[Finding]:
-    """Yield a witness that prefers no node. Silent if both nodes have mail."""
+    """Yield a finding if the witness prefers no node, unless there are several mail servers."""
     values = quorum.settings(situation.corosync)[0]
     prefix = "quorum.device.heuristics."
     if not situation.votes.device_votes or len(situation.cib.members()) != 2 \
@@ -119,7 +121,7 @@ def _heuristic(situation: Situation) -> Iterator[Finding]:
         return
     directory = next(iter(situation.service.directories if situation.service else ()), "DIRECTORY")
     yield Finding("witness-heuristic", _level(situation), "the witness has no heuristic",
-                  "When the nodes lose each other, the healthy active node may lose the vote.",
+                  "If the nodes lose contact, the healthy active node may lose the vote.",
                   "add a section 'heuristics' to 'device' in corosync.conf on both nodes, with "
                   f"'mode: sync' and 'exec_mail: {watchdog.HEURISTIC} {directory}'")
 
@@ -129,25 +131,24 @@ def _heuristic(situation: Situation) -> Iterator[Finding]:
 def _properties(situation: Situation) -> Iterator[Finding]:
     for error in watchdog.wrong_reaction(situation.cib):
         yield Finding("watchdog-reaction", _level(situation), error.reason,
-                      "A node that stalls and rejoins counts as off, and writes to its disk until "
-                      "its services have stopped.", error.remedy)
+                      "A node that stalls and rejoins is treated as fenced, but writes to its disk "
+                      "until its services have stopped.", error.remedy)
     policy = certain(property_values(situation.cib, "no-quorum-policy")).lower() or "stop"
     if situation.votes.device_votes and policy not in ("suicide", "fence"):
         yield Finding("watchdog-policy", _level(situation), f"no-quorum-policy is {policy}",
-                      "A node that gets the witness's vote back runs on, although the other node "
-                      "counts it as off.",
+                      "A node that gets the witness's vote back keeps running, although the other "
+                      "node treats it as fenced.",
                       "crm_attribute --name no-quorum-policy --update suicide")
 
 
 def _two_node(situation: Situation) -> Iterator[Finding]:
-    """Yield sbd next to devices under two_node. Without a device the guard's verdict says it."""
+    """Yield a finding for diskless sbd with two_node. Without devices, the guard reports this."""
     votes = situation.votes
     if votes.two_node and not votes.device_votes and len(situation.cib.members()) == 2 \
             and devices(situation.cib):
         yield Finding("watchdog-two-node", WARNING, "sbd has neither a disk nor a witness",
-                      "When one node stops, the other one resets itself, also after a fencing "
-                      "that has succeeded.",
-                      "add a witness or a disk for sbd, or switch the watchdog off")
+                      "If one node stops, the other node resets itself, even after successful "
+                      "fencing.", "add a witness or a disk for sbd, or disable the watchdog")
 
 
 def _timeouts(situation: Situation, facts: SbdFacts) -> Iterator[Finding]:
@@ -171,16 +172,16 @@ def _timeouts(situation: Situation, facts: SbdFacts) -> Iterator[Finding]:
     raise_general = "crm_attribute --name stonith-timeout --update"
 
     def too_short(name: str, wait: float, limit: float, command: str) -> list[Finding]:
-        return [finding(f"{name} is {wait:g} s, but Pacemaker gives a fencing only {limit:g} s",
-                        "The fencing times out, and nothing takes over.",
+        return [finding(f"{name} is {wait:g} s, but Pacemaker's fencing timeout is {limit:g} s",
+                        "Fencing times out, and no node takes over.",
                         f"{command} {math.ceil(1.2 * wait)}s")] * (limit <= wait)
 
     for resource in every(cib):
-        own = resource.value("pcmk_reboot_timeout")
+        reboot_timeout = resource.value("pcmk_reboot_timeout")
         if resource.identifier in sbd_devices(cib) and facts.message_wait:
-            yield from too_short("msgwait", facts.message_wait, _seconds(own, general),
+            yield from too_short("msgwait", facts.message_wait, _seconds(reboot_timeout, general),
                                  f"crm_resource -r {resource.identifier} -p pcmk_reboot_timeout -v"
-                                 if own else raise_general)
+                                 if reboot_timeout else raise_general)
     # Later releases extend the timeout by themselves.
     if is_diskless(cib) and (cibs.controller_version(cib) or (3,)) < (2, 1, 8):
         yield from too_short("stonith-watchdog-timeout", watchdog.fencing_time(cib, facts.settings),
@@ -197,9 +198,9 @@ def _seconds(duration: str, default: float) -> float:
 # sbd on a node
 
 def unused(cib: Cib | None, node: str, facts: SbdFacts, two_node: bool) -> Iterator[Finding]:
-    """Yield an sbd that the cluster is not configured for. Debian's package enables it.
+    """Yield a finding if sbd is enabled but the cluster does not use it, as with Debian's package.
 
-    Silent if it has a disk, or runs with enough votes: an administrator has prepared that.
+    Report nothing if sbd has a disk or runs with enough votes: an administrator has prepared that.
     """
     if facts.disks or cib is not None and (uses_watchdog(cib) or sbd_devices(cib)) \
             or not (two_node if facts.is_running else facts.is_enabled):
@@ -214,7 +215,7 @@ def unused(cib: Cib | None, node: str, facts: SbdFacts, two_node: bool) -> Itera
 
 def _not_running(node: str) -> Finding:
     return Finding("sbd-not-running", CRITICAL, f"sbd does not run on {node}, but the cluster "
-                   "counts on its watchdog", f"When {node} is lost, nothing resets it. "
+                   "relies on its watchdog", f"When {node} is lost, nothing resets it. "
                    + _TWO_WRITERS, "systemctl enable sbd; then move all resources away, and reboot",
                    node)
 
@@ -223,7 +224,7 @@ def _running(situation: Situation, node: str, facts: SbdFacts) -> Iterator[Findi
     cib = situation.cib
     if not facts.is_enabled:
         yield Finding("sbd-disabled", WARNING, f"sbd is not enabled on {node}",
-                      "After the next boot the node has no watchdog, but the cluster counts on it.",
+                      "After the next boot the node has no watchdog, but the cluster relies on it.",
                       "systemctl enable sbd", node)
     if facts.delays_start and situation.service:
         yield Finding("sbd-delay-start", WARNING if situation.votes.device_votes else NOTE,
@@ -232,25 +233,27 @@ def _running(situation: Situation, node: str, facts: SbdFacts) -> Iterator[Findi
                       "set SBD_DELAY_START=no, and enable mailha-boot-delay.service", node)
     if facts.is_softdog:
         yield Finding("softdog", NOTE, f"the watchdog of {node} is softdog",
-                      "It is a timer of the kernel, so it does not reset a kernel that hangs.",
-                      "if the machine has a hardware watchdog, name it in SBD_WATCHDOG_DEV", node)
-    is_alone = not any(device.may_fence(node) and not device.is_stopped and not device.flaw
-                       and device.method.kind != WATCHDOG for device in devices(cib).values())
+                      "softdog is a kernel timer, so it cannot reset a kernel that hangs.",
+                      "if the machine has a hardware watchdog, set it in SBD_WATCHDOG_DEV", node)
+    has_only_watchdog = not any(device.may_fence(node) and not device.is_stopped and not device.flaw
+                                and device.method.kind != WATCHDOG
+                                for device in devices(cib).values())
     is_mirrored = any(resource.agent == mirrors.AGENT for resource in every(cib))
-    if facts.is_virtual and is_alone and local_disks(cib) and not is_mirrored:
+    if facts.is_virtual and has_only_watchdog and local_disks(cib) and not is_mirrored:
         yield Finding("watchdog-virtual", _level(situation), f"{node} is a virtual machine on a "
                       "shared disk, and only its watchdog fences it",
-                      "The watchdog of a paused machine stands still. When the machine resumes, it "
+                      "The watchdog of a paused machine is paused too. When it resumes, it "
                       "writes to the disk that the other node has mounted.",
                       "add the hypervisor as a fencing device, in the level before the watchdog")
 
 
-# A cluster that was stopped under running mail
+# A cluster that was stopped while the mail server kept running
 
 def _disarmed(situation: Situation) -> Iterator[Finding]:
-    """Yield another node that has left in order, and has kept mail that was in maintenance.
+    """Yield the other nodes that left the cluster cleanly and may still run an unmanaged server.
 
-    A lost node has reset itself. With a disk, sbd reads its orders as long as Corosync runs.
+    A lost node is skipped, because it has reset itself. With a disk, sbd still reads fencing
+    requests as long as Corosync runs.
     """
     cib, ballot = situation.cib, situation.ballot
     nodes = {node for resource in every(cib) if resource.identifier in in_cluster(cib)
@@ -261,12 +264,13 @@ def _disarmed(situation: Situation) -> Iterator[Finding]:
         has_corosync = ballot is None or len(ballot.members) == len(cib.members())
         if counts_on_sbd(cib, node) and (is_diskless(cib) or not has_corosync):
             yield Finding(DISARMED, CRITICAL, f"the cluster is stopped on {node}, so mail may run "
-                          "there without a watchdog", "When the maintenance ends, this node counts "
-                          f"{node} as off after a wait, and mounts the same disk.", _START, node)
+                          "there without a watchdog", "When the maintenance ends, this node treats "
+                          f"{node} as fenced after a timeout, and mounts the same disk.", _START,
+                          node)
 
 
 def without_pacemaker(machine: Machine, node: str) -> list[Finding]:
-    """Return the same of this node, on which Pacemaker does not run. It reads the stored CIB."""
+    """Like _disarmed(), but for this node while Pacemaker is stopped. Uses the stored CIB."""
     cib = stored_cib(machine)
     if cib is None or not counts_on_sbd(cib, node) or not mail_servers(cib):
         return []

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha check``: is this cluster safe, now? For people, for programs and for Nagios."""
+"""``mailha check``: is this cluster safe, now? As text, as JSON, or for Nagios."""
 
 from __future__ import annotations
 
@@ -20,57 +20,57 @@ from mailha.operations import move
 from mailha.site.node import KEY
 
 DESCRIPTION = """\
-Say if this cluster is safe now. Each finding has its reason and the command
-that removes the danger. It works on any node, takes seconds and changes
-nothing. It asks the other nodes by SSH, if root may log in there with a key."""
+Check whether this cluster is safe now. Each finding shows its reason and the
+command that fixes it. The check works on any node, takes seconds and changes
+nothing. It queries the other nodes by SSH, if root can log in with a key."""
 
 EPILOG = """\
 levels:
-  CRITICAL    mail or its data are in danger now, or nobody gets mail
-  WARNING     mail may be disturbed, or the next failure will cost too much
+  CRITICAL    mail or its data are in danger now, or users get no mail
+  WARNING     mail may be disrupted, or the next failure will cost too much
   note        advice
 
 exit code:
   0  nothing but notes       1  something endangers the mail
   2  the command line is wrong
-  3  it could not be found out
+  3  the result is unknown
 With --nagios: 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN."""
 
 FORMAT = 1
-"""Of the JSON document. Members are only added to it; what is there keeps its meaning."""
+"""The version of the JSON document. Keys are only added, and keep their meaning."""
 
 TROUBLE = 3
-"""The exit code where there is no answer, for Nagios, too: UNKNOWN."""
+"""The exit code for an unknown result. For Nagios it also means UNKNOWN."""
 
 LARGEST_FACTS = 64 << 20
-"""Bytes in the output of --facts, which has some lines for each user of the system."""
+"""The size limit in bytes for the output of --facts, which has a few lines per system account."""
 
 NAGIOS = {CRITICAL: 2, WARNING: 1, NOTE: 0}
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
-    """Give the parser its arguments."""
+    """Add the arguments to the parser."""
     form = parser.add_mutually_exclusive_group()
     form.add_argument("--json", action="store_true", help="print a JSON document, for programs")
     form.add_argument("--nagios", action="store_true",
-                      help="answer as a plugin of Nagios; asks no other node, simulates nothing")
+                      help="run as a Nagios plugin; query no other node, simulate nothing")
     form.add_argument("--facts", action="store_true",
-                      help="print the answers of this node, as JSON without secrets")
+                      help="print the facts of this node, as JSON without secrets")
     parser.add_argument("--with", dest="given", metavar="FILE", action="append", default=[],
                         help="compare with the output of --facts on another node, '-' for "
                              "standard input; may be repeated")
     parser.add_argument("--ignore", metavar="NAME", action="append", default=[],
-                        help="hide a finding that you know, by its name in brackets; "
+                        help="hide a known finding, by its name in brackets; "
                              "may be repeated")
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Tell whether only root may do it: Corosync, mounts of services and passwords are root's."""
+    """Return True: only root can query Corosync and read all mounts and the passwords."""
     return True
 
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> int:
-    """Print the answer and return the exit code. Raises errors.Failed if there is none."""
+    """Print the result and return the exit code. Raises errors.Failed if there is no result."""
     if options.facts:
         terminal.line(safety.own_facts(machine).to_json())
         return 0
@@ -86,84 +86,84 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
             terminal.line(f"MAILHA UNKNOWN - {_plain(str(error))}")
             return TROUBLE
         raise
-    report.findings = [each for each in [*move.examine(machine), *report.findings]
-                       if each.check not in options.ignore]
+    report.findings = [finding for finding in [*move.examine(machine), *report.findings]
+                       if finding.check not in options.ignore]
     if options.nagios:
-        return _answer_nagios(terminal, report)
+        return _print_nagios(terminal, report)
     if options.json:
         terminal.line(json.dumps({
             "format": FORMAT, "safe": report.safe, "node": report.node,
             "compared": report.compared, "unknown": report.unknown,
             "flow": report.probe_state,
-            "findings": [asdict(each) for each in report.findings]}, indent=2))
+            "findings": [asdict(finding) for finding in report.findings]}, indent=2))
     else:
         if machine.files.exists(KEY):
-            terminal.say("A setup was begun on this machine and has not ended: 'mailha setup' goes "
-                         "on, and sees to what is missing.")
+            terminal.say("A setup was started on this machine and has not finished. Run 'mailha "
+                         "setup' again to complete it.")
             terminal.say()
         _print(terminal, report, options.ignore)
     return 1 if not report.safe else TROUBLE if report.unknown else 0
 
 
 def _read(path: str) -> Facts:
-    """Return what another node has said. Raises errors.Failed."""
+    """Read the facts of another node from a file. Raises errors.Failed."""
     return node.parse(text_files.decode(text_files.load(path, LARGEST_FACTS)))
 
 
 def _print(terminal: Terminal, report: SafetyReport, ignored: Sequence[str]) -> None:
-    """Print what people read: each finding, and one line at the end."""
-    for each in report.findings:
-        mark = each.level if each.level == NOTE else each.level.upper()
-        terminal.items([(mark, f"{each.found} [{each.check}]")])
-        terminal.say(each.why, indent=10)
-        terminal.line(f"          {f'on {each.node}: ' if each.node else ''}{each.remedy}")
+    """Print each finding, and a summary line."""
+    for finding in report.findings:
+        mark = finding.level if finding.level == NOTE else finding.level.upper()
+        terminal.items([(mark, f"{finding.found} [{finding.check}]")])
+        terminal.say(finding.why, indent=10)
+        terminal.line(f"          {f'on {finding.node}: ' if finding.node else ''}{finding.remedy}")
         terminal.say()
     for reason in report.unknown:
-        terminal.warn(f"not found out: {reason}")
+        terminal.warn(f"cannot check: {reason}")
     nodes = " and ".join([report.node, *report.compared])
     left_out = f", without {', '.join(ignored)}" if ignored else ""
     if report.safe and report.unknown:
-        terminal.say("Not all could be looked at, so it is not known whether the mail is safe. "
-                     f"The rest is in order on {nodes}{left_out}.")
+        terminal.say("Some checks could not be done, so it is unknown whether the mail is safe. "
+                     f"The other checks passed on {nodes}{left_out}.")
     elif report.safe and report.has_mail and report.probe_state != OK:
-        terminal.say(f"The cluster is in order on {nodes}{left_out}. It is not known whether mail "
+        terminal.say(f"The cluster is healthy on {nodes}{left_out}. It is unknown whether mail "
                      f"flows: {report.probe or 'there is no recent probe'}.")
     elif report.safe:
         terminal.say(f"No danger to the mail was found on {nodes}{left_out}"
                      f"{report.probe and f': {report.probe}'}.")
     else:
-        terminal.say(f"{_count(report.findings)} on {nodes}. 'mailha why' says what happened.")
+        terminal.say(f"{_count(report.findings)} on {nodes}. 'mailha why' shows what happened.")
 
 
-def _answer_nagios(terminal: Terminal, report: SafetyReport) -> int:
+def _print_nagios(terminal: Terminal, report: SafetyReport) -> int:
     """Print the one line that Nagios shows, and one for each finding; return its exit code."""
-    level = min((LEVELS.index(each.level) for each in report.findings), default=2)
+    level = min((LEVELS.index(finding.level) for finding in report.findings), default=2)
     code = NAGIOS[LEVELS[level]]
     if code == 0 and report.unknown:
         code = TROUBLE
     word = ("OK", "WARNING", "CRITICAL", "UNKNOWN")[code]
-    bad = [each for each in report.findings if each.level != NOTE]
-    first = bad[0].found if bad else report.unknown[0] if report.unknown \
+    problems = [finding for finding in report.findings if finding.level != NOTE]
+    first = problems[0].found if problems else report.unknown[0] if report.unknown \
         else "nothing endangers the mail" if report.probe_state == OK or not report.has_mail \
-        else "the cluster is in order; this node has no probe of the mail"
-    counts = " ".join(f"{level}={sum(each.level == level for each in report.findings)}"
+        else "the cluster is healthy; this node has no probe of the mail"
+    counts = " ".join(f"{level}={sum(finding.level == level for finding in report.findings)}"
                       for level in (CRITICAL, WARNING))
-    more = f" (and {len(bad) - 1} more)" if len(bad) > 1 else ""
+    more = f" (and {len(problems) - 1} more)" if len(problems) > 1 else ""
     terminal.line(f"MAILHA {word} - {_plain(first)}{more} | {counts}")
-    for each in bad:
-        where = f"on {each.node}: " if each.node else ""
-        terminal.line(f"{each.level}: {_plain(each.found)}; {where}{_plain(each.remedy)}")
+    for finding in problems:
+        where = f"on {finding.node}: " if finding.node else ""
+        terminal.line(f"{finding.level}: {_plain(finding.found)}; {where}{_plain(finding.remedy)}")
     return code
 
 
 def _count(findings: list[Finding]) -> str:
     """Return how many findings there are, as in "1 critical finding, 2 warnings"."""
-    critical, warnings = (sum(each.level == level for each in findings)
+    critical, warnings = (sum(finding.level == level for finding in findings)
                           for level in (CRITICAL, WARNING))
     return ", ".join(f"{number} {word}{'s' if number > 1 else ''}" for number, word in
                      ((critical, "critical finding"), (warnings, "warning")) if number)
 
 
 def _plain(text: str) -> str:
-    """Return a text on one line without "|", behind which Nagios looks for figures."""
+    """Return a text on one line without "|", which starts the performance data for Nagios."""
     return " ".join(text.replace("|", "/").split())

@@ -14,15 +14,15 @@ from mailha.status import prometheus, remote, report, text
 from mailha.status.report import StatusReport
 
 DESCRIPTION = """\
-Show where the mail is, whether it flows, and whether the other node can take
-over. It works on either node and changes nothing. A timer probes the mail's
-path each minute; this command shows the last result and its age."""
+Show which node is active, whether mail flows, and whether the other node can
+take over. It works on either node and changes nothing. A timer probes the mail
+path every minute; this command shows the last result and its age."""
 
 EPILOG = """\
 exit code:
   0  mail flows, and the other node can take over
   1  something endangers the mail     2  the command line is wrong
-  3  it is not known                  4  mail is down, refused or stuck
+  3  the state is unknown             4  mail is down, refused or stuck
 With --prometheus it is 0 whenever the metrics were printed.
 
 'mailha --help' lists the other commands."""
@@ -34,7 +34,7 @@ _COLOURS = {OK: "32", UNKNOWN: "36", WARNING: "1;33", CRITICAL: "1;31"}
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
-    """Give the parser its arguments."""
+    """Add the arguments to the parser."""
     form = parser.add_mutually_exclusive_group()
     form.add_argument("--all", action="store_true",
                       help="show each test of the probe, and every finding with its reason")
@@ -42,40 +42,40 @@ def declare(parser: argparse.ArgumentParser) -> None:
     form.add_argument("--prometheus", action="store_true",
                       help="print metrics for the textfile collector of node_exporter")
     parser.add_argument("--probe", action="store_true",
-                        help="probe the mail's path and compare the nodes now; takes some seconds")
+                        help="probe the mail path and compare the nodes now; takes some seconds")
     parser.add_argument("--hardware", action="store_true",
                         help="also read failed power supplies and logged errors from both BMCs")
     parser.add_argument("--here", action="store_true",
-                        help="on the standby: do not ask the active node")
+                        help="on the standby: do not query the active node")
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Return True: Corosync and the records of the timer are root's."""
+    """Return True: only root can query Corosync and read the records of the timer."""
     return True
 
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> int:
     """Print the report and return the exit code. Raises errors.Failed if there is none."""
     try:
-        made = remote.fetch(machine, probe=options.probe, hardware=options.hardware,
-                            here=options.here)
+        result = remote.fetch(machine, probe=options.probe, hardware=options.hardware,
+                              here=options.here)
     except errors.MailhaError as error:
         if options.json:
             terminal.line(json.dumps({"format": report.FORMAT, "state": UNKNOWN,
                                       "error": str(error)}))
         raise
     if options.prometheus:
-        terminal.line(prometheus.render(made).rstrip("\n"))
+        terminal.line(prometheus.render(result).rstrip("\n"))
         return 0
     if options.json:
-        terminal.line(made.to_json())
+        terminal.line(result.to_json())
     else:
-        show(terminal, made, everything=options.all)
-    return MAIL_IS_DOWN if made.is_mail_down else EXIT_CODES[made.state]
+        show(terminal, result, everything=options.all)
+    return MAIL_IS_DOWN if result.is_mail_down else EXIT_CODES[result.state]
 
 
-def show(terminal: Terminal, made: StatusReport, *, everything: bool = False) -> None:
+def show(terminal: Terminal, result: StatusReport, *, everything: bool = False) -> None:
     """Print the screen. everything: with each test, and each finding's reason."""
-    for line in text.lines(made, lambda state, words: terminal.paint(_COLOURS[state], words),
+    for line in text.lines(result, lambda state, words: terminal.paint(_COLOURS[state], words),
                            tests=everything, reasons=everything):
         terminal.line(line)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha watch``: what mailha-watch.timer runs each minute."""
+"""``mailha watch``: the command that mailha-watch.timer runs every minute."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from mailha.node.machine import Machine
 from mailha.operations import watch
 
 DESCRIPTION = """\
-Probe the mail's path if this is the active node, and send the alerts that are due.
-mailha-watch.timer calls this each minute on both nodes; 'mailha status' shows the result."""
+Probe the mail path if this is the active node, and send the alerts that are due.
+mailha-watch.timer runs this every minute on both nodes; 'mailha status' shows the result."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
-    """Give the parser its arguments: there are none."""
+    """Add no arguments: the command has none."""
 
 
 def needs_root(options: argparse.Namespace) -> bool:

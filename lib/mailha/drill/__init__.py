@@ -1,11 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A failover on purpose: what `mailha drill` does, measures and reports.
+"""A deliberate failover: what `mailha drill` does, measures and reports.
 
-mail      messages that are delivered all the while, and looked for afterwards
-letters   the address to which letters are sent, and why they wait
-reasons   why something is not back yet
-visit     the last letter and login, from the node that had the mail
-failover  the power cut or the move, and what Pacemaker wrote down of it
-watchdog  the reset by the node's own watchdog
-report    the timeline, as text and as one HTML file
+run             the steps of a drill
+mail            test messages that are delivered all the time, and searched for afterwards
+probe_messages  the address for test messages by SMTP, and the count of lost messages
+reasons         progress messages that explain why a service is not back yet
+final_check     the last message and login, from the old active node
+failover        the power cut or the switchover, and Pacemaker's record of it
+watchdog        the reset by the node's watchdog
+report          the timeline, as text and as one HTML file
 """

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The power cut or the move, and what Pacemaker wrote down of it."""
+"""The power cut or the switchover, and Pacemaker's record of it."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ from mailha.products.catalog import mail_servers, of_resource
 ADDRESS, DISK = "ocf:heartbeat:IPaddr2", "ocf:heartbeat:Filesystem"
 WITHIN = ("ocf:mailha:fencing-guard", "ocf:mailha:cyrus-storage", "ocf:mailha:config-sync",
           "ocf:mailha:site-mounts", "ocf:linbit:drbd")
-"""What takes next to no time, or what no user waits for."""
+"""Agents that the timeline omits: they take almost no time, or no user waits for them."""
 QUESTION = 5.0
 HISTORY = ("/usr/sbin/cibadmin", "--query", "--local", "--xpath", "//lrm_rsc_op")
 
 
 class Event(NamedTuple):
-    """Something that took from one moment to another, in seconds since 1970."""
+    """One step of the timeline. begin, end: seconds since 1970."""
 
     what: str
     begin: float
@@ -32,7 +32,7 @@ class Event(NamedTuple):
 
 
 class MovingGroup(NamedTuple):
-    """What moves together. name: of the group, or of the resource. address: for its clients."""
+    """The resources that move together. name: of the group or resource. address: for clients."""
 
     name: str
     members: list[Resource]
@@ -41,114 +41,115 @@ class MovingGroup(NamedTuple):
 
 
 def find(machine: Machine, cib: Cib) -> MovingGroup:
-    """Return the group of the mail server; of several the last, which waits for the others.
+    """Return the group of the mail server. With several, return the last: it waits for the rest.
 
-    Raises errors.Failed if none runs.
+    Raises errors.Failed if no mail server runs.
     """
     places = pacemaker.status(machine, QUESTION).places
-    found = None
+    group = None
     for name in (server.identifier for server in mail_servers(cib)):
-        where = places.get(name)
-        if where:
-            near = on_same_node(cib, name)
-            # DRBD runs on both nodes, and is back on the old one before the mail serves.
-            members = [each for each in every(cib) if each.identifier in near
-                       and not each.is_cloned]
-            address = next((each.value("ip") for each in members if each.agent == ADDRESS), "")
-            top = next(each.containers for each in members if each.identifier == name)
-            found = MovingGroup(top[0] if top else name, members, sorted(where)[0], address)
-    if found is None:
+        nodes = places.get(name)
+        if nodes:
+            colocated = on_same_node(cib, name)
+            # DRBD runs on both nodes, and is back on the old node before the mail is.
+            members = [resource for resource in every(cib) if resource.identifier in colocated
+                       and not resource.is_cloned]
+            address = next((member.value("ip") for member in members if member.agent == ADDRESS),
+                           "")
+            top = next(member.containers for member in members if member.identifier == name)
+            group = MovingGroup(top[0] if top else name, members, sorted(nodes)[0], address)
+    if group is None:
         raise errors.Failed("no mail server runs in this cluster",
-                            remedy="'mailha check' says why")
-    return found
+                            remedy="'mailha check' shows why")
+    return group
 
 
 def cut_power(machine: Machine, cib: Cib, node: str) -> None:
-    """Let fencing devices switch a node off behind Pacemaker's back, as a dead power supply does.
+    """Power a node off through its fencing devices, without Pacemaker, like a dead power supply.
 
-    Pacemaker finds the node lost, fences it and lets it start again. Raises errors.Failed.
+    Pacemaker then finds the node lost, fences it, and so starts it again. Raises errors.Failed.
     """
-    member = next(each for each in cib.members() if each.name == node)
-    for way in ways_to_fence(cib, member, configured_devices(cib, member)):
-        real = [device for device in way if not device.flaw]
-        if real and all(map(power.can_be_called, real)):
+    member = next(candidate for candidate in cib.members() if candidate.name == node)
+    for level in ways_to_fence(cib, member, configured_devices(cib, member)):
+        usable = [device for device in level if not device.flaw]
+        if usable and all(map(power.can_be_called, usable)):
             break
     else:
-        raise errors.Failed(f"no fencing device of {node} can be called by a drill",
-                            remedy="use --move; 'mailha check' says more about fencing")
-    for device in real:
+        raise errors.Failed(f"a drill cannot use any fencing device of {node}",
+                            remedy="use --switchover; 'mailha check' shows more about fencing")
+    for device in usable:
         power.switch_off(machine, cib, device, node)
 
 
-def move(machine: Machine, group: MovingGroup, to: str) -> None:
-    """Move the group as an administrator does. Raises errors.Failed.
+def move(machine: Machine, group: MovingGroup, target: str) -> None:
+    """Move the group with crm_resource. Raises errors.Failed.
 
-    release() has to follow; the constraint ends by itself if that never comes.
+    The caller must call release() afterwards. If it never does, the constraint expires.
     """
-    machine.children.run(["crm_resource", "--resource", group.name, "--move", "--node", to,
+    machine.children.run(["crm_resource", "--resource", group.name, "--move", "--node", target,
                           "--lifetime", "PT10M"], timeout=30.0)
 
 
 def release(machine: Machine, group: MovingGroup) -> None:
-    """Take the constraint of move() away. Raises errors.Failed.
+    """Remove the constraint of move(). Raises errors.Failed.
 
-    As long as it is there the group goes back to that node after a failure, as soon as it can: a
-    second outage.
+    With the constraint, the group would move back to that node after a failover: a second outage.
     """
     machine.children.run(["crm_resource", "--resource", group.name, "--clear"], timeout=30.0)
 
 
 def is_over(machine: Machine, group: MovingGroup) -> bool:
-    """Tell whether all members run on another node than before."""
+    """Return True if all members have moved to another node."""
     try:
         places = pacemaker.status(machine, QUESTION).places
     except errors.MailhaError:
         return False
-    return all(places.get(each.identifier) and group.node not in places[each.identifier]
-               for each in group.members)
+    return all(places.get(member.identifier) and group.node not in places[member.identifier]
+               for member in group.members)
 
 
 def events(machine: Machine, group: MovingGroup, since: float) -> list[Event]:
-    """Return what Pacemaker did since a moment, as it notes it, in whole seconds.
+    """Return Pacemaker's steps since a given time, in whole seconds as it records them.
 
-    That is when it found the node dead, fencing, and each start. Raises errors.Failed.
+    The steps are the detection of the dead node, fencing, and each start. Raises errors.Failed.
     """
-    missed = _missed(machine, group.node, since)
-    found = [Event(f"{group.node} found dead", since, missed)] if missed else []
+    lost_at = _time_of_loss(machine, group.node, since)
+    steps = [Event(f"{group.node} found dead", since, lost_at)] if lost_at else []
     # Without --verbose, Pacemaker 2.1.5 shows only the oldest success.
-    seen = pacemaker.ask_xml(machine, ("/usr/sbin/stonith_admin", "--history", group.node,
-                                       "--output-as=xml", "--verbose"), QUESTION)
-    for fencing in seen.iter("fence_event"):
-        completed = _moment(fencing.get("completed", ""))
+    history = pacemaker.ask_xml(machine, ("/usr/sbin/stonith_admin", "--history", group.node,
+                                          "--output-as=xml", "--verbose"), QUESTION)
+    for fencing in history.iter("fence_event"):
+        completed = _parse_time(fencing.get("completed", ""))
         if completed >= since and fencing.get("status") == "success":
-            found.append(Event(f"{group.node} fenced", missed or since, completed))
-    units = {each.identifier for each in group.members if each.agent.startswith("systemd:")}
-    names = {each.identifier: what for each in group.members for what in [_in_words(each)] if what}
+            steps.append(Event(f"{group.node} fenced", lost_at or since, completed))
+    units = {member.identifier for member in group.members if member.agent.startswith("systemd:")}
+    names = {member.identifier: label for member in group.members
+             for label in [_label(member)] if label}
     for operation in pacemaker.ask_xml(machine, HISTORY, QUESTION).iter("lrm_rsc_op"):
         resource, _, rest = operation.get("operation_key", "").rpartition("_start_")
         begin = float(operation.get("last-rc-change", "0"))
         if resource in names and rest and begin >= int(since) and operation.get("rc-code") == "0":
             seconds = int(operation.get("exec-time", "0")) / 1000
-            # Of a unit of systemd the moment is that of its end.
+            # For a systemd unit, Pacemaker records the end of the start.
             end = begin if resource in units else begin + seconds
-            found.append(Event(names[resource], end - seconds, end))
-    return sorted(found, key=lambda each: each.end)
+            steps.append(Event(names[resource], end - seconds, end))
+    return sorted(steps, key=lambda step: step.end)
 
 
-def _missed(machine: Machine, node: str, since: float) -> float:
-    """Return when this node has found another one lost, 0 if the journal does not say it."""
+def _time_of_loss(machine: Machine, node: str, since: float) -> float:
+    """Return when this node detected the loss of another node, 0 if the journal has no entry."""
     try:
-        said = machine.children.run(
+        output = machine.children.run(
             ["journalctl", "--quiet", "--no-pager", "--output=short-unix", f"--since=@{int(since)}",
              "--unit=pacemaker"], timeout=QUESTION).stdout.decode("utf-8", "replace")
     except errors.MailhaError:
         return 0.0
-    return next((float(line.split()[0]) for line in said.splitlines()
+    return next((float(line.split()[0]) for line in output.splitlines()
                  if f"Node {node} state is now lost" in line), 0.0)
 
 
-def _in_words(resource: Resource) -> str:
-    """Return what a resource is for people, "" for what only the cluster cares about."""
+def _label(resource: Resource) -> str:
+    """Return the label of a resource in the timeline, "" to omit it."""
     if resource.agent in WITHIN:
         return ""
     if resource.agent == DISK:
@@ -156,12 +157,12 @@ def _in_words(resource: Resource) -> str:
         return "" if bound else f"disk {resource.value('device')}"
     if resource.agent == ADDRESS:
         return f"address {resource.value('ip')}"
-    runs = of_resource(resource)
-    return runs.name if runs else resource.identifier
+    product = of_resource(resource)
+    return product.name if product else resource.identifier
 
 
-def _moment(text: str) -> float:
-    """Return a moment as Pacemaker writes it ("2026-12-21 05:50:00 +01:00"), 0 for none."""
+def _parse_time(text: str) -> float:
+    """Parse a time as Pacemaker writes it ("2026-12-21 05:50:00 +01:00"); 0 if it is invalid."""
     try:
         plain = re.sub(r" ([+-])", r"\1", text).replace("Z", "+00:00")
         return datetime.fromisoformat(plain).timestamp()

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The last letter and login of a drill, from the node that had the mail.
+"""The last message and login of a drill, from the old active node.
 
-What a node sends to an address of its own passes no firewall and needs no right to relay. So the
-other node is asked, over SSH, to do both.
+A connection from a node to its own address passes no firewall and needs no relay permission. So the
+other node sends the message and logs in, on a request by SSH.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from mailha.node.machine import Machine
 from mailha.sync import ssh
 
 LIMIT = 60.0
-"""Seconds for all of it there; a server that does not answer costs a few for each try."""
+"""Seconds for the whole test on the other node. Each unanswered attempt takes a few seconds."""
 
 PERSISTENT = 60.0
-"""Seconds after which a node has been refused for good: its network may be half up at first."""
+"""Seconds after which a refusal is final. Right after a boot, the network may be partly down."""
 
 
 class Visit(NamedTuple):
-    """What one way into the mailbox came to. taken: the last words of the subjects."""
+    """The result of one delivery path. taken: the last word of each accepted subject."""
 
     place: str
     taken: list[str]
@@ -34,60 +34,60 @@ class Visit(NamedTuple):
 
     @property
     def failed(self) -> bool:
-        """Whether it was refused, and not only put off."""
+        """True if the message was refused, and not only deferred."""
         return bool(self.refusal) and not is_put_off(self.refusal)
 
 
 def wait(machine: Machine, node: str, account: DrillAccount, longest: float
          ) -> tuple[list[str], list[str]]:
-    """Let a node log in and send a letter as soon as it is back, until both are accepted.
+    """Make a node log in and send a message as soon as it is back, until both are accepted.
 
-    longest: seconds to wait for it. Return the last words of the subjects that were accepted, and
-    what was refused in the end.
+    longest: seconds to wait for the node. Return the last word of each accepted subject, and the
+    final refusals.
     """
-    taken: list[str] = []
+    accepted: list[str] = []
     refused: list[str] = []
     deadline = machine.clock.monotonic() + longest
     try:
         while machine.clock.monotonic() < deadline:
-            visits = ask(machine, node, account)
-            taken += [word for each in visits for word in each.taken]
-            failed = [f"{each.place}: {each.refusal}" for each in visits if each.failed]
-            if visits and not failed:
-                return taken, []
+            results = ask(machine, node, account)
+            accepted += [word for result in results for word in result.taken]
+            failed = [f"{result.place}: {result.refusal}" for result in results if result.failed]
+            if results and not failed:
+                return accepted, []
             if failed and not refused:
                 deadline = min(deadline, machine.clock.monotonic() + PERSISTENT)
             refused = failed or refused
             machine.clock.sleep(2.0)
     except KeyboardInterrupt:
         pass
-    return taken, refused
+    return accepted, refused
 
 
 def ask(machine: Machine, node: str, account: DrillAccount) -> list[Visit]:
-    """Let a node log in and send a letter. Return nothing while it cannot be asked."""
-    given = json.dumps(account._asdict()).encode()
+    """Make a node log in and send a message. Return no results while the node is unreachable."""
+    request = json.dumps(account._asdict()).encode()
     with contextlib.suppress(errors.MailhaError):
-        for said in ssh.ask(machine, node, ssh.VISIT, LIMIT, given):
+        for output in ssh.ask(machine, node, ssh.VISIT, LIMIT, request):
             with contextlib.suppress(ValueError, TypeError):
-                return [Visit(**each) for each in json.loads(said)]
+                return [Visit(**values) for values in json.loads(output)]
     return []
 
 
 def answer(document: str) -> str:
-    """Do what another node asks for, and return what it came to. Raises errors.Failed."""
+    """Run the test that another node requests, and return the result. Raises errors.Failed."""
     try:
         account = DrillAccount(**json.loads(document))
     except (ValueError, TypeError):
-        raise errors.Failed("a drill on another node calls this",
-                            remedy="call 'mailha drill' without --visit") from None
+        raise errors.Failed("--visit is an internal option for a drill on another node",
+                            remedy="run 'mailha drill' without --visit") from None
     name = uuid.uuid4().hex[:8]
-    ways = [Imap(account, f"{name}-imap"),
-            *([Smtp(account, f"{name}-smtp")] if account.letters_to else [])]
-    found = []
-    for sender in map(DrillSender, ways):
+    paths = [Imap(account, f"{name}-imap"),
+             *([Smtp(account, f"{name}-smtp")] if account.letters_to else [])]
+    results = []
+    for sender in map(DrillSender, paths):
         with contextlib.suppress(*REFUSED):
             sender.deliver()
-        found.append(Visit(sender.way.place(), [word for word, _ in sender.taken],
-                           sender.refusal)._asdict())
-    return json.dumps(found)
+        results.append(Visit(sender.way.place(), [word for word, _ in sender.taken],
+                             sender.refusal)._asdict())
+    return json.dumps(results)

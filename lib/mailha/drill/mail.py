@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Messages before, during and after: each that the server has taken must be there in the end.
+"""The test messages of a drill. Every message that the server accepts must be there in the end.
 
-They reach the mailbox of an account in two ways. By IMAP, as users store a sent message: that needs
-a login, the mail server, its database and the disk, and works alike with Cyrus, Kopano and
-BlueMind. And as letters by SMTP, as other mail servers send them.
+They reach the mailbox of an account on two paths. The first is IMAP, as a client stores a sent
+message: that needs a login, the mail server, its database and the disk, and works the same with
+Cyrus, Kopano and BlueMind. The second is SMTP, as other mail servers send mail.
 """
 
 from __future__ import annotations
@@ -21,16 +21,17 @@ from mailha.flow import clients
 from mailha.flow.clients import REFUSED, SMTP_PORT, reply_of
 
 TIMEOUT = 5.0
-"""Seconds for each answer. A dead node gives none, and the next try is for the new one."""
+"""Seconds for each reply. A dead node never replies, and the next attempt may reach the new
+node."""
 
 PAUSE = 0.5
 
 
 class DrillAccount(NamedTuple):
-    """The account that gets the messages.
+    """The account that receives the test messages.
 
-    server, port: where it logs in by IMAP. letters_to: its address for letters, "" for none. mark:
-    what the subject of each message of this drill has.
+    server, port: the IMAP server. letters_to: its email address, "" for a drill without SMTP. mark:
+    a word in the subject of each message of this drill.
     """
 
     server: str
@@ -42,7 +43,7 @@ class DrillAccount(NamedTuple):
 
 
 class Way:
-    """One way into the mailbox. name: the last word of each subject begins with it."""
+    """One delivery path into the mailbox. name: the prefix of the last word of each subject."""
 
     def __init__(self, account: DrillAccount, name: str) -> None:
         self.account = account
@@ -53,7 +54,7 @@ class Way:
         raise NotImplementedError
 
     def place(self) -> str:
-        """Return where the server is, for people."""
+        """Return the server and port, for messages to the administrator."""
         raise NotImplementedError
 
 
@@ -68,9 +69,9 @@ class Imap(Way):
         """Store a message in the mailbox."""
         client, self._client = self._client or log_in(self.account), None
         text = f"Subject: {subject}\r\n\r\nA test of the failover.\r\n"
-        answer = client.append("INBOX", "", "", text.encode())
-        if answer[0] != "OK":
-            raise imaplib.IMAP4.error(answer[1][-1])
+        reply = client.append("INBOX", "", "", text.encode())
+        if reply[0] != "OK":
+            raise imaplib.IMAP4.error(reply[1][-1])
         self._client = client
 
     def place(self) -> str:
@@ -79,33 +80,35 @@ class Imap(Way):
 
 
 class Smtp(Way):
-    """Send a letter, over a connection of its own."""
+    """Send each message by SMTP over a new connection."""
 
     def deliver(self, subject: str) -> None:
-        """Send a letter to the account.
+        """Send a message to the account.
 
-        It has no sender, as a bounce: no server refuses that, and nobody answers it.
+        Like a bounce, it has the null sender: no server refuses that, and it gets no automatic
+        reply.
         """
-        to = self.account.letters_to
-        letter = (f"From: <{to}>\r\nTo: <{to}>\r\nSubject: {subject}\r\nDate: {formatdate()}\r\n"
-                  f"Message-ID: <{subject.replace(' ', '.')}@drill.invalid>\r\n\r\n"
-                  "A test of the failover.\r\n")
+        recipient = self.account.letters_to
+        message = (f"From: <{recipient}>\r\nTo: <{recipient}>\r\nSubject: {subject}\r\n"
+                   f"Date: {formatdate()}\r\n"
+                   f"Message-ID: <{subject.replace(' ', '.')}@drill.invalid>\r\n\r\n"
+                   "A test of the failover.\r\n")
         with smtplib.SMTP(self.account.server, SMTP_PORT, timeout=TIMEOUT) as server:
             server.ehlo()
             if server.has_extn("starttls"):
                 server.starttls(context=clients.encryption())
-            server.sendmail("", [to], letter.encode())
+            server.sendmail("", [recipient], message.encode())
 
     def place(self) -> str:
-        """Return where letters come in."""
-        return f"Letters to {self.account.server}, port {SMTP_PORT}"
+        """Return where SMTP messages are sent."""
+        return f"SMTP at {self.account.server}, port {SMTP_PORT}"
 
 
 class DrillSender:
-    """Delivers a message twice a second one way, until it is stopped.
+    """Delivers two messages per second on one path, until it is stopped.
 
-    taken: the last word of the subject and the moment of each message that the server has
-    acknowledged. refusal: why it takes none now, "" while it does.
+    taken: the last word of the subject and the time of each message that the server has
+    acknowledged. refusal: why the server currently accepts no message, or "".
     """
 
     def __init__(self, way: Way) -> None:
@@ -113,21 +116,21 @@ class DrillSender:
         self.taken: list[tuple[str, float]] = []
         self.refusal = ""
         self._number = 0
-        self._over = threading.Event()
+        self._stopped = threading.Event()
         self._thread = threading.Thread(target=self._send, daemon=True)
 
     def start(self) -> None:
-        """Go on delivering."""
+        """Start delivering in a thread."""
         self._thread.start()
 
     def stop(self) -> None:
-        """Deliver no more."""
-        self._over.set()
+        """Stop delivering."""
+        self._stopped.set()
         if self._thread.ident:
             self._thread.join(TIMEOUT * 3)
 
     def deliver(self) -> None:
-        """Deliver one message, and note what the server says. Raises one of REFUSED."""
+        """Deliver one message, and record the server's reply. Raises one of REFUSED."""
         word = f"{self.way.name}-{self._number}"
         self._number += 1
         try:
@@ -139,31 +142,31 @@ class DrillSender:
         self.refusal = ""
 
     def outage(self, begin: float) -> tuple[float, float]:
-        """Return the moments between which the server has taken nothing for longest.
+        """Return the start and end of the longest gap between two accepted messages.
 
-        begin: when the drill began. It may have waited long for its first letter before.
-        A quick changeover breaks no connection that is just being made: it only takes longer.
+        begin: when the drill began; the wait for the first SMTP message before that does not count.
+        The gap is used because a quick switchover may cause no error, and only delay a connection.
         """
         moments = [begin, *(moment for _, moment in self.taken if moment > begin)]
         return max(zip(moments, moments[1:]), key=lambda gap: gap[1] - gap[0])
 
     def _send(self) -> None:
-        while not self._over.wait(PAUSE):
+        while not self._stopped.wait(PAUSE):
             with contextlib.suppress(*REFUSED):
                 self.deliver()
 
 
 class DrillMailbox:
-    """What has arrived. found: the last words of the subjects, also of what was removed."""
+    """The test messages that have arrived. found: the last word of each subject seen so far."""
 
     def __init__(self, account: DrillAccount) -> None:
         self.account = account
         self.found: set[str] = set()
 
     def look(self, *, everywhere: bool = False) -> None:
-        """Note the messages of this drill in the mailbox, and remove them. Raises one of REFUSED.
+        """Record and delete the messages of this drill in the mailbox. Raises one of REFUSED.
 
-        everywhere: in all folders, not only in the inbox.
+        everywhere: search all folders, not only the inbox.
         """
         client = log_in(self.account)
         for folder in clients.folders(client) if everywhere else [b"INBOX"]:
@@ -172,9 +175,9 @@ class DrillMailbox:
         client.logout()
 
     def _collect(self, client: imaplib.IMAP4) -> None:
-        """Note and remove what is in the open folder."""
+        """Record and delete the messages of this drill in the selected folder."""
         numbers = client.search(None, "HEADER", "Subject", self.account.mark)[1][0].split()
-        # What the user has marked, and may want back, would be removed as well.
+        # EXPUNGE would also remove messages that the user has marked as deleted, and may want back.
         marked = client.search(None, "DELETED")[1][0]
         for number in numbers:
             _, parts = client.fetch(number.decode(), "(BODY.PEEK[HEADER.FIELDS (SUBJECT)])")
@@ -193,7 +196,7 @@ def log_in(account: DrillAccount) -> imaplib.IMAP4:
 
 
 def takes_letters(server: str) -> bool:
-    """Tell whether a server of SMTP greets there, with whatever words."""
+    """Return True if an SMTP server sends a banner, even one that refuses the client."""
     try:
         smtplib.SMTP(server, SMTP_PORT, timeout=TIMEOUT).close()
     except smtplib.SMTPConnectError:
@@ -204,5 +207,5 @@ def takes_letters(server: str) -> bool:
 
 
 def is_put_off(refusal: str) -> bool:
-    """Tell whether a server only wants a letter later, as greylisting does."""
+    """Return True if a refusal is temporary, as with greylisting."""
     return re.match(r"4\d\d ", refusal) is not None

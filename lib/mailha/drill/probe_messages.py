@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The letters of a drill: an address that leads to the mailbox, and whether all have arrived."""
+"""Find an email address that leads to the test mailbox, and check that all messages arrive."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ from mailha.products.postfix import postqueue
 from mailha.site import messages
 
 ARRIVAL = 60.0
-"""Seconds in which a first letter has to be in the mailbox."""
+"""Seconds within which the first message must be in the mailbox."""
 
 SORTED = 10.0
-"""Seconds after which a letter is looked for in other folders, too: a filter may have sorted it."""
+"""Seconds after which all folders are searched, because a filter may have moved the message."""
 
 QUESTION = 10.0
 
 
 def is_address(text: str) -> bool:
-    """Tell whether letters can be sent to a text."""
+    """Return True if a text is a usable email address."""
     return text.isascii() and re.fullmatch(r"[^\s<>@]+@[^\s<>@]+", text) is not None
 
 
@@ -36,11 +36,11 @@ def addresses(machine: Machine, account: str) -> list[str]:
 
 
 def choose(machine: Machine, mailbox: DrillMailbox, candidates: Sequence[str],
-           tell: Callable[[Sequence[DrillSender]], None], longest: float) -> DrillSender:
-    """Return the sender of letters to the first address whose letter reaches the mailbox.
+           report: Callable[[Sequence[DrillSender]], None], longest: float) -> DrillSender:
+    """Return the sender for the first address whose message reaches the mailbox.
 
-    tell: called with all that are tried, again and again. longest: seconds for a server that puts
-    letters off. Raises errors.Failed with the reasons.
+    report: called repeatedly with all senders. longest: seconds to wait for a server that defers
+    messages. Raises errors.Failed with the reasons.
     """
     senders = [DrillSender(Smtp(mailbox.account._replace(letters_to=address), f"smtp{number}"))
                for number, address in enumerate(candidates)]
@@ -59,20 +59,20 @@ def choose(machine: Machine, mailbox: DrillMailbox, candidates: Sequence[str],
         for sender in senders:
             if sender.taken and sender.taken[0][0] in mailbox.found:
                 return sender
-        tell(senders)
+        report(senders)
         machine.clock.sleep(1.0)
         now = machine.clock.monotonic()
-    raise errors.Failed("no letter reaches the mailbox: " + "; ".join(
-        f"{sender.way.account.letters_to}: {sender.refusal or 'accepted, and not delivered'}"
+    raise errors.Failed("no SMTP message reaches the mailbox: " + "; ".join(
+        f"{sender.way.account.letters_to}: {sender.refusal or 'accepted but not delivered'}"
         for sender in senders))
 
 
-def missing(machine: Machine, mailbox: DrillMailbox, taken: Sequence[str],
+def missing(machine: Machine, mailbox: DrillMailbox, accepted: Sequence[str],
             reasons: Reasons, longest: float) -> int:
-    """Return how many accepted messages are not in the mailbox. Letters may take their time.
+    """Return how many accepted messages are not in the mailbox, after waiting for queued ones.
 
-    taken: the last words of their subjects. longest: seconds to wait. Raises errors.Failed if the
-    mailbox cannot be read.
+    accepted: the last words of their subjects. longest: seconds to wait. Raises errors.Failed if
+    the mailbox cannot be read.
     """
     deadline = machine.clock.monotonic() + longest
     everywhere = False
@@ -82,21 +82,21 @@ def missing(machine: Machine, mailbox: DrillMailbox, taken: Sequence[str],
             mailbox.look(everywhere=everywhere)
         except REFUSED as error:
             refusal = reply_of(error)
-        lost = set(taken) - mailbox.found
+        lost = set(accepted) - mailbox.found
         waiting = any("smtp" in word for word in lost)
-        is_over = machine.clock.monotonic() > deadline
-        if refusal and is_over:
-            raise errors.Failed(f"the mailbox cannot be read: {refusal}", remedy="'mailha check' "
-                                "and 'crm_mon -1rf' say why")
-        if not lost or is_over or everywhere and not refusal and not waiting:
+        timed_out = machine.clock.monotonic() > deadline
+        if refusal and timed_out:
+            raise errors.Failed(f"cannot read the mailbox: {refusal}", remedy="'mailha check' "
+                                "and 'crm_mon -1rf' show why")
+        if not lost or timed_out or everywhere and not refusal and not waiting:
             return len(lost)
         everywhere = not refusal
-        reasons.tell({"Mailbox": refusal, "Accepted letters are not in the mailbox yet":
+        reasons.tell({"Mailbox": refusal, "Accepted messages are not in the mailbox yet":
                       why_they_wait(machine) if waiting else ""})
         machine.clock.sleep(3.0)
 
 
 def why_they_wait(machine: Machine) -> str:
-    """Return why Postfix cannot deliver the letters of a drill."""
+    """Return why Postfix cannot deliver the messages of a drill."""
     return postqueue.null_sender_delay(machine, QUESTION) \
         or "'postqueue -p' on the active node may show why"

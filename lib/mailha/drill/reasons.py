@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Why something is not back yet, for somebody who waits."""
+"""Show the waiting administrator why a service is not back yet."""
 
 from __future__ import annotations
 
@@ -9,33 +9,33 @@ from mailha.drill.mail import DrillSender
 from mailha.node.machine import Clock
 
 QUIET = 30.0
-"""Seconds that a failover takes anyway, and between two reasons for one thing."""
+"""Seconds before the first reason is printed, and between two reasons for the same service."""
 
 
 class Reasons:
-    """Says what a server answers: after half a minute, and again when that has changed.
+    """Prints a server's refusal after half a minute, and again when the refusal changes.
 
-    say: prints a paragraph.
+    output: prints a paragraph.
     """
 
-    def __init__(self, clock: Clock, say: Callable[[str], None]) -> None:
+    def __init__(self, clock: Clock, output: Callable[[str], None]) -> None:
         self._clock = clock
-        self._say = say
+        self._output = output
         self._since: dict[str, float] = {}
-        self._said: dict[str, str] = {}
+        self._printed: dict[str, str] = {}
 
     def tell(self, refusals: Mapping[str, str]) -> None:
-        """Take notice of what is refused, and why: "" for what works."""
+        """Record the current refusal of each service, "" if it works. Print those that are due."""
         now = self._clock.monotonic()
-        for what, reason in refusals.items():
+        for service, reason in refusals.items():
             if not reason:
-                self._since.pop(what, None)
-                self._said.pop(what, None)
-            elif now - self._since.setdefault(what, now) >= QUIET \
-                    and reason != self._said.get(what):
-                self._said[what], self._since[what] = reason, now
-                self._say(f"{what}: {reason}")
+                self._since.pop(service, None)
+                self._printed.pop(service, None)
+            elif now - self._since.setdefault(service, now) >= QUIET \
+                    and reason != self._printed.get(service):
+                self._printed[service], self._since[service] = reason, now
+                self._output(f"{service}: {reason}")
 
     def tell_of(self, senders: Sequence[DrillSender]) -> None:
-        """Do so for what senders are told."""
+        """Record and print the refusals of these senders."""
         self.tell({sender.way.place(): sender.refusal for sender in senders})

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The timeline of a drill: as text, and as one HTML file that needs nothing else."""
+"""The timeline of a drill, as text and as a self-contained HTML file."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ td:last-child { width: 5em; text-align: right; white-space: nowrap }
 
 
 class DrillReport(NamedTuple):
-    """What a drill came to.
+    """The result of a drill.
 
-    begin: seconds since 1970. silence: for how many seconds no message was accepted. taken, lost:
+    begin: seconds since 1970. outage_seconds: how long no message was accepted. accepted, lost:
     numbers of messages.
     """
 
@@ -36,50 +36,50 @@ class DrillReport(NamedTuple):
     lost: int
 
 
-def text(found: DrillReport) -> list[str]:
+def text(report: DrillReport) -> list[str]:
     """Return the lines of the timeline, in seconds after the beginning."""
-    lines = [found.what]
-    for each in found.events:
-        lines.append(f"{each.end - found.begin:5.0f} s  {each.what}")
-    return [*lines, outage(found), verdict(found)]
+    lines = [report.what]
+    for event in report.events:
+        lines.append(f"{event.end - report.begin:5.0f} s  {event.what}")
+    return [*lines, outage(report), verdict(report)]
 
 
-def outage(found: DrillReport) -> str:
+def outage(report: DrillReport) -> str:
     """Return the line that says how long users were without mail."""
-    return f"no message was accepted for {found.silence:.0f} s"
+    return f"no message was accepted for {report.silence:.0f} s"
 
 
-def verdict(found: DrillReport) -> str:
+def verdict(report: DrillReport) -> str:
     """Return the last line."""
-    return f"{found.lost} of {found.taken} acknowledged messages lost"
+    return f"{report.lost} of {report.taken} acknowledged messages lost"
 
 
-def page(found: DrillReport) -> str:
-    """Return the HTML file. Whatever a name has in it is shown as it is."""
-    longest = max([each.end - found.begin for each in found.events] + [0.1])
+def page(report: DrillReport) -> str:
+    """Return the HTML file. All names are escaped."""
+    longest = max([event.end - report.begin for event in report.events] + [0.1])
     rows = ""
-    for each in found.events:
-        begin, end = max(0.0, each.begin - found.begin), each.end - found.begin
-        rows += (f'<tr><th scope="row">{_safe(each.what)}</th><td><div class="bar" style="'
+    for event in report.events:
+        begin, end = max(0.0, event.begin - report.begin), event.end - report.begin
+        rows += (f'<tr><th scope="row">{_escape(event.what)}</th><td><div class="bar" style="'
                  f"margin-left: {100 * begin / longest:.1f}%; "
                  f'width: {100 * max(0.0, end - begin) / longest:.1f}%"></div></td>'
                  f"<td>{end:.0f} s</td></tr>\n")
-    when = time.strftime("%Y-%m-%d %H:%M", time.localtime(found.begin))
+    when = time.strftime("%Y-%m-%d %H:%M", time.localtime(report.begin))
     return f"""<!DOCTYPE html>
 <html lang="en"><head><meta charset="utf-8"><title>Failover of {when}</title>
 <style>
 {STYLE}
 </style></head><body>
 <h1>Failover of {when}</h1>
-<p>{_safe(found.what)}</p>
+<p>{_escape(report.what)}</p>
 <table>
 {rows}</table>
-<p>{outage(found).capitalize()}.</p>
-<p class="{'bad' if found.lost else 'good'}"><strong>{verdict(found)}</strong></p>
+<p>{outage(report).capitalize()}.</p>
+<p class="{'bad' if report.lost else 'good'}"><strong>{verdict(report)}</strong></p>
 </body></html>
 """
 
 
-def _safe(name: str) -> str:
-    """Return a name for HTML."""
+def _escape(name: str) -> str:
+    """Escape a name for HTML."""
     return html.escape(errors.printable(name))

@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The drill of the watchdog: sbd is suspended on the active node, so its watchdog resets it.
+"""The watchdog drill: sbd is suspended on the active node, so the watchdog resets that node.
 
-Corosync runs on until then. So a watchdog that fails does no harm: the node is never lost, and the
-other one does not take over.
+Corosync keeps running until the reset. So a watchdog that fails does no harm: the node is never
+lost, and the other node does not take over.
 
-The levels before the watchdog are taken out of the memory of this node's fencer; the CIB is not
-changed. Both changes belong to a transient unit, which takes them back when it ends.
+The fencing levels before the watchdog are removed from the memory of this node's fencer; the CIB is
+not changed. Each change belongs to a transient unit, which reverts it when it ends.
 """
 
 from __future__ import annotations
@@ -33,28 +33,29 @@ QUESTION = 5.0
 
 
 def is_only_way(cib: Cib, node: str) -> bool:
-    """Return whether a node has a watchdog, and no fencing device, not even one for sbd."""
+    """Return True if a node has a watchdog and no fencing device, not even an sbd device."""
     return counts_on_sbd(cib, node) and not sbd_devices(cib) and not _other_devices(cib, node)
 
 
 def earlier_levels(cib: Cib, node: str) -> dict[int, list[str]]:
     """Return the devices of the levels before the watchdog, by index. Raises errors.Failed."""
     if not counts_on_sbd(cib, node):
-        raise errors.Failed(f"no watchdog fences {node}", remedy="call it without --watchdog")
-    own = {watchdog.LEVEL} if is_diskless(cib) else set(sbd_devices(cib))
+        raise errors.Failed(f"no watchdog fences {node}", remedy="run the drill without --watchdog")
+    watchdog_devices = {watchdog.LEVEL} if is_diskless(cib) else set(sbd_devices(cib))
     member = next(member for member in cib.members() if member.name == node)
     if not _other_devices(cib, node) and not levels(cib, member):
         return {}
-    named: dict[int, list[str]] = {}
+    by_index: dict[int, list[str]] = {}
     for level in cib.section("fencing-topology"):
         if level.get("target") == node:
-            named.setdefault(int(level.get("index", "0")), []).extend(
+            by_index.setdefault(int(level.get("index", "0")), []).extend(
                 level.get("devices", "").split(","))
-    last = min((index for index, names in named.items() if own.issuperset(names)), default=None)
+    last = min((index for index, names in by_index.items() if watchdog_devices.issuperset(names)),
+               default=None)
     if last is None:
         raise errors.Failed(f"the fencing topology has no level for {node} with only the watchdog",
                             remedy="add that level after the other devices")
-    return {index: names for index, names in named.items() if index < last}
+    return {index: names for index, names in by_index.items() if index < last}
 
 
 def _other_devices(cib: Cib, node: str) -> frozenset[str]:
@@ -76,13 +77,13 @@ def resetting(machine: Machine, cib: Cib, node: str) -> Iterator[None]:
                                       *(f"--device={name}" for name in names)])
                           for index, names in skipped.items())]
     try:
-        with access.other_node(machine, node) as other:
+        with access.other_node(machine, node) as peer:
             if skipped:
-                here.run("\n".join([_until_end(RESET + 60, restore), *remove]))
-            other.run(f"systemctl is-active --quiet {sbd.UNIT} || "
-                      "{ echo sbd does not run >&2; exit 1; }\n"
-                      + _until_end(RESET, [f"systemctl kill --signal=SIGCONT {sbd.UNIT}"])
-                      + f"\nsystemctl kill --signal=SIGSTOP {sbd.UNIT}")
+                here.run("\n".join([_run_at_end(RESET + 60, restore), *remove]))
+            peer.run(f"systemctl is-active --quiet {sbd.UNIT} || "
+                     "{ echo sbd does not run >&2; exit 1; }\n"
+                     + _run_at_end(RESET, [f"systemctl kill --signal=SIGCONT {sbd.UNIT}"])
+                     + f"\nsystemctl kill --signal=SIGSTOP {sbd.UNIT}")
         _wait_for_loss(machine, node)
         yield
     finally:
@@ -90,7 +91,7 @@ def resetting(machine: Machine, cib: Cib, node: str) -> Iterator[None]:
             here.ask(f"systemctl stop {UNIT}")
 
 
-def _until_end(seconds: int, commands: list[str]) -> str:
+def _run_at_end(seconds: int, commands: list[str]) -> str:
     """Return the command for a unit that runs some commands when it ends or is stopped."""
     return shlex.join(["systemd-run", "--quiet", "--collect", f"--unit={UNIT}",
                        *(f"--property=ExecStopPost=-{command}" for command in commands),
@@ -106,6 +107,6 @@ def _wait_for_loss(machine: Machine, node: str) -> None:
                 return
         machine.clock.sleep(1.0)
     raise errors.Failed(
-        f"the watchdog has not reset {node}, so it does not protect the mail. sbd resumes there "
-        "now, and may reboot the node", remedy=f"test SBD_WATCHDOG_DEV on {node} while the mail is "
-        "elsewhere; until it works, switch the watchdog off")
+        f"the watchdog has not reset {node}, so it does not protect the mail. sbd resumes on that "
+        "node now, and may reboot it", remedy=f"test SBD_WATCHDOG_DEV on {node} while it is the "
+        "standby; disable the watchdog until it works")

@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Does mail flow? One probe of the whole path, on the active node.
+"""One probe of the whole mail path, on the active node.
 
-probe       all tests together
-smtp        a dialogue up to RCPT at the floating address
-postfix     the filters, policy services, LMTP servers and lookup tables that Postfix depends on
-queue       local mail that waits
-mailbox     a login, and a whole message to the test mailbox
-clients     IMAP and SMTP as the site's clients speak them
-result      what was found
+probe           runs all tests
+smtp            an SMTP session up to RCPT at the floating address
+dependencies    the filters, policy services, LMTP servers and lookup tables of the MTA
+queue           local mail that is stuck
+mailbox         a login, and a whole message to the test mailbox
+clients         IMAP and SMTP helpers
+result          the result of a probe
 
-A probe restarts nothing, and touches no mailbox but the test mailbox.
+A probe restarts nothing, and touches only the test mailbox.
 """

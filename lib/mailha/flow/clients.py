@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""IMAP and SMTP as the clients of a site speak them, for the probe and for a drill."""
+"""IMAP and SMTP client helpers, for the probe and the drill."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import Iterator
 SMTP_PORT, IMAP_PORT, IMAPS_PORT = 25, 143, 993
 
 REFUSED = (imaplib.IMAP4.error, OSError)
-"""What a server raises that is down or refuses a command. smtplib's errors are OSErrors."""
+"""The exceptions for a server that is down or refuses a command. smtplib raises OSErrors."""
 
 
 def connect(server: str, port: int, timeout: float) -> imaplib.IMAP4:
@@ -34,8 +34,8 @@ def log_in(client: imaplib.IMAP4, name: str, password: str) -> None:
     elif (name + password).isascii():
         client.login(name, password)
     else:
-        raise imaplib.IMAP4.error("the server offers no AUTH=PLAIN, and without it only ASCII "
-                                  "letters can be in account and password")
+        raise imaplib.IMAP4.error("the server does not offer AUTH=PLAIN, so the account name and "
+                                  "the password must be ASCII")
 
 
 def folders(client: imaplib.IMAP4) -> Iterator[bytes]:
@@ -47,10 +47,10 @@ def folders(client: imaplib.IMAP4) -> Iterator[bytes]:
 
 
 def reply_of(error: Exception) -> str:
-    """Return what a server has said, or why there was no answer."""
+    """Return the server's reply, or the reason why there was none."""
     if isinstance(error, smtplib.SMTPRecipientsRefused):
-        code, said = next(iter(error.recipients.values()))
-        return f"{code} {text_of(said)}"
+        code, text = next(iter(error.recipients.values()))
+        return f"{code} {text_of(text)}"
     if isinstance(error, smtplib.SMTPResponseException):
         return f"{error.smtp_code} {text_of(error.smtp_error)}"
     if isinstance(error, OSError) and error.strerror:
@@ -61,7 +61,7 @@ def reply_of(error: Exception) -> str:
 def encryption() -> ssl.SSLContext:
     """Return a TLS context that accepts any certificate.
 
-    The certificate is for the name that users know, and the client connects to the cluster's own
+    The certificate is issued for the public host name, but this client connects to the floating
     address.
     """
     context = ssl.create_default_context()
@@ -71,6 +71,6 @@ def encryption() -> ssl.SSLContext:
 
 
 def text_of(reply: object) -> str:
-    """Return a reply on one line; both libraries pass it on in bytes."""
+    """Return a reply on one line; imaplib and smtplib return it as bytes."""
     text = reply.decode("utf-8", "replace") if isinstance(reply, bytes) else str(reply)
     return " ".join(text.split())

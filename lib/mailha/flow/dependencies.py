@@ -2,7 +2,7 @@
 """Test the filters, policy services, LMTP servers and lookup tables that the MTA depends on.
 
 The probe connects from mynetworks, for which Postfix skips most restrictions. It gets 250 while
-every other client gets 451, so each dependency is tested by itself.
+every other client gets 451, so each dependency is tested separately.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from mailha.products.postfix.dependencies import Dependency, connect, look_up, s
 from mailha.products.postfix.instances import TIMEOUT, Instance
 
 KEY = "probe@mailha.invalid"
-"""What is looked up in each table. Only the lookup has to work: no table has this key."""
+"""The key that is looked up in each table. No table has it; only the lookup must work."""
 
 _NAMES = {FILTER: "the filter", POLICY: "the policy service", DELIVERY: "the LMTP server",
           TABLE: "the table server"}
@@ -28,13 +28,14 @@ _NAMES = {FILTER: "the filter", POLICY: "the policy service", DELIVERY: "the LMT
 
 def tests(machine: Machine, instance: Instance) -> list[Callable[[], Outcome]]:
     """Return a test of each dependency."""
-    return [*(functools.partial(_connect, instance, dependency)
+    return [*(functools.partial(_test_service, instance, dependency)
               for dependency in services(instance)),
-            *(functools.partial(_open, machine, instance, table) for table in tables(instance))]
+            *(functools.partial(_test_table, machine, instance, table)
+              for table in tables(instance))]
 
 
-def _connect(instance: Instance, dependency: Dependency) -> Outcome:
-    """Connect to a service, read its banner if it has one, and leave."""
+def _test_service(instance: Instance, dependency: Dependency) -> Outcome:
+    """Connect to a service, read its banner if it has one, and disconnect."""
     kind, address = dependency.kind, dependency.address
     name = f"{_NAMES[kind]} at {address}"
     try:
@@ -47,24 +48,24 @@ def _connect(instance: Instance, dependency: Dependency) -> Outcome:
                     connection.sendall(b"QUIT\r\n")
                     stream.readline(1000)
                     return Outcome(kind, address, OK, f"{name} answers")
-        trouble = f"answers '{banner}'" if banner else "closes the connection"
+        problem = f"answers '{banner}'" if banner else "closes the connection"
     except OSError as error:
-        trouble = f"does not answer ({reply_of(error)})"
+        problem = f"does not answer ({reply_of(error)})"
     return Outcome(kind, address, WARNING if dependency.is_optional else CRITICAL,
-                   f"{name} {trouble}" + ", so mail passes without it" * dependency.is_optional,
+                   f"{name} {problem}" + ", so mail passes without it" * dependency.is_optional,
                    "start its service: 'systemctl --failed' and 'journalctl -e' show which one it "
                    "is, and why it is down")
 
 
-def _open(machine: Machine, instance: Instance, table: str) -> Outcome:
+def _test_table(machine: Machine, instance: Instance, table: str) -> Outcome:
     try:
         look_up(machine, instance, table, KEY)
     except ChildMissing as error:
         return Outcome(TABLE, table, UNKNOWN, error.reason)
     except errors.Failed as error:
-        reason = f"no answer within {TIMEOUT:g} s" if isinstance(error, ChildTimedOut) \
+        reason = f"timed out after {TIMEOUT:g} s" if isinstance(error, ChildTimedOut) \
             else error.reason
-        return Outcome(TABLE, table, CRITICAL, f"the table {table} cannot be read ({reason})",
+        return Outcome(TABLE, table, CRITICAL, f"cannot read the table {table} ({reason})",
                        f"restore its file or start its database; test it with 'postmap -q x "
                        f"{table}'")
     return Outcome(TABLE, table, OK, f"the table {table} can be read")

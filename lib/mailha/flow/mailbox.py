@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The test mailbox: a login, and a whole message through all filters, which is then deleted."""
+"""Test a login to the test mailbox, and send it a message through all filters."""
 
 from __future__ import annotations
 
@@ -21,20 +21,20 @@ from mailha.products.postfix.instances import Instance
 from mailha.products.postfix.postqueue import Waiting
 
 SUBJECT = "mailha-probe"
-"""How the subject of each test message begins. No other message is deleted."""
+"""The prefix of the subject of each test message. No other message is deleted."""
 
 TIMEOUT = 15.0
 """Seconds for each reply of the IMAP server."""
 
 ARRIVAL = 8.0
-"""Seconds to wait for the message. The next probe finds one that takes longer."""
+"""Seconds to wait for the message. The next probe finds a message that takes longer."""
 
-_OUT_OF_ORDER = re.compile(r"UNAVAILABLE|SERVERBUG|temporar|internal|generic failure|\bBAD\b",
+_SERVER_ERROR = re.compile(r"UNAVAILABLE|SERVERBUG|temporar|internal|generic failure|\bBAD\b",
                            re.IGNORECASE)
 
 
 class PasswordRefused(errors.Failed):
-    """The server has answered a login as it answers a wrong password."""
+    """The server has refused a login in the same way as it refuses a wrong password."""
 
 
 def log_in(address: str, user: str, password: str) -> imaplib.IMAP4:
@@ -47,7 +47,7 @@ def log_in(address: str, user: str, password: str) -> imaplib.IMAP4:
         clients.log_in(client, user, password)
     except imaplib.IMAP4.error as error:
         close(client)
-        if isinstance(error, imaplib.IMAP4.abort) or _OUT_OF_ORDER.search(reply_of(error)):
+        if isinstance(error, imaplib.IMAP4.abort) or _SERVER_ERROR.search(reply_of(error)):
             raise
         raise PasswordRefused(reply_of(error)) from None
     return client
@@ -60,7 +60,7 @@ def close(client: imaplib.IMAP4) -> None:
 
 
 class RoundTrip:
-    """A message to the test mailbox. instances: those of Postfix, none with another MTA."""
+    """One message to the test mailbox. instances: those of Postfix; none with another MTA."""
 
     def __init__(self, machine: Machine, instances: Sequence[Instance], client: imaplib.IMAP4,
                  recipient: str) -> None:
@@ -104,18 +104,18 @@ class RoundTrip:
         return True
 
     def _collect(self, folder: str) -> bool:
-        """Delete the test messages in a folder, and return whether there were new ones."""
+        """Delete the test messages in a folder, and return True if there were new ones."""
         client = self._client
-        answer, reply = client.select(folder)
-        if answer != "OK" and folder == "INBOX":
+        status, reply = client.select(folder)
+        if status != "OK" and folder == "INBOX":
             raise imaplib.IMAP4.error(reply[-1])
-        if answer != "OK":
+        if status != "OK":
             return False
         ours = set((client.search(None, "HEADER", "Subject", SUBJECT)[1][0] or b"").split())
         deleted = set((client.search(None, "DELETED")[1][0] or b"").split()) if ours else set()
         for number in sorted(ours - deleted):
             client.store(number.decode(), "+FLAGS", "\\Deleted")
-        # EXPUNGE would also remove what a user has marked, and may want back.
+        # EXPUNGE would also remove messages that a user has marked as deleted, and may want back.
         if ours and deleted <= ours:
             client.expunge()
         return bool(ours - deleted)
@@ -132,9 +132,9 @@ class RoundTrip:
         return waiting
 
     def _retry(self) -> bool:
-        """Let Postfix retry an earlier test message, so that an outage fills no queue with them.
+        """Retry an earlier test message, so that test messages do not pile up in an outage.
 
-        Returns whether one waits. One on hold does not count, unless there are many.
+        Return True if one is queued. Held messages count only if there are many.
         """
         waiting = self._waiting()
         for instance, mail in waiting[:1]:
@@ -147,7 +147,7 @@ class RoundTrip:
         """Return why no test message has arrived."""
         mail = next((mail for _, mail in self._waiting()), None)
         if mail is None:
-            return self._outcome(WARNING, "is accepted, and does not arrive")
+            return self._outcome(WARNING, "is accepted but does not arrive")
         if mail.queue == "hold":
             return self._outcome(UNKNOWN, "is on hold")
         if mail.reason:

@@ -31,8 +31,11 @@ LIMIT = 55.0
 """Seconds for a whole probe, so that it ends before the next one is due."""
 
 REPEAT = 3600.0
-"""Seconds until a refused password or recipient is tried again. fail2ban counts both; and a dead
-user database looks like a wrong password, so the probe must notice when it is back."""
+"""Seconds before a refused password or recipient is tried again.
+
+fail2ban counts both, so attempts must be rare. But a dead user database looks like a wrong
+password, so the probe must notice when it is back.
+"""
 
 LOCK = f"{result.FILE}.lock"
 
@@ -43,13 +46,13 @@ def run(machine: Machine, service: MailService, settings: WatchSettings, *,
         by_hand: bool = False) -> ProbeResult:
     """Probe, record the result and return it. Raises errors.Failed.
 
-    by_hand: also try what the server has refused in the last hour.
+    by_hand: also try the logins and recipients that were refused in the last hour.
     """
     machine.files.make_directory(watch_settings.RUN_DIRECTORY)
     deadline = machine.clock.monotonic() + LIMIT + 5
     while (lock := machine.files.lock(LOCK)) is None:
         if machine.clock.monotonic() > deadline:
-            raise errors.Failed("another probe does not end",
+            raise errors.Failed("timed out waiting for another probe",
                                 remedy="'systemctl status mailha-watch' shows it")
         machine.clock.sleep(0.2)
     try:
@@ -58,25 +61,25 @@ def run(machine: Machine, service: MailService, settings: WatchSettings, *,
             name: time for name, time in last.refused.items()
             if not by_hand and abs(machine.clock.wall() - time) < REPEAT})
         try:
-            # In a child: a socket on a disk that hangs would stop this process, and its alert.
-            done = documents.load(ProbeResult, json.loads(
+            # Use a child process: a socket on a hung disk would block us, and so the alert.
+            current = documents.load(ProbeResult, json.loads(
                 machine.children.bounded(probe.run, timeout=LIMIT)))
         except ChildFailed as error:
-            done = ProbeResult(machine.clock.wall(), [_unfinished(service, error)],
-                               refused=last.refused)
-        done.count_failures(last)
-        documents.write(machine, result.FILE, done)
-        return done
+            current = ProbeResult(machine.clock.wall(), [_unfinished(service, error)],
+                                  refused=last.refused)
+        current.count_failures(last)
+        documents.write(machine, result.FILE, current)
+        return current
     finally:
         lock.release()
 
 
 def _unfinished(service: MailService, error: ChildFailed) -> Outcome:
-    place = f"{service.address}:{SMTP_PORT}"
+    endpoint = f"{service.address}:{SMTP_PORT}"
     if isinstance(error, ChildTimedOut):
-        return Outcome(SMTP, place, CRITICAL, f"the probe did not end within {LIMIT:g} s",
+        return Outcome(SMTP, endpoint, CRITICAL, f"the probe timed out after {LIMIT:g} s",
                        "look for a disk or a server that hangs: 'ps -eo pid,stat,wchan,args'")
-    return Outcome(SMTP, place, WARNING, f"the probe has ended with an error: {error.reason}",
+    return Outcome(SMTP, endpoint, WARNING, f"the probe failed: {error.reason}",
                    f"check {watch_settings.FILE}; if it is correct, report a bug in mailha")
 
 
@@ -109,13 +112,13 @@ class _Probe:
         tests += {(outcome.kind, outcome.target): outcome for outcome in outcomes}.values()
         for outcome in tests:
             outcome.text = errors.plain(outcome.text)
-        _name_remedies(machine, tests)
+        _improve_remedies(machine, tests)
         self._result.time = machine.clock.wall()
         return json.dumps(asdict(self._result)).encode()
 
     def _queue(self, instances: Sequence[Instance]) -> Outcome:
         if not instances:
-            return Outcome(QUEUE, "", UNKNOWN, "only the queue of a running Postfix is read")
+            return Outcome(QUEUE, "", UNKNOWN, "the queue was not read: no Postfix is running")
         try:
             waiting = [mail for instance in instances for mail in queue.local(
                 self._machine, instance, postqueue.read(self._machine, instance))]
@@ -126,7 +129,7 @@ class _Probe:
         return queue.judge(instances[0], waiting, now)
 
     def _as_client(self, instances: Sequence[Instance]) -> list[Outcome]:
-        """Return what the clients of the site would see: SMTP, a login, a message."""
+        """Test what a client of the site would see: SMTP, a login and a message."""
         address, recipient = self._service.address, self._settings.test_mailbox
         if not address:
             return [Outcome(kind, "", UNKNOWN, "the cluster has no floating address")
@@ -141,7 +144,7 @@ class _Probe:
                               else "there is no test mailbox")
             if recipient and self._is_refused(recipient):
                 message = Outcome(MESSAGE, recipient, WARNING, f"{address} refuses mail for the "
-                                  f"test mailbox {recipient}", self._correct("test-mailbox"))
+                                  f"test mailbox {recipient}", self._account_remedy("test-mailbox"))
             elif client and session.takes_message:
                 try:
                     message = mailbox.RoundTrip(self._machine, instances, client,
@@ -162,19 +165,20 @@ class _Probe:
                 client = mailbox.log_in(self._service.address, user, settings.test_password)
                 return Outcome(LOGIN, user, OK, f"{user} can log in"), client
         except mailbox.PasswordRefused:
-            self._refuse(account)
+            self._record_refusal(account)
         except REFUSED as error:
             return Outcome(LOGIN, user, CRITICAL, f"{user} cannot log in ({reply_of(error)})",
                            smtp.LOG), None
         return Outcome(LOGIN, user, WARNING, f"the login of {user} is refused: its name or "
                        "password is wrong, or the user database is down",
-                       self._correct("test-password")), None
+                       self._account_remedy("test-password")), None
 
     def _offer(self, session: smtp.Session, instances: Sequence[Instance]) -> Outcome:
         """Offer mail for the test mailbox, or else for postmaster."""
-        place = f"{self._service.address}:{SMTP_PORT}"
+        endpoint = f"{self._service.address}:{SMTP_PORT}"
         if instances and instances[0].expects_proxy:
-            return Outcome(SMTP, place, UNKNOWN, f"{place} takes only connections of a proxy")
+            return Outcome(SMTP, endpoint, UNKNOWN,
+                           f"{endpoint} only accepts connections through a proxy")
         domains = instances[0].local_domains if instances else []
         # Every server must accept "postmaster" alone, but Postfix then skips all lookups.
         recipient = next((candidate for candidate in (
@@ -184,15 +188,15 @@ class _Probe:
             outcome = session.offer(recipient)
         except ConnectionRefusedError:
             if self._must_listen():
-                return Outcome(SMTP, place, CRITICAL, f"nothing listens at {place}", smtp.LOG)
-            return Outcome(SMTP, place, UNKNOWN, f"this site takes no mail at {place}")
+                return Outcome(SMTP, endpoint, CRITICAL, f"nothing listens at {endpoint}", smtp.LOG)
+            return Outcome(SMTP, endpoint, UNKNOWN, f"this site does not accept mail at {endpoint}")
         if session.is_recipient_unknown and recipient != "postmaster":
-            self._refuse(recipient)
+            self._record_refusal(recipient)
             return session.offer("postmaster")
         return outcome
 
     def _must_listen(self) -> bool:
-        """Return whether port 25 is meant to be open. An MTA may serve only the machine itself."""
+        """Return True if port 25 is meant to be open. An MTA may serve only local programs."""
         machine = self._machine
         if any(listener.port == SMTP_PORT for listener in machine.sockets.listeners()):
             return False
@@ -202,23 +206,22 @@ class _Probe:
             return any(listening.port == SMTP_PORT
                        for listening in listeners.read(machine, postfix.TIMEOUT))
         except errors.Failed:
-            return self._service.has_mta        # it is no Postfix
+            return self._service.has_mta        # the MTA is not Postfix
 
-    def _is_refused(self, what: str) -> bool:
-        return _digest(what) in self._result.refused
+    def _is_refused(self, attempt: str) -> bool:
+        return _digest(attempt) in self._result.refused
 
-    def _refuse(self, what: str) -> None:
-        self._result.refused[_digest(what)] = self._machine.clock.wall()
+    def _record_refusal(self, attempt: str) -> None:
+        self._result.refused[_digest(attempt)] = self._machine.clock.wall()
 
     @staticmethod
-    def _correct(setting: str) -> str:
-        return f"repair the account, or correct {setting} in {watch_settings.FILE} " \
-            "on both nodes; " \
-            "then: mailha status --probe"
+    def _account_remedy(setting: str) -> str:
+        return f"repair the account, or correct {setting} in {watch_settings.FILE} on both " \
+            "nodes; then: mailha status --probe"
 
 
-def _name_remedies(machine: Machine, tests: Sequence[Outcome]) -> None:
-    """Name the unit of a dead service, and give a refusal the remedy of its likely cause."""
+def _improve_remedies(machine: Machine, tests: Sequence[Outcome]) -> None:
+    """Improve the remedies: name the unit of a dead service, and the likely cause of a refusal."""
     try:
         units = contents.read(machine).units
     except errors.MailhaError:
@@ -230,7 +233,7 @@ def _name_remedies(machine: Machine, tests: Sequence[Outcome]) -> None:
         unit = next((unit.name for unit in units for socket in unit.listens
                      if socket.endswith(f":{port}" if port.isdigit() else cause.target)), "")
         if unit and kind in _DATABASE_PORTS:
-            cause.remedy = f"see whether its database runs: systemctl status {unit}"
+            cause.remedy = f"check that its database runs: systemctl status {unit}"
         elif unit:
             cause.remedy = f"systemctl restart {unit}; if it stays down: journalctl -u {unit}"
     remedy = next((cause.remedy for cause in causes if cause.state == CRITICAL), "")

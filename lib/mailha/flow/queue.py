@@ -16,7 +16,7 @@ from mailha.products.postfix.instances import Instance
 from mailha.products.postfix.postqueue import Waiting
 
 UNTRIED = 15 * 60.0
-"""Seconds for which mail may wait for its first attempt, behind a newsletter for example."""
+"""Seconds that mail may wait for its first delivery attempt, for example behind a newsletter."""
 
 NO_OUTAGE = re.compile(r"quota|mailbox (is )?full|\b[45]\.2\.2\b|gr[ae]y-?list", re.IGNORECASE)
 """Replies and reasons that concern one mailbox or one sender."""
@@ -30,7 +30,7 @@ def local(machine: Machine, instance: Instance, waiting: Sequence[Waiting]) -> l
 
 def judge(instance: Instance, waiting: Sequence[Waiting], now: float) -> Outcome:
     """Report local mail as stuck if it is for two mailboxes or more, and its retry is overdue."""
-    # A message that was deferred in a switchover leaves with the next run of the queue.
+    # A message that was deferred in a switchover is delivered by the next queue run.
     retry = postqueue.retry_interval(instance)
     stuck = sorted((mail for mail in waiting
                     if now - mail.arrived > (retry if mail.reason else max(retry, UNTRIED))),
@@ -38,7 +38,8 @@ def judge(instance: Instance, waiting: Sequence[Waiting], now: float) -> Outcome
     mailboxes = {re.sub(r"[+].*@", "@", mail.recipient) for mail in stuck}
     if len(mailboxes) < 2:
         return Outcome(QUEUE, "", OK, "no local mail is stuck in the queue")
-    reason = next((mail.reason for mail in reversed(stuck) if mail.reason), "it was never tried")
+    reason = next((mail.reason for mail in reversed(stuck) if mail.reason),
+                  "no delivery was attempted")
     return Outcome(QUEUE, "", CRITICAL, f"mail for {len(mailboxes)} mailboxes has waited for up to "
                    f"{duration(now - stuck[0].arrived)} ({reason})",
                    "'postqueue -p' shows it; when the cause is removed: postqueue -f")

@@ -13,7 +13,7 @@ from mailha.site.watch_settings import RUN_DIRECTORY
 FILE = f"{RUN_DIRECTORY}/probe.json"
 
 VALID = 180.0
-"""Seconds after which a result says nothing about the present: two probes are missing."""
+"""Seconds after which a result is out of date, because two probes are missing."""
 
 CRITICAL, WARNING, UNKNOWN, OK = STATES = ("critical", "warning", "unknown", "ok")
 """The worst first. CRITICAL: mail is refused or stuck. UNKNOWN: it could not be probed."""
@@ -23,15 +23,16 @@ FILTER, POLICY, DELIVERY, TABLE = dependencies.KINDS
 KINDS = (SMTP, FILTER, POLICY, DELIVERY, TABLE, QUEUE, LOGIN, MESSAGE)
 
 CONFIRMED = 2
-"""Failures in a row after which a test counts as failed. One may be a restart of a service."""
+"""Consecutive failures after which a test is reported. One failure may be a service restart."""
 
 
 @dataclass
 class Outcome:
-    """One test of a probe.
+    """The result of one test of a probe.
 
-    kind: one of KINDS. target: the address, socket or table. text: what was found, with the
-    server's reply. remedy: what to do if the test has failed. failures: how many in a row.
+    kind: one of KINDS. target: the address, socket or table. text: the result in words, with the
+    server's reply. remedy: what to do if the test has failed. failures: the number of consecutive
+    failures.
     """
 
     kind: str
@@ -53,7 +54,7 @@ class Outcome:
 
     @property
     def headline(self) -> str:
-        """The text of a failure, after what it means for the mail."""
+        """The text, preceded by the effect on the mail if the failure is critical."""
         if self.state != CRITICAL:
             return self.text
         effect = {SMTP: "mail is refused", POLICY: "mail is refused", QUEUE: "mail is stuck",
@@ -63,11 +64,11 @@ class Outcome:
 
 @dataclass
 class ProbeResult:
-    """A probe of the whole path.
+    """The result of a probe of the whole path.
 
     time: when it ended. queue_age: the seconds that the oldest local mail has waited, None if the
-    queue was not read. refused: when the server has refused a login or a recipient, by a digest of
-    it; the next probes do not repeat those.
+    queue was not read. refused: when the server refused a login or a recipient, by digest; the next
+    probes do not repeat these attempts.
     """
 
     time: float
@@ -76,7 +77,7 @@ class ProbeResult:
     refused: dict[str, float] = field(default_factory=dict)
 
     def count_failures(self, last: ProbeResult) -> None:
-        """Continue the counts of the probe before this one."""
+        """Continue the failure counts of the previous probe."""
         counts = {(test.kind, test.target): test.failures for test in last.tests
                   if abs(self.time - last.time) <= VALID}
         for test in self.tests:
@@ -89,7 +90,7 @@ class ProbeResult:
                       key=lambda test: STATES.index(test.state))
 
     def verdict(self) -> tuple[str, str]:
-        """Return the state of the whole path, and a text that says what was and was not probed."""
+        """Return the state of the whole path, and a text that names what was not probed."""
         if self.failed:
             return self.failed[0].state, self.failed[0].headline
         for test in self.tests:
@@ -111,7 +112,7 @@ def read(machine: Machine) -> ProbeResult | None:
 
 
 def duration(seconds: float) -> str:
-    """Return a span of time as people say it: "40 s", "12 min", "3 h", "2 days"."""
+    """Format a duration: "40 s", "12 min", "3 h", "2 days"."""
     for unit, length, below in (("s", 1, 120), ("min", 60, 7200), ("h", 3600, 172800)):
         if seconds < below:
             return f"{max(0, seconds) // length:.0f} {unit}"

@@ -19,11 +19,11 @@ TIMEOUT = 20.0
 LOG = "'journalctl -e' or the mail log shows the cause"
 
 _GREYLISTED = "451 4.7.1 Try again later"
-"""How Rspamd greylists. Postfix says "Service unavailable" if it cannot reach a milter."""
+"""How Rspamd greylists. For an unreachable milter, Postfix replies "Service unavailable"."""
 
 
 def is_outage(reply: str) -> bool:
-    """Return whether a reply means that the server takes mail from no client."""
+    """Return True if a reply means that the server accepts no mail from any client."""
     return re.match(r"421|451|452 (4\.3\.1|\D)", reply) is not None \
         and reply != _GREYLISTED and not NO_OUTAGE.search(reply)
 
@@ -34,16 +34,16 @@ class Session:
     def __init__(self, address: str) -> None:
         self._address = address
         self._client = smtplib.SMTP(local_hostname=_own_name(address), timeout=TIMEOUT)
-        self._no_tls = ""
+        self._tls_refusal = ""
         self.takes_message = False
         self.is_recipient_unknown = False
 
     def offer(self, recipient: str) -> Outcome:
-        """Go as far as RCPT; a second call repeats only that command.
+        """Send the commands up to RCPT. A second call repeats only RCPT.
 
         Raises ConnectionRefusedError if nothing listens.
         """
-        place = f"{self._address}:{SMTP_PORT}"
+        endpoint = f"{self._address}:{SMTP_PORT}"
         try:
             command, reply = ("", "") if self._client.sock else self._begin()
             if not command:
@@ -51,21 +51,24 @@ class Session:
         except ConnectionRefusedError:
             raise
         except ssl.SSLError as error:
-            return Outcome(SMTP, place, WARNING, f"STARTTLS fails at {place} ({error.reason})", LOG)
+            return Outcome(SMTP, endpoint, WARNING,
+                           f"STARTTLS fails at {endpoint} ({error.reason})", LOG)
         except OSError as error:
-            return Outcome(SMTP, place, CRITICAL, f"{place} does not answer ({reply_of(error)})",
+            return Outcome(SMTP, endpoint, CRITICAL,
+                           f"{endpoint} does not answer ({reply_of(error)})",
                            LOG)
         self.takes_message = command == "RCPT" and reply.startswith("2")
         self.is_recipient_unknown = command == "RCPT" and reply.startswith("5") \
             and not NO_OUTAGE.search(reply)
         if is_outage(reply):
-            return Outcome(SMTP, place, CRITICAL, f"{place} answers '{reply}'", LOG)
-        if self._no_tls:
-            return Outcome(SMTP, place, WARNING, f"{place} answers STARTTLS with '{self._no_tls}'",
+            return Outcome(SMTP, endpoint, CRITICAL, f"{endpoint} answers '{reply}'", LOG)
+        if self._tls_refusal:
+            return Outcome(SMTP, endpoint, WARNING,
+                           f"{endpoint} answers STARTTLS with '{self._tls_refusal}'",
                            LOG)
         if self.takes_message:
-            return Outcome(SMTP, place, OK, f"{place} accepts mail for {recipient}")
-        return Outcome(SMTP, place, UNKNOWN, f"{place} answers the probe's {command} with "
+            return Outcome(SMTP, endpoint, OK, f"{endpoint} accepts mail for {recipient}")
+        return Outcome(SMTP, endpoint, UNKNOWN, f"{endpoint} answers the probe's {command} with "
                        f"'{reply}'")
 
     def send(self, message: str) -> str:
@@ -82,7 +85,7 @@ class Session:
         self._client.close()
 
     def _begin(self) -> tuple[str, str]:
-        """Go as far as MAIL; return the refused command with its reply, or two empty texts."""
+        """Send the commands up to MAIL. Return a refused command and its reply, or ("", "")."""
         client = self._client
         client._host = self._address        # type: ignore[attr-defined]  # starttls() needs it
         reply = _line(*client.connect(self._address, SMTP_PORT))
@@ -94,7 +97,7 @@ class Session:
                 client.starttls(context=encryption())
                 reply = _line(*client.ehlo())
             except smtplib.SMTPResponseException as error:
-                self._no_tls = reply_of(error)
+                self._tls_refusal = reply_of(error)
         if not reply.startswith("2"):
             return "EHLO", reply
         reply = _line(*client.mail(""))

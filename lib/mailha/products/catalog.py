@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""All mail servers and databases: one line a product. Each is described in its own package."""
+"""The list of all products: mail servers, databases and MTAs. Each has its own package."""
 
 from __future__ import annotations
 
@@ -24,46 +24,46 @@ PRODUCTS: tuple[Product, ...] = (
     POSTFIX,
 )
 
-MAIL_SERVERS = tuple(each for each in PRODUCTS if each.has_mailboxes)
+MAIL_SERVERS = tuple(product for product in PRODUCTS if product.has_mailboxes)
 
 
 def independent(products: list[Product]) -> list[Product]:
-    """Return the products of a machine without those that others have brought."""
-    brought = {name for each in products for name in each.contains}
-    return [each for each in products if each.name not in brought]
+    """Return the products without those that another of them includes."""
+    included = {name for product in products for name in product.contains}
+    return [product for product in products if product.name not in included]
 
 
 def installed(machine: Machine, timeout: float) -> list[Product]:
     """Return the mail servers that are installed on a machine. timeout: seconds for each."""
-    found: list[Product] = []
+    products: list[Product] = []
     for product in MAIL_SERVERS:
         try:
             product.installed_version(machine, timeout)
         except errors.NotInstalled:
             continue
         except errors.MailhaError:
-            pass        # it is here, and does not tell its version
-        found.append(product)
-    return independent(found)
+            pass        # it is installed, but its version cannot be read
+        products.append(product)
+    return independent(products)
 
 
 def of_resource(resource: Resource) -> Product | None:
-    """Return what a resource runs, None for what is no product."""
-    return next((each for each in PRODUCTS if each.runs(resource)), None)
+    """Return the product that a resource runs, or None."""
+    return next((product for product in PRODUCTS if product.runs(resource)), None)
 
 
 def in_cluster(cib: Cib) -> dict[str, Product]:
-    """Return what the cluster runs on one node at a time, by resource."""
-    found = {}
+    """Return the products that the cluster runs on one node at a time, by resource."""
+    products = {}
     for resource in every(cib):
         product = of_resource(resource)
         if product is not None and not resource.is_cloned:
-            found[resource.identifier] = product
-    return found
+            products[resource.identifier] = product
+    return products
 
 
 def mail_servers(cib: Cib) -> list[Resource]:
-    """Return the resources that run a mail server, with its own agent or with the general one."""
+    """Return the resources that run a mail server, with its own agent or with the generic agent."""
     products = in_cluster(cib)
     return [resource for resource in every(cib)
             if resource.identifier in products and products[resource.identifier].has_mailboxes

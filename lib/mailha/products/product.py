@@ -1,10 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the administrator's commands know of a mail server or database.
+"""The description of a mail server or database for the administrator's commands.
 
-Each has a package with a module `product`, and in it one PRODUCT: an instance of Product, or of a
-class of its own where the software differs. mailha.products.catalog collects them. The resource
-agents load none of this; what config-sync carries stands in the module `config_sync` of the
-package.
+Each product has a package with a module `product`, which defines PRODUCT: an instance of Product or
+of a subclass. mailha.products.catalog collects them. The resource agents load none of this. The
+files that config-sync copies are listed in the module `config_sync` of the package.
 """
 
 from __future__ import annotations
@@ -40,7 +39,7 @@ class Primitive:
 
 @dataclass
 class Volume:
-    """A mail disk. place: where it is mounted. directories: what is bound from there.
+    """A mail disk. place: its mount point. directories: those that are bind-mounted from it.
 
     resource: the Filesystem resource that mounts it.
     """
@@ -53,11 +52,11 @@ class Volume:
 
 @dataclass
 class Accounts:
-    """Where a mail server looks for its users' passwords; "" where it does not.
+    """Where a mail server looks up its users' passwords; "" for a source that it does not use.
 
-    saslauthd: the socket of that daemon. sasldb: a file of Cyrus SASL. realm: the name under which
-    the passwords in it are valid. unread: another such file, into which saslpasswd2 writes without
-    an option, and which nobody reads. system: whether its users are those of the system.
+    saslauthd: the socket of that daemon. sasldb: a Cyrus SASL password file. realm: the realm of
+    the passwords in that file. unread: a second password file, which saslpasswd2 writes by default
+    and no program reads. system: its users are system accounts.
     """
 
     saslauthd: str = ""
@@ -69,9 +68,9 @@ class Accounts:
 
 @dataclass
 class MailboxState:
-    """Names of mailboxes that nobody can open, and of those that were mended in the last days.
+    """The names of damaged mailboxes, and of those that were repaired in the last days.
 
-    dropped: of those that an upgrade has taken out of the server's list.
+    closed: damaged. mended: repaired. dropped: removed from the server's list by an upgrade.
     """
 
     closed: list[str] = field(default_factory=list)
@@ -84,7 +83,7 @@ class Product:
     """A mail server, a database, or another program that moves with the mail."""
 
     name: str
-    """For people, and in the facts of `mailha check`."""
+    """The name in messages, and in the facts of `mailha check`."""
     agent: Agent
     """The declaration of its resource agent."""
     services: Mapping[str, Service]
@@ -92,42 +91,42 @@ class Product:
     units: Sequence[str]
     """Its systemd units, as patterns of fnmatch(3), in the order in which they stop."""
     users: Sequence[str]
-    """Who owns its data. Their numbers have to be the same on all nodes, but for any_number."""
+    """The users who own its data. Their uid and gid must be equal on all nodes; see any_uid."""
     files: Sequence[str]
     """Its configuration, which `mailha check` compares; "*" for any name in that directory."""
     directories: Sequence[str]
-    """Where its data are."""
+    """The directories with its data."""
     resource: str
-    """The name of its resource in a cluster that `mailha setup` makes. The group has the name of
-    its agent, so it needs another one, such as "cyrus_imapd"."""
+    """The name of its resource in a cluster that `mailha setup` builds, such as "cyrus_imapd".
+    It must differ from the name of the agent, which the group uses."""
 
     package: str = ""
-    """The package whose version is that of the product. installed_version() may know better."""
+    """The package whose version is the product's version. installed_version() may override it."""
     keeper: str = ""
-    """The service that upgrades the data, or the only one: at its start versions are compared."""
+    """The service that upgrades the data, or the only service. Its start compares versions."""
     has_mailboxes: bool = True
-    """Whether it is a mail server. Others move with one."""
+    """True for a mail server. Other products move with a mail server."""
     needs: Sequence[Product] = ()
-    """What has to run before it in the same group, such as its database."""
+    """The products that must start before it in the same group, such as its database."""
     may_need: Sequence[Product] = ()
-    """The same, only where needed() says it."""
+    """Like `needs`, but only if needed() returns them."""
     contains: Sequence[str] = ()
-    """Names of other products that it brings itself: they are no products of their own then."""
+    """The names of other products that it includes. These do not count as separate products."""
     starts: Sequence[str] = ()
     """Units of other software that its agent starts when it needs them."""
     any_number: bool = False
-    """Whether its start gives the data to its users, whatever numbers they have on the node."""
+    """True if its start changes the owner of the data, so uids may differ between the nodes."""
     has_instances: bool = False
-    """Whether several of it may run on a node, each with a disk of its own."""
+    """True if several instances may run on a node, each with its own disk."""
     certificate_options: Sequence[str] = ()
     """The options in its files that name a certificate file, as regular expressions."""
 
-    # For setup alone
+    # Only for setup
 
     other_units: Sequence[str] = ()
     """Units of other software that it uses, and that stop after its own."""
     new_user: str = "as before, on the active node."
-    """How a user with a password is added in the cluster. {address}: that of the mail.
+    """How to add a user with a password in the cluster. {address}: the floating address.
     {realm}: see Accounts."""
 
     @property
@@ -136,17 +135,17 @@ class Product:
         return f"ocf:mailha:{self.agent.name}"
 
     def runs(self, resource: Resource) -> bool:
-        """Tell whether a resource of a cluster runs it, by its agent or by systemd."""
+        """Return True if a resource runs this product, through its agent or through systemd."""
         kind, _, name = resource.agent.partition(":")
         unit = name.rpartition("/")[2].partition(".service")[0] + ".service"
         return resource.agent == self.type or kind in ("systemd", "service", "lsb") \
-            and any(fnmatch(unit, each) for each in self.units)
+            and any(fnmatch(unit, pattern) for pattern in self.units)
 
     # Its agent's parameters
 
     def has(self, parameter: str) -> bool:
-        """Tell whether its agent has a parameter of this name."""
-        return any(each.name == parameter for each in self.agent.parameters)
+        """Return True if its agent has a parameter of this name."""
+        return any(declared.name == parameter for declared in self.agent.parameters)
 
     def parse(self, parameter: str, text: str) -> Any:
         """Return the value of one of its agent's parameters; an empty text means "not set".
@@ -155,65 +154,65 @@ class Product:
         """
         if parameter == "services" and not self.has(parameter):
             return tuple(self.services)
-        declared = next(each for each in self.agent.parameters if each.name == parameter)
+        declared = next(candidate
+                        for candidate in self.agent.parameters if candidate.name == parameter)
         return declared.type.parse(text) if text else declared.default_value()
 
-    # What is installed on a machine
+    # The installation on a machine
 
     def installed_version(self, machine: Machine, timeout: float) -> Version:
         """Return the version that is installed on a machine. timeout: seconds.
 
-        Raises errors.NotInstalled, and errors.Failed where it cannot be found out.
+        Raises errors.NotInstalled, and errors.Failed if the version cannot be read.
         """
-        found = packages.version(machine, self.package, timeout)
-        if found is None:
-            raise errors.NotInstalled(f"there is no {self.package} on this node")
-        return found
+        version = packages.version(machine, self.package, timeout)
+        if version is None:
+            raise errors.NotInstalled(f"{self.package} is not installed on this node")
+        return version
 
     def version_of(self, machine: Machine, resource: ManagedResource, timeout: float) -> Version:
         """Return the version that a resource would run here. See installed_version."""
         return self.installed_version(machine, timeout)
 
     def caution(self, before: Version | None, installed: Version) -> str:
-        """Return what must have been done before this release opens the data, "" if nothing.
+        """Return what must be done before this release opens the data, "" if nothing.
 
-        before: the release that ran last, None if that is not known.
+        before: the release that ran last, None if unknown.
         """
         return ""
 
     def upgrades_data(self, services: Collection[str]) -> bool:
-        """Tell whether a resource with these services compares versions.
+        """Return True if a resource with these services compares versions.
 
-        One that names no services runs all of them.
+        A resource that names no services runs all of them.
         """
         return not services or self.keeper in services
 
     def data_directories(self, machine: Machine, resource: ManagedResource) -> list[str]:
-        """Return where the data of a resource can be; none or several where that is not known."""
+        """Return the possible data directories of a resource; none or several if unknown."""
         return resource.possible("data_dir")
 
     def find_units(self, machine: Machine, names: Iterable[str], timeout: float,
                    resource: ManagedResource) -> dict[str, Unit]:
         """Return the unit of each of these services, under the name that it has on the machine."""
         services = {name: self.services[name].unit for name in names}
-        seen = machine.systemd.units([*services.values()], timeout=timeout)
-        return {name: seen[unit] for name, unit in services.items()}
+        units = machine.systemd.units([*services.values()], timeout=timeout)
+        return {name: units[unit] for name, unit in services.items()}
 
     def units_of(self, machine: Machine, names: Collection[str], timeout: float,
                  resource: ManagedResource) -> dict[str, Unit]:
         """Return the unit of each service of a resource as systemd sees it.
 
-        names: of the services; without any, all whose units are on the machine, or all that there
-        are where not even the keeper's is: it is not installed yet. timeout: seconds for each
-        answer of systemd.
+        names: the services. If empty, use the services whose units exist on the machine; or all
+        services if the product is not installed yet. timeout: seconds for each query to systemd.
         """
-        found = self.find_units(machine, names or self.services, timeout, resource)
-        if names or found[self.keeper].load == "not-found":
-            return found
-        return {name: unit for name, unit in found.items() if unit.load != "not-found"}
+        units = self.find_units(machine, names or self.services, timeout, resource)
+        if names or units[self.keeper].load == "not-found":
+            return units
+        return {name: unit for name, unit in units.items() if unit.load != "not-found"}
 
     def accounts(self, machine: Machine, timeout: float) -> Accounts:
-        """Return where it looks for its users' passwords, as far as we know of such a place."""
+        """Return where the product looks up its users' passwords, as far as that is known."""
         return Accounts()
 
     def dangers(self, machine: Machine, cib: Cib | None) -> Sequence[tuple[str, str, str]]:
@@ -227,22 +226,22 @@ class Product:
                   ) -> dict[str, MailboxState]:
         """Return the state of the mailboxes of each resource that runs on this node.
 
-        unknown: gets what could not be found out.
+        unknown: a list to which the checks that could not be done are added.
         """
         return {}
 
-    # What `mailha setup` asks on the machine with the mail
+    # Queries of `mailha setup` on the existing mail server
 
     def needed(self, machine: Machine) -> Sequence[Product]:
-        """Return what of may_need it uses on the same machine."""
+        """Return the products of may_need that it uses on the same machine."""
         return ()
 
     def runs_unit(self, unit: str) -> bool:
-        """Return whether its agent starts and stops a unit."""
+        """Return True if its agent starts and stops a unit."""
         return any(fnmatch(unit, pattern) for pattern in (*self.units, *self.other_units))
 
     def address(self, machine: Machine) -> str:
-        """Return the address that its configuration demands, "" if any will do."""
+        """Return the address that its configuration requires, "" if any address works."""
         return ""
 
     def databases(self, machine: Machine) -> list[str]:
@@ -253,10 +252,11 @@ class Product:
         return []
 
     def journals_data(self, directories: Collection[str]) -> bool:
-        """Tell whether a new disk with these directories is to write the data to its journal, too.
+        """Return True if a new disk with these directories should use data journaling.
 
-        Then a power cut leaves no half-written file: no empty lock for which a Maildir waits two
-        minutes, and no mailbox that Cyrus refuses to open. A database commits four times slower.
+        With it, a power cut leaves no half-written file: no empty lock that blocks a Maildir for
+        two minutes, and no mailbox that Cyrus refuses to open. But a database commits four times
+        slower.
         """
         return True
 
@@ -277,8 +277,8 @@ class Product:
 class ManagedResource:
     """A resource of the cluster that runs a product.
 
-    name: what its agent is called with, and its files are named after. product: what it runs.
-    cib: the configuration, None if it cannot be read; then all parameters are taken for not set.
+    name: the resource name, after which its files are named. product: the product that it runs.
+    cib: the configuration; None if it cannot be read, and all parameters are then treated as unset.
     """
 
     def __init__(self, name: str, product: Product, configuration: Cib | None = None,
@@ -289,12 +289,12 @@ class ManagedResource:
         self._resource = resource
 
     def possible(self, parameter: str) -> list[Any]:
-        """Return all values that a parameter can have, more than one only where a rule decides.
+        """Return all possible values of a parameter. There are several only if a rule decides.
 
-        Raises errors.Failed for a value that no such parameter has.
+        Raises errors.Failed for an invalid value.
         """
         texts = {None} if self._resource is None else self._resource.values(parameter)
-        found: list[Any] = []
+        values: list[Any] = []
         for text in sorted(text or "" for text in texts):
             try:
                 value = self.product.parse(parameter, text)
@@ -302,17 +302,17 @@ class ManagedResource:
                 raise errors.Failed(
                     f"parameter {parameter} of '{self.name}': {error}",
                     remedy="correct it in the cluster's configuration") from None
-            if value not in found:
-                found.append(value)
-        return found
+            if value not in values:
+                values.append(value)
+        return values
 
 
 def operations(agent: Agent) -> list[str]:
     """Return the operations of a resource with the timeouts and intervals that its agent advises.
 
-    Each depth of the monitor is one.
+    Each depth of the monitor is a separate operation.
     """
-    return [" ".join([each.name, *([f"interval={each.interval}s"] if each.interval else []),
-                      f"timeout={each.timeout}s",
-                      *([f"OCF_CHECK_LEVEL={each.depth}"] if each.depth else [])])
-            for each in agent.actions if each.name in ("start", "stop", "monitor")]
+    return [" ".join([action.name, *([f"interval={action.interval}s"] if action.interval else []),
+                      f"timeout={action.timeout}s",
+                      *([f"OCF_CHECK_LEVEL={action.depth}"] if action.depth else [])])
+            for action in agent.actions if action.name in ("start", "stop", "monitor")]

@@ -20,23 +20,24 @@ from mailha.services import contents
 _EXIM = re.compile(r"^(REMOTE_SMTP_INTERFACE *= *)(?:<; *)?([\d.]+)(?: *; *([\da-fA-F:]+))? *$",
                    re.MULTILINE)
 
-_OWN = {programs.TRUSTED: re.compile(r"\A(#.*\n)([\d.]+)(?= OK)"),
-        f"{programs.STANDBY_POSTFIX}/main.cf": postfix.RELAY_HOST,
-        programs.STANDBY_EXIM: re.compile(r"^( *route_list = \* )([\d.]+)", re.MULTILINE),
-        contents.FILE: re.compile(r'^( "address": ")([\d.]+)', re.MULTILINE)}
+_GENERATED = {programs.TRUSTED: re.compile(r"\A(#.*\n)([\d.]+)(?= OK)"),
+              f"{programs.STANDBY_POSTFIX}/main.cf": postfix.RELAY_HOST,
+              programs.STANDBY_EXIM: re.compile(r"^( *route_list = \* )([\d.]+)", re.MULTILINE),
+              contents.FILE: re.compile(r'^( "address": ")([\d.]+)', re.MULTILINE)}
 """The files that setup writes as a whole. The second group of each pattern is the address."""
 
 
 def leftovers(machine: Machine, floating: Collection[str], *, is_active: bool) -> dict[str, str]:
-    """Return the files that have an address which the cluster does not have, each with it.
+    """Return the files that contain an address that the cluster lacks, with that address.
 
-    A sender may use an address of the machine on purpose. Only the active node can judge that.
+    An MTA may send from a fixed address of the machine on purpose. Only the active node can check
+    that.
     """
-    senders = _senders(machine) if is_active else {}
+    mta_files = _mta_files(machine) if is_active else {}
     usable = {"0.0.0.0", "::", *floating, *machine.sockets.local_addresses()}
-    return {**{path: address for path, text in senders.items()
+    return {**{path: address for path, text in mta_files.items()
                for address in _sources(text) if address not in usable},
-            **{path: match[2] for path, pattern in _OWN.items()
+            **{path: match[2] for path, pattern in _GENERATED.items()
                for match in [pattern.search(_text(machine, path))]
                if match and match[2] not in floating}}
 
@@ -49,16 +50,16 @@ def corrections(machine: Machine, ip: str, ip6: str, old: Collection[str]) -> di
     def replace(match: re.Match[str], new: str) -> str:
         return match[1] + new if canonical(match[2]) in old else match[0]
 
-    def replace_both(match: re.Match[str]) -> str:
+    def replace_exim(match: re.Match[str]) -> str:
         if match[2] not in (*old, ip):
             return match[0]
         second = ip6 or ("" if canonical(match[3] or "") in old else match[3])
         return match[1] + (f"<; {ip} ; {second}" if second else ip)
 
-    senders = _senders(machine)
-    texts = {path: _EXIM.sub(replace_both, postfix.replace_bind_addresses(
-        path, senders, ip, ip6, lambda address: canonical(address) in old)) for path in senders}
-    for path, pattern in _OWN.items():
+    mta_files = _mta_files(machine)
+    texts = {path: _EXIM.sub(replace_exim, postfix.replace_bind_addresses(
+        path, mta_files, ip, ip6, lambda address: canonical(address) in old)) for path in mta_files}
+    for path, pattern in _GENERATED.items():
         texts[path] = pattern.sub(lambda match: match[1] + ip, _text(machine, path))
     if texts[contents.FILE] and contents.read(machine).address6 != ip6:
         texts[contents.FILE] = contents.parse(texts[contents.FILE])._replace(
@@ -78,8 +79,8 @@ def _sources(text: str) -> Iterator[str]:
                         if word and canonical(word) and not word.startswith("127."))
 
 
-def _senders(machine: Machine) -> dict[str, str]:
-    """Return the text of each file that may say from which address mail leaves."""
+def _mta_files(machine: Machine) -> dict[str, str]:
+    """Return the text of each file that may set the source address of outgoing mail."""
     paths = [*postfix.configuration_files(_text(machine, postfix.MAIN_CF)), *programs.EXIM.files]
     return {path: text for path in paths for text in [_text(machine, path)] if text}
 

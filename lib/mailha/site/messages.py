@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The mail of a running site: its users with their message counts, and a test message.
 
-Dovecot is asked. Of any other mail server the files are counted that look like messages.
+Dovecot is queried. For any other mail server, the files that look like messages are counted.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from mailha.products.postfix import settings as postfix
 from mailha.site.node import in_time, remote
 
 SUBJECT = "mailha-rehearsal"
-"""How the subject of each test message begins."""
+"""The prefix of the subject of each test message."""
 
 LISTING = doveadm.TIMEOUT
 """Seconds to count all messages."""
@@ -52,7 +52,7 @@ def among(directory: str, names: Sequence[str]) -> Sequence[str]:
 
 @remote
 def count(machine: Machine, server: str, directories: Sequence[str]) -> dict[str, int]:
-    """Return the number of messages of each user; where users cannot be listed, of each folder."""
+    """Return the number of messages per user, or per folder if the users cannot be listed."""
     users = doveadm.list_users(machine) if server == "dovecot" else []
     if not users:
         return {directory: len(among(directory, names))
@@ -68,9 +68,9 @@ def count_tests(machine: Machine, mailbox: str) -> int:
 
 @remote
 def count_queued(machine: Machine, queues: Sequence[str]) -> int:
-    """Return how many files in the queues belong to no test message."""
+    """Return how many queued messages are not test messages."""
     files = _queue_files(machine, queues)
-    # Exim and Courier keep one message in two files, whose names differ in one letter.
+    # Exim and Courier keep one message in two files, whose names differ in one character.
     tests = {_queue_id(path) for path in files if _contains(path, SUBJECT)}
     return len({_queue_id(path) for path in files} - tests)
 
@@ -84,7 +84,7 @@ def recipients(machine: Machine, server: str, address: str, directories: Sequenc
         users = cyrus.mailbox_owners(walk(machine, directories))
     users = users or postfix.virtual_mailboxes(machine)
     homes = machine.files.names("/home")
-    # Dovecot lists accounts of the system, too, which have no mailbox.
+    # Dovecot also lists system accounts, which have no mailbox.
     users = sorted(users or homes, key=lambda user: "@" not in user and user not in homes)
     candidates = [candidate for user in [*users[:10], "postmaster"]
                   for candidate in addresses(machine, user)[:3]]
@@ -110,7 +110,7 @@ def addresses(machine: Machine, account: str) -> list[str]:
 @remote
 def send_test(machine: Machine, server: str, address: str, recipient: str,
               directories: Sequence[str], queues: Sequence[str]) -> dict[str, Any]:
-    """Send a message through all filters; return what became of it, and its header names."""
+    """Send a message through all filters; return the result and the names of its headers."""
     subject, since = f"{SUBJECT}-{secrets.token_hex(8)}", time.time() - 2
     try:
         with _connect(address) as client:
@@ -130,7 +130,7 @@ def send_test(machine: Machine, server: str, address: str, recipient: str,
         time.sleep(0.3)
         return any(_contains(path, subject) for path in _queue_files(machine, queues))
 
-    # Twice, because one look can miss a message that moves within the queue.
+    # Search twice, because one search can miss a message that moves within the queue.
     if not in_time(ARRIVAL, lambda: not is_queued() and not is_queued()):
         return {"result": QUEUED, "code": 450, "headers": []}
     names = [recipient, recipient.partition("@")[0]] if server == "dovecot" else []
@@ -158,7 +158,7 @@ def _connect(address: str) -> smtplib.SMTP:
 
 
 def _headers(machine: Machine, mailbox: str, subject: str, since: float = 0.0) -> list[str]:
-    """Return the header of each message with a subject, of a user or in a folder."""
+    """Return the header of each message with a subject, for a user or a folder."""
     if not mailbox.startswith("/"):
         return doveadm.fetch_headers(machine, mailbox, subject)
     paths = [f"{mailbox}/{name}" for name in among(mailbox, os.listdir(mailbox))]

@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The state of the pair on one screen: `mailha status`.
 
-gather      makes the report, from Pacemaker and from the records of the timer
-remote      the same on either node: the standby asks the active node
+gather      builds the report from Pacemaker's state and the records of the timer
+remote      gets the report on either node: the standby queries the active node
 comparison  the slow part of `mailha check`, which the timer runs and records
-topics      what each finding means: for the mail, for a takeover, for alerts
+topics      the meaning of each finding for the mail, for a takeover and for alerts
 parts       the lines of the report
-hardware    what the BMCs say
+hardware    the sensors and logs of the BMCs
 report      the report, and its JSON
-text, prometheus    the report for people, and as metrics
+text, prometheus    the report as text, and as metrics
 """

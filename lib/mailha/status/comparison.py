@@ -24,10 +24,10 @@ VALID = INTERVAL + 180.0
 
 @dataclass
 class Comparison:
-    """What the active node has found out about both nodes.
+    """The result of a comparison of both nodes by the active node.
 
-    layout: see layout(). findings: without those that `mailha status` finds by itself. nodes: those
-    that have answered. certificates: when each one ends, by path.
+    layout: see layout(). findings: without those that `mailha status` finds itself. nodes: the
+    nodes that have answered. certificates: the expiry time of each, by path.
     """
 
     time: float
@@ -40,18 +40,18 @@ class Comparison:
     failover: Failover | None = None
 
     def holds(self, now: float, present_layout: str) -> bool:
-        """Return whether it is recent, and of the cluster as it is now."""
+        """Return True if the comparison is recent and describes the cluster as it is now."""
         return self.layout == present_layout and abs(now - self.time) <= VALID
 
     def is_due(self, now: float, present_layout: str, ignored: list[str]) -> bool:
-        """Return whether the timer compares again."""
+        """Return True if the timer must compare again."""
         return self.layout != present_layout or abs(now - self.time) >= INTERVAL \
             or bool(self.unknown) or any(finding.level != NOTE and finding.check not in ignored
                                          for finding in self.findings)
 
 
 def layout(service: MailService, status: Status) -> str:
-    """Return a text that changes when the mail moves, or a node comes or goes."""
+    """Return a text that changes when the mail moves, or a node joins or leaves."""
     return f"{service.node(status)} {service.since(status)} {sorted(status.online)}"
 
 

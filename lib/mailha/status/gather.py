@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Make the report on this node, from Pacemaker's present state and the records of the timer.
+"""Build the report on this node, from Pacemaker's current state and the records of the timer.
 
-It connects to no mail server and logs in nowhere, so it takes a fraction of a second.
+This needs no connection to a mail server and no login, so it takes a fraction of a second.
 """
 
 from __future__ import annotations
@@ -25,19 +25,19 @@ from mailha.why.record import moment
 
 
 class View(NamedTuple):
-    """What this node sees of its cluster."""
+    """The cluster and its mail service as this node sees them."""
 
     situation: Situation
     service: MailService
 
     @property
     def active(self) -> str | None:
-        """The node with the mail."""
+        """The active node."""
         return self.service.node(self.situation.status)
 
     @property
     def is_serving(self) -> bool:
-        """True if the mail runs on this node, and nothing of it is starting or stopping."""
+        """True if this is the active node, and no resource of the mail is starting or stopping."""
         return self.active == self.situation.here \
             and not self.service.is_changing(self.situation.status)
 
@@ -53,7 +53,10 @@ class View(NamedTuple):
 
 
 def look(machine: Machine) -> View | Finding:
-    """Return the view of this node, or why it has none. Raises errors.Failed without mail."""
+    """Return the view of this node, or a finding that explains why it has none.
+
+    Raises errors.Failed if the cluster has no mail server.
+    """
     try:
         situation = safety.quickly(machine)
     except errors.MailhaError as error:
@@ -62,15 +65,16 @@ def look(machine: Machine) -> View | Finding:
             return next(iter(watchdog.without_pacemaker(machine, node)),
                         safety.no_cluster(machine, node))
         return Finding("no-cluster", CRITICAL, f"Pacemaker does not answer on {node}: "
-                       f"{error.reason}", "Nothing watches the mail here, and nothing takes over.",
+                       f"{error.reason}",
+                       "This node does not monitor the mail, and cannot take over.",
                        "'journalctl -u pacemaker -u corosync' shows why", node)
     if situation.service is None:
         raise errors.Failed("this cluster runs no mail server", remedy="'mailha setup' adds one; "
                             "'mailha check' works for every cluster")
     if situation.here not in situation.status.online:
-        # Until then crm_mon shows every node as lost, and the mail nowhere.
+        # Until then crm_mon shows every node as lost, and the mail server on no node.
         return Finding("no-cluster", WARNING, f"{situation.here} has not joined the cluster yet",
-                       "It cannot take over, and does not know where the mail is.",
+                       "It cannot take over, and does not know which node is active.",
                        "wait a minute; then 'journalctl -u pacemaker -u corosync' shows why",
                        situation.here)
     return View(situation, situation.service)
@@ -89,27 +93,28 @@ def report(machine: Machine, view: View | Finding, settings: WatchSettings
     """Return the report, and the meaning of its findings."""
     now = machine.clock.wall()
     if isinstance(view, Finding):
-        made, topics = StatusReport(view.node, now, findings=[view]), Topics({})
+        result, topics = StatusReport(view.node, now, findings=[view]), Topics({})
     else:
-        made, topics = _of_cluster(machine, view, settings, now)
-    waiting = records.read(machine)
-    if waiting.outbox and waiting.error:
-        made.findings.append(Finding(
-            parts.ALERT_FAILED, WARNING, f"an alert cannot be sent: {waiting.error}",
-            "The timer tries again each minute.", "mailha alert test", made.node))
-    made.alerts = parts.alerts(made.findings, settings,
-                               None if isinstance(view, Finding) else view.situation)
-    parts.conclude(made, topics)
-    return made, topics
+        result, topics = _of_cluster(machine, view, settings, now)
+    alerts = records.read(machine)
+    if alerts.outbox and alerts.error:
+        result.findings.append(Finding(
+            parts.ALERT_FAILED, WARNING, f"cannot send an alert: {alerts.error}",
+            "The timer tries again each minute.", "mailha alert test", result.node))
+    result.alerts = parts.alerts(result.findings, settings,
+                                 None if isinstance(view, Finding) else view.situation)
+    parts.conclude(result, topics)
+    return result, topics
 
 
-def add_hardware(machine: Machine, view: View, made: StatusReport, settings: WatchSettings) -> None:
-    """Add to a report what the BMCs say."""
+def add_hardware(machine: Machine, view: View, result: StatusReport,
+                 settings: WatchSettings) -> None:
+    """Add the state of the hardware, as the BMCs report it."""
     topics = _topics(view, machine.clock.wall())
-    made.hardware = hardware.read(machine, view.situation.cib, view.situation.status.nodes)
-    made.findings += [finding for finding in hardware.findings(made.hardware)
-                      if finding.check not in settings.ignored]
-    parts.conclude(made, topics)
+    result.hardware = hardware.read(machine, view.situation.cib, view.situation.status.nodes)
+    result.findings += [finding for finding in hardware.findings(result.hardware)
+                        if finding.check not in settings.ignored]
+    parts.conclude(result, topics)
 
 
 def _topics(view: View, now: float) -> Topics:
@@ -123,15 +128,15 @@ def _of_cluster(machine: Machine, view: View, settings: WatchSettings, now: floa
     facts, topics = situation.facts[situation.here], _topics(view, now)
     last = comparison.read(machine)
     compared = last if last and last.holds(now, view.layout) else None
-    own = watch_settings.collect(machine)
+    timer = watch_settings.collect(machine)
     recorded = [finding for finding in (compared.findings if compared else ())
                 if (finding.check, finding.node) != (watch_settings.SETTINGS, situation.here)]
     findings = [finding for finding in dict.fromkeys([
         *services.recovery(situation, service, now, GRACE), *safety.of_cluster(situation),
-        *watch_settings.examine({situation.here: own}), *recorded])
+        *watch_settings.examine({situation.here: timer}), *recorded])
         if finding.check not in settings.ignored]
     findings = sorted(topics.without_consequences(findings), key=topics.order)
-    made = StatusReport(
+    result = StatusReport(
         situation.here, now, findings=findings,
         unknown=[*facts.unknown, *(compared.unknown if compared else ())],
         mail=parts.mail(situation, service, findings, topics, now),
@@ -140,6 +145,6 @@ def _of_cluster(machine: Machine, view: View, settings: WatchSettings, now: floa
         nodes=parts.nodes(situation, service), disk=parts.disk(facts.space, findings),
         copy=parts.copy(situation), fencing=parts.fencing(situation, findings, topics),
         certificate=parts.certificate(last, findings),
-        last_failover=parts.last_failover([own.failover, last.failover if last else None], now),
-        last_drill=parts.last_drill([own.drill, last.drill if last else None], now))
-    return made, topics
+        last_failover=parts.last_failover([timer.failover, last.failover if last else None], now),
+        last_drill=parts.last_drill([timer.drill, last.drill if last else None], now))
+    return result, topics

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """`mailha status --hardware`: failed power supplies, other bad readings, and logged errors.
 
-A fault is a warning while it lasts. A logged error is a warning for a day, because the log does not
-say when a part was replaced.
+A fault is a warning while it lasts. A logged error is a warning for one day, because the log does
+not show when a part was replaced.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ def read(machine: Machine, cib: Cib, nodes: Sequence[str]) -> list[HardwarePart]
             parts.append(_judge(node, bmc.read(machine, cib, node), machine.clock.wall()))
         except errors.Failed as error:
             parts.append(HardwarePart(
-                UNKNOWN, errors.plain(f"the BMC of {node} cannot be read: {error}"), node))
+                UNKNOWN, errors.plain(f"cannot read the BMC of {node}: {error}"), node))
     return parts
 
 
@@ -57,7 +57,8 @@ def _judge(node: str, reading: bmc.BmcReading, now: float) -> HardwarePart:
     if faults:
         state, text = WARNING, f"the BMC of {node} reports {errors.listed(faults)}"
     elif events and events[0].state == WARNING:
-        state, text = WARNING, f"the BMC of {node} has logged within a day: {events[0].text}"
+        state = WARNING
+        text = f"the BMC of {node} has logged an error in the last 24 hours: {events[0].text}"
     elif reading.unread:
         state, text = UNKNOWN, f"the BMC of {node} answers"
     else:

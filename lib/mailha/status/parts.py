@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The lines of the report: each one's state and text, from the cluster and the findings."""
+"""The lines of the report: the state and text of each, from the cluster and the findings."""
 
 from __future__ import annotations
 
@@ -41,14 +41,14 @@ def when(moment: float, now: float) -> str:
 
 
 def _first(findings: Iterable[Finding], *checks: str) -> Finding | None:
-    """Return the worst finding of some checks that is more than advice."""
+    """Return the worst finding of the given checks, ignoring notes."""
     return next((finding for finding in findings
                  if finding.check in checks and finding.level != levels.NOTE), None)
 
 
 def mail(situation: Situation, service: MailService, findings: Sequence[Finding], topics: Topics,
          now: float) -> MailPart:
-    """Return where the mail is, and since when."""
+    """Return the node on which the mail server runs, and since when."""
     node, since = service.node(situation.status), service.since(situation.status)
     part = MailPart(server=service.title, node=node, address=service.address, since=since)
     if service.is_changing(situation.status):
@@ -79,15 +79,15 @@ def flow(situation: Situation, service: MailService, probed: tuple[ProbeResult, 
     if node is None:
         return FlowPart(text="not probed while the mail server does not run")
     if node != situation.here:
-        return FlowPart(text=f"only {node} knows: call 'mailha status' there")
+        return FlowPart(text=f"only {node} has the result: run 'mailha status' there")
     if not situation.facts[node].has_timer:
         return FlowPart(text=f"not probed; on both nodes: {ENABLE}")
-    return FlowPart(text="no recent probe; 'mailha status --probe' makes one")
+    return FlowPart(text="no recent probe; 'mailha status --probe' runs one")
 
 
 def takeover(situation: Situation, service: MailService, findings: Sequence[Finding],
              topics: Topics, compared: Comparison | None) -> Part:
-    """Return whether another node could take over, and if not, why."""
+    """Return the line that shows whether another node could take over, and if not, why."""
     active = service.node(situation.status)
     blocking = next(filter(topics.blocks_takeover, findings), None)
     doubt = next(filter(topics.endangers_takeover, findings), None)
@@ -113,7 +113,7 @@ def nodes(situation: Situation, service: MailService) -> list[NodePart]:
     """Return each node with its role."""
     status = situation.status
 
-    def of(name: str) -> NodePart:
+    def describe(name: str) -> NodePart:
         if name in status.lost:
             return NodePart(CRITICAL, "does not answer, and is not fenced", name, LOST)
         if name not in status.online:
@@ -123,13 +123,13 @@ def nodes(situation: Situation, service: MailService) -> list[NodePart]:
             return NodePart(WARNING, "may run nothing (Pacemaker's standby)", name, role)
         if name not in status.watched:
             return NodePart(WARNING, "in maintenance", name, role)
-        return NodePart(OK, "has the mail" if role == ACTIVE else "online", name, role)
+        return NodePart(OK, "runs the mail" if role == ACTIVE else "online", name, role)
 
-    return [of(name) for name in status.nodes]
+    return [describe(name) for name in status.nodes]
 
 
 def disk(spaces: Sequence[Space], findings: Sequence[Finding]) -> DiskPart:
-    """Return how full the mail's disks are, and whether they are damaged or in danger."""
+    """Return the usage of the mail disks, or their finding if they are damaged or in danger."""
     if not spaces:
         return DiskPart(text="not mounted on this node")
     worst = _first(findings, space.MAIL_DISK, "disk-errors", "disk-mounted")
@@ -139,19 +139,19 @@ def disk(spaces: Sequence[Space], findings: Sequence[Finding]) -> DiskPart:
 
 
 def copy(situation: Situation) -> CopyPart:
-    """Return whether DRBD has a second copy."""
+    """Return the line that shows whether DRBD has a second copy."""
     if not any(resource.agent == mirrors.AGENT for resource in every(situation.cib)):
         return CopyPart(OK, "none is needed: the nodes share the disk")
     states = situation.facts[situation.here].mirrors
-    trouble = next(filter(None, states.values()), "")
-    if trouble:
-        return CopyPart(WARNING, f"DRBD: {trouble}", is_mirrored=True)
+    problem = next(filter(None, states.values()), "")
+    if problem:
+        return CopyPart(WARNING, f"DRBD: {problem}", is_mirrored=True)
     return CopyPart(OK, "DRBD: both copies are up to date", is_mirrored=True) if states \
         else CopyPart(text="DRBD does not run on this node", is_mirrored=True)
 
 
 def fencing(situation: Situation, findings: Sequence[Finding], topics: Topics) -> Part:
-    """Return whether each node can be fenced, as far as Pacemaker's monitors show it."""
+    """Return the line that shows whether each node can be fenced, according to Pacemaker."""
     worst = next((finding for finding in findings if finding.level != levels.NOTE
                   and topics.topic(finding) in (FENCING, WITNESS)), None)
     if worst:
@@ -179,20 +179,20 @@ def _witness(situation: Situation) -> str:
 
 
 def certificate(compared: Comparison | None, findings: Sequence[Finding]) -> TimedPart:
-    """Return when the first certificate ends."""
+    """Return when the first certificate expires."""
     if compared is None:
         return TimedPart(text="not read yet")
     if not compared.certificates:
         return TimedPart(OK, "the configuration names none")
-    end, worst = min(compared.certificates.values()), _first(findings, "certificate")
+    expiry, worst = min(compared.certificates.values()), _first(findings, "certificate")
     if worst:
-        return TimedPart(_STATE[worst.level], worst.found, end)
-    return TimedPart(OK, f"valid until {time.strftime('%Y-%m-%d', time.gmtime(end))}", end)
+        return TimedPart(_STATE[worst.level], worst.found, expiry)
+    return TimedPart(OK, f"valid until {time.strftime('%Y-%m-%d', time.gmtime(expiry))}", expiry)
 
 
 def alerts(findings: Sequence[Finding], settings: WatchSettings, situation: Situation | None
            ) -> Part:
-    """Return where alerts go. Without any it is unknown: a monitoring system may send them."""
+    """Return where alerts go. Without alerts the state is unknown: monitoring may send them."""
     worst = _first(findings, ALERT_FAILED, SETTINGS, "watch-differs")
     if worst:
         return Part(WARNING, worst.found)
@@ -202,23 +202,23 @@ def alerts(findings: Sequence[Finding], settings: WatchSettings, situation: Situ
         return Part(text=f"none are sent; on both nodes: {ENABLE}")
     if situation and any(alert.get("path") == ALERT_PROGRAM
                          for alert in situation.cib.section("alerts")):
-        return Part(text="only of Pacemaker's events, through the mail's own queue; 'mailha setup' "
-                    "adds a path of their own")
+        return Part(text="only for Pacemaker's events, and through the mail queue; 'mailha setup' "
+                    "adds an independent path")
     return Part(text="none are sent; 'mailha setup' offers them")
 
 
-def last_failover(known: Iterable[Failover | None], now: float) -> TimedPart:
+def last_failover(recorded: Iterable[Failover | None], now: float) -> TimedPart:
     """Return the latest of the failovers that the nodes have recorded."""
-    last = max(filter(None, known), default=None)
+    last = max(filter(None, recorded), default=None)
     if last is None:
         return TimedPart(OK, "none is recorded")
     return TimedPart(OK, f"{when(last.time, now)}, to {last.target} after a fault of "
                      f"{last.source}", last.time)
 
 
-def last_drill(known: Iterable[float | None], now: float) -> TimedPart:
+def last_drill(recorded: Iterable[float | None], now: float) -> TimedPart:
     """Return the latest of the drills that the nodes have recorded."""
-    last = max(filter(None, known), default=None)
+    last = max(filter(None, recorded), default=None)
     return TimedPart(OK, when(last, now), last) if last \
         else TimedPart(OK, "none is recorded; 'mailha drill' tests a failover")
 
@@ -248,13 +248,13 @@ def conclude(report: StatusReport, topics: Topics) -> None:
     elif report.mail.state != OK:
         text = report.mail.text
     elif report.flow.state == UNKNOWN:
-        text = "it is not known whether mail flows"
+        text = "it is unknown whether mail flows"
     elif report.flow.state != OK:
         text = report.flow.text
     elif report.takeover.state == WARNING:
         text = f"a failover is {report.takeover.text}"
     else:
-        text = f"{how_mail_flows(report)}; not everything else is known"
+        text = f"{how_mail_flows(report)}; some other checks have no result"
     # The name of a node keeps its spelling.
     is_name = text.partition(" ")[0] in (report.node, *(node.name for node in report.nodes))
     report.summary = f"{text if is_name else text[0].upper() + text[1:]}."

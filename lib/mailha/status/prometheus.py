@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The report as metrics for the textfile collector of node_exporter.
 
-A number that is not known has no series. Every user can read the file, so labels hold only names,
-and no texts of the report. docs/prometheus.md lists the metrics; their names are promises.
+An unknown value has no series. Every user can read the file, so labels contain only names, and no
+text of the report. docs/prometheus.md lists the metrics; their names must not change.
 """
 
 from __future__ import annotations
@@ -101,7 +101,7 @@ def _labels(names: Sequence[str], values: Sequence[str]) -> str:
 
 
 def _escaped(value: str) -> str:
-    """Return the value of a label. One byte that is not UTF-8 would spoil the whole file."""
+    """Return the value of a label. One byte that is not UTF-8 would invalidate the whole file."""
     return errors.printable(value).replace("\\", "\\\\").replace('"', '\\"')
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The report on either node: the standby asks the active node by SSH."""
+"""The report on either node: the standby queries the active node by SSH."""
 
 from __future__ import annotations
 
@@ -13,55 +13,56 @@ from mailha.status.report import StatusReport
 from mailha.sync import ssh
 
 LOGIN, PROBE = 10.0, 180.0
-"""Seconds for the active node's answer, and for one after a new probe."""
+"""Seconds for the active node's answer: without and with a new probe."""
 
 PAUSES = (10.0, 30.0, 90.0)
-"""Seconds between the probes after a task, while filters load. They are few, because each one may
-try a refused password."""
+"""Seconds between the probes after a task, while the filters start. There are only a few probes,
+because each may try a refused password."""
 
 
 def fetch(machine: Machine, *, probe: bool = False, hardware: bool = False, here: bool = False
           ) -> StatusReport:
     """Return the report. Raises errors.Failed.
 
-    probe: with a new probe and comparison. hardware: with what the BMCs say. here: without a login.
+    probe: run a new probe and comparison. hardware: also query the BMCs. here: do not query the
+    active node.
     """
     settings, _ = watch_settings.read(machine)
     view = gather.look(machine)
-    made, unanswered = None, ""
+    result, unanswered = None, ""
     if isinstance(view, View) and view.is_serving and probe:
         gather.refresh(machine, view, settings, by_hand=True)
         view = gather.look(machine)
     elif isinstance(view, View) and view.active and view.active != view.situation.here \
             and not here:
         try:
-            made = _ask(machine, view.active, probe=probe)
+            result = _query_node(machine, view.active, probe=probe)
         except errors.MailhaError as error:
             unanswered = f"the state on {view.active}: {error}"
-    if made is None:
-        made, _ = gather.report(machine, view, settings)
-        made.unknown += filter(None, [unanswered])
+    if result is None:
+        result, _ = gather.report(machine, view, settings)
+        result.unknown += filter(None, [unanswered])
     if hardware and isinstance(view, View):
-        gather.add_hardware(machine, view, made, settings)
-    return made
+        gather.add_hardware(machine, view, result, settings)
+    return result
 
 
 def when_mail_flows(machine: Machine) -> StatusReport:
     """Return the report with a new probe; if mail is refused, try again for two minutes."""
     for pause in PAUSES:
-        made = fetch(machine, probe=True)
-        if not any(test.state == CRITICAL for test in made.flow.tests):
-            return made
+        result = fetch(machine, probe=True)
+        if not any(test.state == CRITICAL for test in result.flow.tests):
+            return result
         machine.clock.sleep(pause)
     return fetch(machine, probe=True)
 
 
-def _ask(machine: Machine, node: str, *, probe: bool) -> StatusReport | None:
+def _query_node(machine: Machine, node: str, *, probe: bool) -> StatusReport | None:
     """Return the report of the active node; None if there is no way to log in there.
 
     Raises errors.MailhaError.
     """
-    for answer in ssh.ask(machine, node, ssh.PROBE if probe else ssh.STATUS,
+    for output in ssh.ask(machine, node, ssh.PROBE if probe else ssh.STATUS,
                           PROBE if probe else LOGIN, accept=(0, 1, 3, 4)):
-        return report.parse(answer)
+        return report.parse(output)
     return None

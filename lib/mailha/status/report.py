@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What `mailha status` reports. The screen, the JSON document, the metrics and the alerts show it.
+"""The report of `mailha status`, from which the screen, JSON, metrics and alerts are made.
 
-Each part has a state and a text that can be shown as it is, so that no reader needs rules of its
-own. Times are seconds since 1970, and None where they are not known. docs/status.md has the keys.
+Each part has a state and a text that can be shown unchanged, so a reader needs no rules. Times are
+seconds since 1970, or None if unknown. docs/status.md lists the keys.
 """
 
 from __future__ import annotations
@@ -18,10 +18,11 @@ from mailha.node import documents
 from mailha.node.space import Space
 
 FORMAT = 1
-"""Of the JSON document. Members are only added; what is there keeps its meaning."""
+"""The version of the JSON document. Keys are only added, and keep their meaning."""
 
 ACTIVE, STANDBY, OFFLINE, LOST = "active", "standby", "offline", "lost"
-"""The roles of a node. OFFLINE: it was shut down or fenced. LOST: it is away and not fenced."""
+"""The roles of a node. OFFLINE: it was shut down or fenced. LOST: it is unreachable and not
+fenced."""
 
 
 @dataclass
@@ -34,7 +35,7 @@ class Part:
 
 @dataclass
 class MailPart(Part):
-    """Where the mail is. node: None while it runs nowhere."""
+    """Where the mail server runs. node: None while it runs on no node."""
 
     server: str = ""
     node: str | None = None
@@ -44,7 +45,7 @@ class MailPart(Part):
 
 @dataclass
 class FlowPart(Part):
-    """The last probe. time: when it ended. queue_age: seconds that the oldest local mail waits."""
+    """The last probe. time: when it ended. queue_age: seconds since the oldest local mail came."""
 
     time: float | None = None
     tests: list[Outcome] = field(default_factory=list)
@@ -61,7 +62,7 @@ class NodePart(Part):
 
 @dataclass
 class DiskPart(Part):
-    """The mail's file systems."""
+    """The file systems of the mail."""
 
     file_systems: list[Space] = field(default_factory=list)
 
@@ -75,14 +76,14 @@ class CopyPart(Part):
 
 @dataclass
 class TimedPart(Part):
-    """A part about a moment: the end of a certificate, the last failover, the last drill."""
+    """A part with a time: the expiry of a certificate, the last failover, the last drill."""
 
     time: float | None = None
 
 
 @dataclass
 class HardwarePart(Part):
-    """What the BMC of a node says. faults: what is wrong now. events: the latest logged errors."""
+    """The report of a node's BMC. faults: the current faults. events: the latest logged errors."""
 
     node: str = ""
     faults: list[str] = field(default_factory=list)
@@ -93,9 +94,10 @@ class HardwarePart(Part):
 class StatusReport:
     """The state of the pair.
 
-    node: where the report was made. state: the worst of all. summary: one sentence. is_mail_down:
-    True if mail is refused or stuck, or the mail server runs nowhere. hardware: empty unless it
-    was asked for. findings: as of `mailha check`, the worst first. unknown: what was not found out.
+    node: where the report was made. state: the worst of all parts. summary: one sentence.
+    is_mail_down: True if mail is refused or stuck, or the mail server runs on no node. hardware:
+    empty unless requested. findings: as in `mailha check`, the worst first. unknown: the checks
+    that could not be done.
     """
 
     node: str
@@ -131,5 +133,5 @@ def parse(document: str | bytes) -> StatusReport:
             raise errors.Failed(str(members["error"]))
         return documents.load(StatusReport, members)
     except (ValueError, TypeError):
-        raise errors.Failed("this is not what 'mailha status --json' prints",
+        raise errors.Failed("this is not the output of 'mailha status --json'",
                             remedy="use the same release of mailha on both nodes") from None

@@ -15,7 +15,7 @@ from mailha.status.report import Part, StatusReport
 WIDTH = 79
 
 MOST_REMEDIES = 3
-"""On the screen, which has 24 lines."""
+"""The most remedies that fit on a screen of 24 lines."""
 
 MARKS = {OK: "ok", UNKNOWN: "?", WARNING: "WARN", CRITICAL: "CRIT"}
 
@@ -25,7 +25,7 @@ Paint = Callable[[str, str], str]
 
 def lines(report: StatusReport, paint: Paint = lambda state, text: text, *,
           tests: bool = False, reasons: bool = False) -> Iterator[str]:
-    """Yield the lines. tests: with each test of the probe. reasons: every finding, and why."""
+    """Yield the lines. tests: include each test of the probe. reasons: all findings, explained."""
     yield from (paint(report.state, line) for line in _wrap(report.summary))
     if report.nodes:
         yield ""
@@ -57,7 +57,7 @@ def lines(report: StatusReport, paint: Paint = lambda state, text: text, *,
         yield "After the repair, 'mailha status --probe' checks again at once."
     for reason in report.unknown:
         yield ""
-        yield from _wrap(f"Not found out: {reason}")
+        yield from _wrap(f"Cannot check: {reason}")
 
 
 def _rows(report: StatusReport, tests: bool) -> Iterator[tuple[str, Part]]:

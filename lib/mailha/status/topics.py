@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What each finding means for the pair: its topic, its headline, and whether it may be planned.
+"""The meaning of each finding for the pair: its topic, its headline, and its grace period.
 
-One cause often has several findings, which come and go at different times: a node that is off also
-takes Corosync's link, DRBD's copy and config-sync along. They share a topic, and so one alert.
+One cause often has several findings that begin and end at different times. For example, a node that
+is off also breaks Corosync's link, DRBD's copy and config-sync. Such findings share a topic, and so
+cause only one alert.
 """
 
 from __future__ import annotations
@@ -19,10 +20,10 @@ from mailha.cluster.cib import Cib, every
 from mailha.site.model import SYNC
 
 MAIL, STANDBY, FENCING, WITNESS = "mail", "standby", "fencing", watchdog.AWAY
-"""Any other finding is a topic of its own."""
+"""Any other finding is its own topic."""
 
 OF_THE_ACTIVE_NODE = (MAIL, STANDBY, FENCING, MAIL_DISK, WITNESS)
-"""The topics that the active node can judge without an answer of the standby."""
+"""The topics that the active node can judge without an answer from the standby."""
 
 GRACE = 15 * 60.0
 """Seconds for planned work, such as a reboot and the resync after it."""
@@ -44,8 +45,8 @@ _DOUBTFUL = ("fence", "fencing", "site-", "move-left-behind", "manual-changeover
 class Topics(NamedTuple):
     """The meaning of findings in one cluster.
 
-    agents: by resource. was_fault: whether a node is lost, or was fenced a short time ago.
-    is_updating: whether `mailha update` is under way, which reports its own problems.
+    agents: the agent of each resource. was_fault: a node is lost or was fenced recently.
+    is_updating: `mailha update` is running, and reports its own problems.
     """
 
     agents: dict[str, str]
@@ -74,17 +75,17 @@ class Topics(NamedTuple):
             finding.check != "link-down" and self.agents.get(finding.resource) != SYNC)]
 
     def is_outage(self, finding: Finding) -> bool:
-        """Return whether users get no mail."""
+        """Return True if users get no mail."""
         return finding.check == "stopped" or self.topic(finding) == MAIL \
             and finding.level == CRITICAL
 
     def blocks_takeover(self, finding: Finding) -> bool:
-        """Return whether the standby could certainly not take over."""
+        """Return True if the standby certainly cannot take over."""
         return finding.check in BLOCKING or finding.check == "fencing" \
             and finding.level == CRITICAL or finding.check == WITNESS and not finding.node
 
     def endangers_takeover(self, finding: Finding) -> bool:
-        """Return whether a failover may fail, or serve only a part of the site."""
+        """Return True if a failover may fail, or serve only a part of the site."""
         return (finding.level != NOTE or finding.check == "manual-changeover") and (
             finding.check.startswith(_DOUBTFUL)
             or finding.check.endswith("-differs") and finding.check != "watch-differs"
@@ -105,7 +106,7 @@ class Topics(NamedTuple):
         return finding.found
 
     def severity(self, finding: Finding) -> int:
-        """Return how bad a finding is; 0 for advice."""
+        """Return the severity of a finding; 0 for a note."""
         if finding.check in _AWAY:
             return AWAY
         if finding.level == CRITICAL or finding.check == "stopped":
@@ -113,7 +114,7 @@ class Topics(NamedTuple):
         return 0 if finding.level == NOTE else WARN
 
     def order(self, finding: Finding) -> tuple[bool, int, bool]:
-        """Return a key that sorts the finding first which explains most."""
+        """Return a sort key. The finding that explains the most comes first."""
         return not self.is_outage(finding), -self.severity(finding), finding.check != "quorum"
 
     def problems(self, findings: Collection[Finding]) -> list[Problem]:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the administrator's commands know of Cyrus."""
+"""The description of Cyrus for the administrator's commands."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ from mailha.products.product import (Accounts, MailboxState, ManagedResource, Pr
 from mailha.services.service import Service
 
 POSTFIX_SASL = ("/etc/postfix/sasl/smtpd.conf", "/etc/sasl2/smtpd.conf")
-"""Where Postfix is told whom to ask for passwords."""
+"""The files that configure how Postfix verifies passwords."""
 
 DISK_TIMEOUT = 10.0
 """Seconds for a disk to answer."""
 
 
 class CyrusProduct(Product):
-    """Cyrus, of which a node may have several instances: each resource is one."""
+    """Cyrus. A node may run several instances, one per resource."""
 
     def installed_version(self, machine: Machine, timeout: float) -> Version:
         """Return the version of the distribution's Cyrus."""
@@ -41,11 +41,11 @@ class CyrusProduct(Product):
     def version_of(self, machine: Machine, resource: ManagedResource, timeout: float) -> Version:
         """Return the version of the master that the instance would run."""
         roots = _values(resource, "instance_root")
-        homes = [*_values(resource, "binary_dir"), *(f"{root}/bin" for root in roots),
-                 *PROGRAM_DIRECTORIES]
+        directories = [*_values(resource, "binary_dir"), *(f"{root}/bin" for root in roots),
+                       *PROGRAM_DIRECTORIES]
         files = [*_values(resource, "imapd_conf"), *(f"{root}/etc/imapd.conf" for root in roots),
                  CONFIGURATION]
-        program = master.installed(machine, homes, timeout / 2)
+        program = master.installed(machine, directories, timeout / 2)
         return master.version(machine, program, files[0], timeout / 2)
 
     def caution(self, before: Version | None, installed: Version) -> str:
@@ -53,15 +53,15 @@ class CyrusProduct(Product):
         return upgrade.caution(before, installed)
 
     def data_directories(self, machine: Machine, resource: ManagedResource) -> list[str]:
-        """Return data_dir, or where in the tree of the instance a disk is mounted.
+        """Return data_dir, or the directory of the instance on which a disk is mounted.
 
-        Of the only Cyrus of a node its imapd.conf says it.
+        For the only Cyrus of a node, read the directory from its imapd.conf.
         """
-        found = _values(resource, "data_dir") \
+        directories = _values(resource, "data_dir") \
             or [f"{root}/data" if mounts.is_mountpoint(machine, f"{root}/data") else root
                 for root in _values(resource, "instance_root")]
-        if found or _address(resource):
-            return found
+        if directories or _address(resource):
+            return directories
         try:
             return [config_reader.read_imapd(machine, CONFIGURATION, DISK_TIMEOUT).directory]
         except errors.MailhaError:
@@ -74,41 +74,42 @@ class CyrusProduct(Product):
         return {NAME: machine.systemd.units([name], timeout=timeout)[name]}
 
     def accounts(self, machine: Machine, timeout: float) -> Accounts:
-        """Return what imapd.conf names."""
+        """Return the password sources that imapd.conf sets."""
         if not machine.files.exists(CONFIGURATION):
             return Accounts()
-        found = config_reader.read_imapd(machine, CONFIGURATION, timeout)
-        unread = found.sasldb not in ("", SASLDB) and machine.files.exists(SASLDB) \
+        imapd = config_reader.read_imapd(machine, CONFIGURATION, timeout)
+        unread = imapd.sasldb not in ("", SASLDB) and machine.files.exists(SASLDB) \
             and not machine.files.link(SASLDB) and not _postfix_reads_it(machine)
-        return Accounts(found.saslauthd, found.sasldb, found.value("servername"),
+        return Accounts(imapd.saslauthd, imapd.sasldb, imapd.value("servername"),
                         SASLDB if unread else "")
 
     def dangers(self, machine: Machine, cib: Cib | None) -> Sequence[tuple[str, str, str]]:
-        """Return what a start would refuse or ignore in the configuration of each instance.
+        """Return the settings of each instance that the next start would refuse or ignore.
 
-        A Cyrus that runs does not notice it, and the other node has the same files.
+        A running Cyrus does not notice them, and the other node has the same files.
         """
-        found = []
+        settings = []
         for resource in every(cib) if cib is not None else ():
             if resource.agent != self.type \
-                    or any(len(resource.values(each.name)) > 1 for each in AGENT.parameters):
-                continue        # where a rule decides, its files are not certain
-            found += validation.dangers(_validation(machine, resource), machine)
-        return found
+                    or any(len(resource.values(parameter.name)) > 1
+                           for parameter in AGENT.parameters):
+                continue        # with a rule, it is not certain which files it uses
+            settings += validation.dangers(_validation(machine, resource), machine)
+        return settings
 
     def mailboxes(self, machine: Machine, cib: Cib, unknown: list[str]
                   ) -> dict[str, MailboxState]:
-        """Return the closed and the mended mailboxes of each Cyrus that runs on this node."""
+        """Return the damaged and the repaired mailboxes of each Cyrus that runs on this node."""
         return index_repair.states(machine, cib, self.type, unknown)
 
     def resources(self, machine: Machine, volumes: Sequence[Volume], units: Collection[str]
                   ) -> list[Primitive]:
-        """Return the check of the storage, and Cyrus."""
+        """Return the resources for the storage check and for Cyrus."""
         return [storage(volumes, {}), self.primitive()]
 
 
 class _NoLog(Output):
-    """Drops the warnings of an examination that is not the agent's."""
+    """Drops the warnings of a validation that runs outside the agent."""
 
     def warning(self, text: str) -> None:
         """Log nothing."""
@@ -116,8 +117,8 @@ class _NoLog(Output):
 
 def _validation(machine: Machine, resource: Resource) -> Call:
     """Return a call of validate-all with the parameters of a resource."""
-    environment = {f"OCF_RESKEY_{each.name}": resource.value(each.name)
-                   for each in AGENT.parameters}
+    environment = {f"OCF_RESKEY_{parameter.name}": resource.value(parameter.name)
+                   for parameter in AGENT.parameters}
     call = Call(AGENT, "validate-all", {"OCF_RESOURCE_INSTANCE": resource.identifier,
                                         **environment}, machine.clock.monotonic)
     call.log = _NoLog(AGENT.name, {})
@@ -125,7 +126,7 @@ def _validation(machine: Machine, resource: Resource) -> Call:
 
 
 def _postfix_reads_it(machine: Machine) -> bool:
-    """Tell whether Postfix reads passwords in SASLDB, which it could not on Cyrus's disk."""
+    """Return True if Postfix reads passwords in SASLDB. It cannot read them on Cyrus's disk."""
     for path in POSTFIX_SASL:
         try:
             text = machine.files.read(path)
@@ -137,9 +138,9 @@ def _postfix_reads_it(machine: Machine) -> bool:
 
 
 def storage(volumes: Sequence[Volume], parameters: dict[str, str]) -> Primitive:
-    """Return the check that the mail is on the right disks."""
+    """Return the resource that checks that the mail is on the right disks."""
     devices = volumes[0].device if len(volumes) == 1 else " ".join(
-        f"{each}={volume.device}" for volume in volumes for each in volume.directories)
+        f"{directory}={volume.device}" for volume in volumes for directory in volume.directories)
     return Primitive("cyrus_storage", "ocf:mailha:cyrus-storage", operations(storage_agent.AGENT),
                      {**parameters, "device": devices})
 
@@ -150,9 +151,9 @@ def _values(resource: ManagedResource, parameter: str) -> list[str]:
 
 
 def _address(resource: ManagedResource) -> str:
-    """Return the address of an instance, "" of the only Cyrus of a node.
+    """Return the address of an instance, "" for the only Cyrus of a node.
 
-    Where no cluster can be asked, it is taken for one of several.
+    If the cluster cannot be queried, the instance is treated as one of several.
     """
     return str(resource.possible("ip")[0]) if resource.cib is not None else "unknown"
 
@@ -165,5 +166,5 @@ PRODUCT = CyrusProduct(
     package="cyrus-common", has_instances=True, starts=(saslauthd.UNIT,),
     certificate_options=(r"\w*tls_server_cert", r"\w*tls_cert_file"),
     new_user="'saslpasswd2 -u {realm} -c USER' on the active node; then make the mailbox, "
-             "as before. 'man mailha-cyrus' has more, and users of the system, under A user, a "
-             "password.")
+             "as before. 'man mailha-cyrus' has more, also on system accounts, under 'A user, a "
+             "password'.")

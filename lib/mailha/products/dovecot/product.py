@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the administrator's commands know of Dovecot."""
+"""The description of Dovecot for the administrator's commands."""
 
 from __future__ import annotations
 
@@ -29,38 +29,38 @@ class DovecotProduct(Product):
     """Dovecot, whose user database knows where the mail is."""
 
     def installed_version(self, machine: Machine, timeout: float) -> Version:
-        """Return the version that the program says."""
+        """Return the version that the program prints."""
         return doveconf.version(machine, timeout)
 
     def data_directories(self, machine: Machine, resource: ManagedResource) -> list[str]:
-        """Return where the cluster mounts the disk of the mail."""
+        """Return where the cluster mounts the mail disk."""
         disk = "" if resource.cib is None else disk_of(resource.cib, resource.name)
         return [disk] if disk else []
 
     def accounts(self, machine: Machine, timeout: float) -> Accounts:
-        """Tell whether its users are those of the system."""
-        drivers = {each["driver"] or each.name
-                   for each in _settings(machine, timeout).all.below("passdb")}
+        """Return the password source. Only the use of system accounts is detected."""
+        drivers = {passdb["driver"] or passdb.name
+                   for passdb in _settings(machine, timeout).all.below("passdb")}
         return Accounts(system=bool(drivers & {"pam", "passwd", "shadow"}))
 
     def dangers(self, machine: Machine, cib: Cib | None) -> Sequence[tuple[str, str, str]]:
-        """Return the settings that lose letters."""
-        return [(what, damage, "take it out of Dovecot's configuration")
-                for what, damage in dangers(_settings(machine, TIMEOUT))]
+        """Return the settings that lose mail."""
+        return [(setting, damage, "remove it from Dovecot's configuration")
+                for setting, damage in dangers(_settings(machine, TIMEOUT))]
 
     def needed(self, machine: Machine) -> Sequence[Product]:
-        """Return MariaDB where it has the users, on the same machine."""
+        """Return MariaDB if it stores the users and runs on the same machine."""
         settings = doveconf.read(machine, TIMEOUT)
-        hosts = [each.name for each in settings.all.below("mysql")]
+        hosts = [section.name for section in settings.all.below("mysql")]
         for path in settings.sql_files():
             text = machine.files.read(path).decode("utf-8", "replace")
             if re.search(r"^\s*driver\s*=\s*mysql", text, re.MULTILINE):
                 hosts += re.findall(r"\bhost=(\S+)", text) or [LOCAL[0]]
-        return [MARIADB] if any(each in LOCAL or each.startswith("/") for each in hosts) else []
+        return [MARIADB] if any(host in LOCAL or host.startswith("/") for host in hosts) else []
 
 
 def _settings(machine: Machine, timeout: float) -> Settings:
-    """Return Dovecot's settings, none where it is not installed. Raises errors.NotAllowedHere."""
+    """Return Dovecot's settings, none if it is not installed. Raises errors.NotAllowedHere."""
     try:
         return doveconf.read(machine, timeout)
     except errors.NotInstalled:

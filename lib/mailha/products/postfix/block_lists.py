@@ -23,50 +23,52 @@ TIMEOUT = 2.0
 """Seconds for Postfix to print its settings."""
 
 ANSWER = 0.8
-"""Seconds for the resolver; all lists are asked at once."""
+"""Seconds for the resolver; all lists are queried in parallel."""
 
-# RFC 5782, 5: no list may have these two.
+# RFC 5782, 5: no list may contain these two entries.
 _ADDRESS, _DOMAIN = "1.0.0.127", "invalid"
 
 _RESTRICTION = re.compile(r"\breject_(rbl|rhsbl)_\w+[\s,]+([^\s,=]+)(?:=([^\s,]+))?")
 _SITE = re.compile(r"([^\s,=*]+)(?:=([^\s,*]+))?(?:\*(-?\d+))?")
 _KEY = re.compile(r"^\w{20,}\.")
-"""A customer's key before the name of a list, which belongs into no message."""
+"""A customer's key before the name of a list. It must not appear in any message."""
 
 
 class BlockList(NamedTuple):
-    """A list as Postfix asks it. wanted: the answers that count, "" for any."""
+    """A list as Postfix queries it. reply_filter: the replies that count, "" for any."""
 
     name: str
-    question: str
-    wanted: str = ""
+    query: str
+    reply_filter: str = ""
     weight: int = 0
 
 
 def rejecting_all(machine: Machine) -> list[str]:
-    """Return the lists by which Postfix on this node would reject every letter.
+    """Return the lists by which Postfix on this node would reject all mail.
 
     Raises ChildFailed if Postfix cannot read its own configuration.
     """
     if not machine.files.exists(MAIN_CF):
         return []
-    said = machine.children.run(SETTINGS, timeout=TIMEOUT).stdout.decode("utf-8", "replace")
+    output = machine.children.run(SETTINGS, timeout=TIMEOUT).stdout.decode("utf-8", "replace")
     settings = {name.strip(): value.strip()
-                for name, _, value in (line.partition("=") for line in said.splitlines())}
-    lists = [BlockList(name, _ADDRESS if kind == "rbl" else _DOMAIN, wanted)
-             for value in settings.values() for kind, name, wanted in _RESTRICTION.findall(value)]
-    sites = [BlockList(name, _ADDRESS, wanted, int(weight or 1)) for name, wanted, weight
+                for name, _, value in (line.partition("=") for line in output.splitlines())}
+    lists = [BlockList(name, _ADDRESS if kind == "rbl" else _DOMAIN, reply_filter)
+             for value in settings.values()
+             for kind, name, reply_filter in _RESTRICTION.findall(value)]
+    sites = [BlockList(name, _ADDRESS, reply_filter, int(weight or 1))
+             for name, reply_filter, weight
              in _SITE.findall(settings.get("postscreen_dnsbl_sites", ""))] \
         if settings.get("postscreen_dnsbl_action", "ignore") != "ignore" else []
     if not lists and not sites:
         return []
-    answers = _ask(machine, sorted({f"{each.question}.{each.name}." for each in lists + sites}))
-    found = [each for each in lists if _is_listed(each, answers)]
-    scored = [each for each in sites if _is_listed(each, answers)]
-    if scored and sum(each.weight for each in scored) \
+    answers = _resolve(machine, sorted({f"{entry.query}.{entry.name}." for entry in lists + sites}))
+    rejecting = [entry for entry in lists if _is_listed(entry, answers)]
+    scored = [site for site in sites if _is_listed(site, answers)]
+    if scored and sum(site.weight for site in scored) \
             >= int(settings.get("postscreen_dnsbl_threshold", "1")):
-        found += [each for each in scored if each.weight > 0]
-    return sorted({_KEY.sub("", each.name) for each in found})
+        rejecting += [site for site in scored if site.weight > 0]
+    return sorted({_KEY.sub("", entry.name) for entry in rejecting})
 
 
 def addresses(name: str) -> list[str]:
@@ -77,35 +79,35 @@ def addresses(name: str) -> list[str]:
         return []
 
 
-def _ask(machine: Machine, names: Sequence[str]) -> dict[str, list[str]]:
-    """Return the addresses of names. One that is not answered in time has none.
+def _resolve(machine: Machine, names: Sequence[str]) -> dict[str, list[str]]:
+    """Resolve the names. A name that is not resolved in time has no addresses.
 
-    In a child, because the resolver has long timeouts of its own, and a name may have a key in it,
-    which belongs into no list of processes.
+    This runs in a forked child, because the resolver has long timeouts. It does not run a command,
+    because a name may contain a key, which must not appear in the process list.
     """
-    def look() -> bytes:
+    def resolve_all() -> bytes:
         executor = ThreadPoolExecutor(len(names))
-        asked = {executor.submit(addresses, name): name for name in names}
-        done = wait(asked, timeout=ANSWER).done
-        return json.dumps({asked[each]: each.result() for each in done}).encode()
+        futures = {executor.submit(addresses, name): name for name in names}
+        done = wait(futures, timeout=ANSWER).done
+        return json.dumps({futures[future]: future.result() for future in done}).encode()
 
     try:
-        found: dict[str, list[str]] = json.loads(
-            machine.children.bounded(look, timeout=ANSWER + TIMEOUT))
+        answers: dict[str, list[str]] = json.loads(
+            machine.children.bounded(resolve_all, timeout=ANSWER + TIMEOUT))
     except ChildFailed:
         return {}
-    return found
+    return answers
 
 
-def _is_listed(each: BlockList, answers: Mapping[str, Sequence[str]]) -> bool:
-    """Tell whether an answer of a list counts for Postfix."""
-    return any(not each.wanted or _matches(each.wanted, address)
-               for address in answers.get(f"{each.question}.{each.name}.", ()))
+def _is_listed(block_list: BlockList, answers: Mapping[str, Sequence[str]]) -> bool:
+    """Return True if an answer of a list counts for Postfix."""
+    return any(not block_list.reply_filter or _matches(block_list.reply_filter, address)
+               for address in answers.get(f"{block_list.query}.{block_list.name}.", ()))
 
 
-def _matches(wanted: str, address: str) -> bool:
-    """Tell whether an address is of a form such as 127.0.0.[2..11;20]."""
-    parts = re.findall(r"\[([^]]*)\]|(\d+)", wanted)
+def _matches(pattern: str, address: str) -> bool:
+    """Return True if an address matches a pattern such as 127.0.0.[2..11;20]."""
+    parts = re.findall(r"\[([^]]*)\]|(\d+)", pattern)
     return all(any(int(first) <= int(number) <= int(last or first) for first, last
-                   in re.findall(r"(\d+)(?:\.\.(\d+))?", several or one))
-               for (several, one), number in zip(parts, address.split(".")))
+                   in re.findall(r"(\d+)(?:\.\.(\d+))?", ranges or single))
+               for (ranges, single), number in zip(parts, address.split(".")))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What Postfix depends on: filters, policy services, LMTP servers and lookup tables."""
+"""The dependencies of Postfix: filters, policy services, LMTP servers and lookup tables."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class Dependency(NamedTuple):
     """A service that Postfix connects to.
 
     address: "HOST:PORT" or the path of a socket. has_banner: True for SMTP and LMTP. is_optional:
-    True if Postfix goes on without it.
+    True if Postfix continues without it.
     """
 
     kind: str
@@ -37,12 +37,12 @@ class Dependency(NamedTuple):
 # Services
 
 def services(instance: Instance) -> list[Dependency]:
-    """Return each service once. It is optional only if it is so wherever it is named."""
+    """Return each service once. A service is optional only if all its uses are optional."""
     variants: list[Mapping[str, str]] = [{}, *instance.overrides.values()]
-    named = [dependency for overrides in variants
-             for dependency in _dependencies(instance, {**instance.settings, **overrides})]
-    named.sort(key=lambda dependency: not dependency.is_optional)
-    return list({dependency.address: dependency for dependency in named}.values())
+    uses = [dependency for overrides in variants
+            for dependency in _dependencies(instance, {**instance.settings, **overrides})]
+    uses.sort(key=lambda dependency: not dependency.is_optional)
+    return list({dependency.address: dependency for dependency in uses}.values())
 
 
 def _dependencies(instance: Instance, settings: Mapping[str, str]) -> Iterator[Dependency]:
@@ -87,7 +87,7 @@ def _address(text: str) -> str:
 
 
 def _nexthop(program: str, nexthop: str, settings: Mapping[str, str]) -> str:
-    """Return the one server of a transport; "" for a pipe, a list of servers or an MX lookup."""
+    """Return the single server of a transport; "" for a pipe, a list of servers or an MX lookup."""
     if program not in ("smtp", "lmtp") or len(words(nexthop)) != 1:
         return ""
     if nexthop.startswith("unix:"):
@@ -100,19 +100,19 @@ def _nexthop(program: str, nexthop: str, settings: Mapping[str, str]) -> str:
 
 
 def connect(instance: Instance, address: str) -> socket.socket:
-    """Return a connection. Raises OSError."""
+    """Connect to a service. Raises OSError."""
     host, _, port = address.rpartition(":")
     if host and "/" not in address:
         return socket.create_connection((host.strip("[]").removeprefix("ipv6:"), int(port)
                                          if port.isdigit() else socket.getservbyname(port)),
                                         TIMEOUT)
     # A service of Postfix may run chrooted in the queue directory.
-    inside = f"{instance.settings['queue_directory']}/{address.lstrip('/')}"
+    in_chroot = f"{instance.settings['queue_directory']}/{address.lstrip('/')}"
     connection = socket.socket(socket.AF_UNIX)
     try:
         connection.settimeout(TIMEOUT)
-        connection.connect(address if address.startswith("/") and not os.path.exists(inside)
-                           else inside)
+        connection.connect(address if address.startswith("/") and not os.path.exists(in_chroot)
+                           else in_chroot)
     except OSError:
         connection.close()
         raise
@@ -122,7 +122,7 @@ def connect(instance: Instance, address: str) -> socket.socket:
 # Tables
 
 def tables(instance: Instance) -> list[str]:
-    """Return the tables that the administrator has named. A default may name one that is absent."""
+    """Return the tables that the administrator has configured. A default table may not exist."""
     explicit = {name: instance.settings.get(name, "") for name in sorted(instance.explicit)}
     return list(dict.fromkeys(
         table for settings in (explicit, *instance.overrides.values())
@@ -130,8 +130,8 @@ def tables(instance: Instance) -> list[str]:
         if not table.startswith("socketmap:")))
 
 
-def _named_tables(settings: Mapping[str, str], everything: Mapping[str, str]) -> Iterator[str]:
-    classes = words(everything.get("smtpd_restriction_classes", ""))
+def _named_tables(settings: Mapping[str, str], all_settings: Mapping[str, str]) -> Iterator[str]:
+    classes = words(all_settings.get("smtpd_restriction_classes", ""))
     for name, value in settings.items():
         elements = words(value) if _WITH_TABLES.fullmatch(name) or name in classes else []
         for before, element in zip(["", *elements], elements):
@@ -142,12 +142,12 @@ def _named_tables(settings: Mapping[str, str], everything: Mapping[str, str]) ->
 
 
 def look_up(machine: Machine, instance: Instance, table: str, key: str) -> bool:
-    """Return whether a table has a key. Raises errors.Failed with the words of postmap."""
-    # It ends with 1 both for "not found" and for an error.
-    done = machine.children.run(instance.command("postmap", "-q", key, table), timeout=TIMEOUT,
-                                accept=range(256))
-    said = os.fsdecode(done.stderr)
-    if "fatal:" in said:
-        causes = re.findall(r"(?:error|fatal|warning): (.*)", said)
+    """Return True if a table has a key. Raises errors.Failed with postmap's error message."""
+    # postmap exits with 1 both for "not found" and for an error.
+    result = machine.children.run(instance.command("postmap", "-q", key, table), timeout=TIMEOUT,
+                                  accept=range(256))
+    stderr = os.fsdecode(result.stderr)
+    if "fatal:" in stderr:
+        causes = re.findall(r"(?:error|fatal|warning): (.*)", stderr)
         raise errors.Failed(next(cause for cause in causes if "older than source" not in cause))
-    return not done.code
+    return not result.code

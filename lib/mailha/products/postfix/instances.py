@@ -16,7 +16,7 @@ _BOOT_LINK = "/etc/systemd/system/multi-user.target.wants/postfix.service"
 
 
 class Instance(NamedTuple):
-    """A Postfix that runs.
+    """A running instance of Postfix.
 
     settings: all of main.cf, expanded. explicit: the names that main.cf sets. overrides: the -o
     options of each service of master.cf. programs: the command of each service.
@@ -34,7 +34,7 @@ class Instance(NamedTuple):
 
     @property
     def expects_proxy(self) -> bool:
-        """True if port 25 takes only connections through HAProxy."""
+        """True if port 25 only accepts connections through HAProxy."""
         return any(self.overrides.get(service, {}).get(name, self.settings.get(name))
                    for service in ("smtp/inet", "25/inet")
                    for name in ("smtpd_upstream_proxy_protocol",
@@ -75,7 +75,7 @@ def _read(machine: Machine, directory: str) -> Instance:
     return parse(directory, postconf("-x"), postconf("-n"), postconf("-xP"), postconf("-M"))
 
 
-def parse(directory: str, everything: str, explicit: str, options: str, master: str) -> Instance:
+def parse(directory: str, expanded: str, explicit: str, options: str, master: str) -> Instance:
     """Return an instance from the output of postconf with -x, -n, -xP and -M."""
     def pairs(text: str) -> dict[str, str]:
         return {name: value.strip() for line in text.splitlines()
@@ -85,12 +85,12 @@ def parse(directory: str, everything: str, explicit: str, options: str, master: 
     for key, value in pairs(options).items():
         service, _, name = key.rpartition("/")
         overrides.setdefault(service, {})[name] = value
-    return Instance(directory, pairs(everything), frozenset(pairs(explicit)), overrides,
+    return Instance(directory, pairs(expanded), frozenset(pairs(explicit)), overrides,
                     {row[0]: row[7] for row in map(str.split, master.splitlines()) if len(row) > 7})
 
 
 def words(value: str) -> list[str]:
-    """Return the elements of a list as Postfix splits it: what is in braces stays together."""
+    """Split a list as Postfix does: text in braces stays together."""
     elements, depth = [""], 0
     for character in value:
         depth += (character == "{") - (character == "}")

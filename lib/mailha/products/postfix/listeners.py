@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The port at which the agent checks Postfix, from what postconf prints.
+"""Choose the port on which the agent checks Postfix, from the output of postconf.
 
-One port is enough, because master opens all of its ports or none. With more, a restart of the mail
-server would fail the check at a port that needs it for logins, and so would a service that the
-administrator has removed with 'postfix reload'.
+One port is enough, because master opens all of its ports or none. Checking more ports would cause
+false failures: a port that needs the mail server for logins fails while that server restarts, and
+the administrator may have removed a service with 'postfix reload'.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class InetService(NamedTuple):
         return self.settings.get(name, "").lower()
 
     def sends_banner(self) -> bool:
-        """Return whether every client gets a 220 as soon as it has connected."""
+        """Return True if every client gets a 220 as soon as it has connected."""
         if self.value(f"{self.program}_upstream_proxy_protocol"):
             return False
         if self.program == "postscreen":
@@ -61,7 +61,7 @@ def read(machine: Machine, timeout: float) -> list[Listening]:
 
 
 def choose(master: str, settings: str) -> list[Listening]:
-    """Return port 25, or else the port whose banner says most about Postfix itself.
+    """Return port 25, or else the port whose banner shows the most about Postfix itself.
 
     master: what 'postconf -M' prints. settings: "NAME = VALUE" and "SERVICE/TYPE/NAME = VALUE".
     """
@@ -73,8 +73,8 @@ def choose(master: str, settings: str) -> list[Listening]:
         service.value("smtpd_sasl_auth_enable") == "yes")).port
     # Several services may share the port. The agent connects to the loopback address if it can.
     sharing = [service for service in services if service.port == port]
-    asked = [service for service in sharing if service.host in _LOOPBACK] or sharing
-    return [Listening("smtp" if all(service.sends_banner() for service in asked) else "tcp",
+    checked = [service for service in sharing if service.host in _LOOPBACK] or sharing
+    return [Listening("smtp" if all(service.sends_banner() for service in checked) else "tcp",
                       ANYWHERE, port)]
 
 
@@ -95,7 +95,7 @@ def _services(master: str, settings: str) -> Iterator[InetService]:
 
 
 def _is_disabled(name: str, patterns: str) -> bool:
-    """Return whether master_service_disable names a TCP service. The first match decides."""
+    """Return True if master_service_disable names a TCP service. The first match decides."""
     for pattern in patterns.replace(",", " ").split():
         if pattern.lstrip("!") in ("inet", *(f"{service}{separator}{kind}"
                                              for service in (name, "*") for separator in "./"
@@ -104,9 +104,9 @@ def _is_disabled(name: str, patterns: str) -> bool:
     return False
 
 
-def _port(name: str, known: str) -> int:
-    """Return the number of a port, 0 if it is unknown. known: "smtp=25, smtps=submissions=465"."""
-    for entry in known.split(","):
+def _port(name: str, aliases: str) -> int:
+    """Return a port number, 0 if it is unknown. aliases: "smtp=25, smtps=submissions=465"."""
+    for entry in aliases.split(","):
         *names, number = re.split(r"\s*=\s*", entry.strip())
         if name in names:
             name = number

@@ -15,13 +15,13 @@ MAILDROP = "maildrop"
 """The part in which local programs submit messages. The owner of such a file is its sender."""
 
 MARK = ".mailha-uid"
-"""A file in the shared queue with the uid that owns all of it. It is missing during an adoption."""
+"""A file in the shared queue with the uid of the queue's owner. It is missing during a change."""
 
 
 def adopt(shared: str, uid: int) -> None:
-    """Give the shared queue to a uid; do nothing if the mark says that it has it. Raises OSError.
+    """Change the owner of the shared queue to a uid, unless MARK has that uid. Raises OSError.
 
-    After a power cut the files may have either node's uid, so the old owner is never asked for.
+    After a power cut the files may have either node's uid, so the old owner is never relied on.
     """
     if _is_adopted(shared, uid):
         return
@@ -31,13 +31,13 @@ def adopt(shared: str, uid: int) -> None:
     for part in (*MESSAGES, MAILDROP):
         if os.path.isdir(f"{shared}/{part}"):
             _change_owner(shared, part, uid)
-    # The journal of the file system commits this after the changes of the owners.
+    # The journal of the file system commits this after the owner changes.
     with open(f"{shared}/{MARK}", "w", encoding="ascii") as mark:
         mark.write(f"{uid}\n")
 
 
 def _is_adopted(shared: str, uid: int) -> bool:
-    """Return whether an adoption has finished. An earlier release changes only the owners."""
+    """Return True if the owner change has finished. An earlier release does not update MARK."""
     try:
         with open(f"{shared}/{MARK}", "rb") as mark:
             return mark.read(32) == b"%d\n" % uid and os.stat(f"{shared}/active").st_uid == uid
@@ -46,14 +46,14 @@ def _is_adopted(shared: str, uid: int) -> bool:
 
 
 def _change_owner(shared: str, part: str, uid: int) -> None:
-    """Give one part of the queue to a uid. No symbolic link is followed."""
+    """Change the owner of one part of the queue. No symbolic link is followed."""
     for _, _, names, directory in os.fwalk(f"{shared}/{part}"):
         os.fchown(directory, uid, -1)
         for name in names:
             status = os.stat(name, dir_fd=directory, follow_symlinks=False)
             # postdrop makes its files readable for pickup. Requeued messages are not.
-            is_senders = part == MAILDROP and status.st_mode & stat.S_IROTH
-            if status.st_uid != uid and not is_senders:
+            belongs_to_sender = part == MAILDROP and status.st_mode & stat.S_IROTH
+            if status.st_uid != uid and not belongs_to_sender:
                 os.chown(name, uid, -1, dir_fd=directory, follow_symlinks=False)
 
 

@@ -14,7 +14,7 @@ from mailha.products.postfix.dependencies import look_up
 from mailha.products.postfix.instances import TIMEOUT, Instance, words
 
 MOST_DOMAINS = 30
-"""Domains that are looked up in tables; those with most recipients go first."""
+"""The most domains that are looked up in tables. Those with the most recipients come first."""
 
 NULL_SENDER = "MAILER-DAEMON"
 """How postqueue shows the empty sender address."""
@@ -39,7 +39,7 @@ class Waiting(NamedTuple):
 
 
 def read(machine: Machine, instance: Instance) -> list[Waiting]:
-    """Return all that waits. Raises errors.Failed."""
+    """Return each recipient of each queued message. Raises errors.Failed."""
     listing = machine.children.run(instance.command("postqueue", "-j"), timeout=TIMEOUT)
     try:
         return [Waiting(message["queue_id"], message["queue_name"], message["arrival_time"],
@@ -49,25 +49,25 @@ def read(machine: Machine, instance: Instance) -> list[Waiting]:
                 for message in [json.loads(os.fsdecode(line), strict=False)]
                 for recipient in message["recipients"]]
     except (ValueError, KeyError, TypeError):
-        raise errors.Failed("'postqueue -j' prints no list of messages") from None
+        raise errors.Failed("cannot parse the output of 'postqueue -j'") from None
 
 
 def local(machine: Machine, instance: Instance, candidates: Sequence[Waiting]) -> list[Waiting]:
     """Return the mail for the domains that Postfix delivers itself."""
-    named = words(" ".join(instance.settings.get(name, "")
-                           for name in ("mydestination", "virtual_mailbox_domains")))
+    elements = words(" ".join(instance.settings.get(name, "")
+                              for name in ("mydestination", "virtual_mailbox_domains")))
     counts: dict[str, int] = {}
     for mail in candidates:
         counts[mail.domain] = counts.get(mail.domain, 0) + 1
     frequent = sorted(counts, key=lambda domain: -counts[domain])[:MOST_DOMAINS]
     domains = {domain for domain in counts if any(
-        _names(machine, instance, element, domain) for element in named
+        _matches(machine, instance, element, domain) for element in elements
         if ":" not in element or domain in frequent)}
     return [mail for mail in candidates if mail.domain in domains]
 
 
-def _names(machine: Machine, instance: Instance, element: str, domain: str) -> bool:
-    """Return whether an element of a domain list matches: a name, a file or a table."""
+def _matches(machine: Machine, instance: Instance, element: str, domain: str) -> bool:
+    """Return True if an element of a domain list matches: a name, a file or a table."""
     try:
         if element.startswith("/"):
             return domain in os.fsdecode(machine.files.read(element)).lower().split()

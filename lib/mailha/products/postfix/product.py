@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the administrator's commands know of Postfix."""
+"""The description of Postfix for the administrator's commands."""
 
 from __future__ import annotations
 
@@ -24,20 +24,20 @@ class PostfixProduct(Product):
         return self.runs(resource) or resource.type == "postfix"
 
     def installed_version(self, machine: Machine, timeout: float) -> Version:
-        """Return the version of the package. One without configuration is of no use to anybody."""
+        """Return the version of the package. Without main.cf, Postfix counts as not installed."""
         if not machine.files.exists(self.files[0]):
-            raise errors.NotInstalled(f"there is no {self.files[0]} on this node")
+            raise errors.NotInstalled(f"{self.files[0]} does not exist on this node")
         return super().installed_version(machine, timeout)
 
     def find_units(self, machine: Machine, names: Iterable[str], timeout: float,
                    resource: ManagedResource) -> dict[str, Unit]:
         """Return the unit that runs Postfix itself."""
-        seen = machine.systemd.units([INSTANCE, PLAIN], timeout=timeout)
-        return {AGENT.name: seen[unit_name(seen)]}
+        units = machine.systemd.units([INSTANCE, PLAIN], timeout=timeout)
+        return {AGENT.name: units[unit_name(units)]}
 
     def resources(self, machine: Machine, volumes: Sequence[Volume], units: Collection[str]
                   ) -> list[Primitive]:
-        """Return the resource, with the queue on the first disk of the mail."""
+        """Return the resource, with the queue on the first mail disk."""
         return [self.primitive({"queue_dir": f"{volumes[0].place}/postfix"})]
 
 

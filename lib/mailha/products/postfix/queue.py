@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The queue of the mail service, mounted where Postfix expects it.
+"""Mount the shared queue where Postfix expects its queue.
 
-Each node has a queue of its own in the same directory, for the letters of its cron jobs and
-monitoring. While the mail service runs here, the queue on the shared disk is mounted over it.
+Each node has a local queue in the same directory, for the mail of its cron jobs and monitoring. On
+the active node, the queue on the mail disk is mounted over it.
 
-The queue directory is also Postfix's chroot. What other services and the administrator have put
-there stays visible: it is bound to the same place in the shared queue first.
+The queue directory is also Postfix's chroot. Files that other services and the administrator have
+put there stay visible, because they are first bind-mounted to the same place in the shared queue.
 """
 
 from __future__ import annotations
@@ -25,83 +25,84 @@ from mailha.products.postfix.ownership import MAILDROP
 from mailha.services.contents import REHEARSAL
 
 ACTIVE = "active"
-"""The part with letters that are being delivered, which belongs to Postfix's user."""
+"""The part with the messages that are being delivered. It belongs to Postfix's user."""
 
 PRIVATE = "private"
-"""The part in which Dovecot has its sockets for Postfix, by nearly every guide."""
+"""The part in which Dovecot has its sockets for Postfix, according to nearly every guide."""
 
 HELD = "hold"
-"""The part with letters that somebody wants to look at before they go on. Their names have a number
-that the disk gives; Postfix mends that when it starts."""
+"""The part with held messages. Their names contain an inode number, which changes on another disk;
+Postfix corrects the names when it starts."""
 
 
 def directory(machine: Machine, timeout: float) -> str:
     """Return Postfix's queue_directory. Raises errors.Failed."""
-    said = machine.children.run(["postconf", "-h", "queue_directory"], timeout=timeout).stdout
-    return said.decode("utf-8", "surrogateescape").strip()
+    output = machine.children.run(["postconf", "-h", "queue_directory"], timeout=timeout).stdout
+    return output.decode("utf-8", "surrogateescape").strip()
 
 
-def mount(machine: Machine, shared: str, own: str, timeout: float) -> None:
-    """Mount the shared queue over the node's own one, whose messages it takes along.
+def mount(machine: Machine, shared: str, local: str, timeout: float) -> None:
+    """Move the local queue's messages to the shared queue, and mount that over the local queue.
 
-    Nothing of Postfix may run. Raises errors.Failed, also where the queue is a disk of the node:
-    its messages would not move with the mail.
+    No process of Postfix may run. Raises errors.Failed, also if the local queue is a separate disk,
+    because its messages would not move with the mail.
     """
-    if mounts.is_mountpoint(machine, own):
-        if _ask_disk(machine, lambda: _is_same(own, shared), timeout):
+    if mounts.is_mountpoint(machine, local):
+        if _test_disk(machine, lambda: _is_same(local, shared), timeout):
             return
-        raise errors.Failed(f"{own} is a disk of its own, and the queue has to move with the mail",
-                            remedy="with Postfix stopped, copy what is on it into the directory "
-                                   "below it, and take it out of /etc/fstab")
-    _unbind(machine, shared, own, timeout)
+        raise errors.Failed(f"{local} is a separate disk, but the queue must move with the mail",
+                            remedy="stop Postfix, copy the disk's files into the directory under "
+                                   "the mount, and remove the disk from /etc/fstab")
+    _unbind(machine, shared, local, timeout)
     # The queue of a rehearsal is discarded, so no message may move into it.
     is_rehearsal = machine.files.exists(REHEARSAL)
     if not is_rehearsal:
-        # Deferred messages have an id of their queue. When they are requeued, postsuper
-        # ends with an error where there is no maillog_file yet.
+        # The id of a deferred message is valid only in its queue, so requeue the messages.
+        # postsuper exits with an error if maillog_file does not exist yet.
         machine.children.run(["postsuper", "-r", "ALL", "incoming", "active", "deferred"],
                              timeout=timeout, accept=(0, 1))
-    local = _local_parts(machine, own, timeout)
+    kept_parts = _kept_parts(machine, local, timeout)
 
-    def take_along() -> bytes:
+    def prepare_shared() -> bytes:
         os.makedirs(shared, 0o755, exist_ok=True)
-        ownership.adopt(shared, os.stat(f"{own}/{ACTIVE}").st_uid)
-        held = os.listdir(f"{own}/{HELD}") if os.path.isdir(f"{own}/{HELD}") else []
-        for part in _parts(own):
-            _copy_directory(own, shared, part)
-        for part in local:
-            _make_mount_point(own, shared, part)
-        for part, names in (MAILDROP, os.listdir(f"{own}/{MAILDROP}")), (HELD, held):
+        ownership.adopt(shared, os.stat(f"{local}/{ACTIVE}").st_uid)
+        held = os.listdir(f"{local}/{HELD}") if os.path.isdir(f"{local}/{HELD}") else []
+        for part in _parts(local):
+            _copy_directory(local, shared, part)
+        for part in kept_parts:
+            _make_mount_point(local, shared, part)
+        for part, names in (MAILDROP, os.listdir(f"{local}/{MAILDROP}")), (HELD, held):
             for name in () if is_rehearsal else names:
-                _move_letter(f"{own}/{part}/{name}", f"{shared}/{part}/{name}")
+                _move_message(f"{local}/{part}/{name}", f"{shared}/{part}/{name}")
         return b""
 
-    machine.children.bounded(take_along, timeout=timeout)
-    for part in local:
-        # As a slave, its unmount leaves the original alone. Shared again, its unmount reaches the
-        # mount namespaces of other services, which would keep the mail disk busy.
-        for options in ["--bind", "--make-slave", f"{own}/{part}"], ["--make-shared"]:
+    machine.children.bounded(prepare_shared, timeout=timeout)
+    for part in kept_parts:
+        # Make it a slave, so that its unmount does not affect the original. Then make it shared,
+        # so that its unmount reaches other mount namespaces, which would keep the mail disk busy.
+        for options in ["--bind", "--make-slave", f"{local}/{part}"], ["--make-shared"]:
             machine.children.run(["mount", *options, f"{shared}/{part}"], timeout=timeout)
-    machine.children.run(["mount", "--rbind", shared, own], timeout=timeout)
+    machine.children.run(["mount", "--rbind", shared, local], timeout=timeout)
 
 
-def _local_parts(machine: Machine, own: str, timeout: float) -> list[str]:
-    """Return the relative paths in the node's queue that stay visible, parents first.
+def _kept_parts(machine: Machine, local: str, timeout: float) -> list[str]:
+    """Return the relative paths in the local queue that stay visible, parents first.
 
-    These are its mounts, the directories that are bound to another place, and the directories with
-    sockets of other services. So those services go on, and may start before Postfix.
+    These are its mounts, the directories that are bind-mounted elsewhere, and the directories with
+    sockets of other services. So those services keep running, and may start before Postfix.
     """
     table = mounts.mounts(machine)
-    device, root = _origin(table, own)
-    paths = {f"{own}/{PRIVATE}", *(mount.mount_point for mount in table.below(own)),
-             *(own + mount.root[len(root):] for mount in table
+    device, root = _origin(table, local)
+    paths = {f"{local}/{PRIVATE}", *(mount.mount_point for mount in table.below(local)),
+             *(local + mount.root[len(root):] for mount in table
                if mount.device == device and mount.root.startswith(f"{root}/")),
              *(os.path.dirname(path) for path in machine.sockets.unix_listeners())}
 
     def search() -> bytes:
         # The kernel cannot bind a mount whose source was removed.
-        parts = {os.path.relpath(path, own) for path in paths.union(_socket_directories(own, table))
-                 if path.startswith(f"{own}/") and os.path.exists(path)
+        parts = {os.path.relpath(path, local)
+                 for path in paths.union(_socket_directories(local, table))
+                 if path.startswith(f"{local}/") and os.path.exists(path)
                  and not table.find(os.path.normpath(path)).deleted}
         return os.fsencode("\0".join(sorted(
             part for part in parts if part.split("/")[0] not in (*ownership.MESSAGES, MAILDROP))))
@@ -110,11 +111,11 @@ def _local_parts(machine: Machine, own: str, timeout: float) -> list[str]:
                     .split("\0"))]
 
 
-def _socket_directories(own: str, table: Table) -> Iterator[str]:
+def _socket_directories(local: str, table: Table) -> Iterator[str]:
     """Yield the directories of the chroot with a socket, which may be bound through a link."""
     skipped = {*table.points(),
-               *(f"{own}/{part}" for part in (*ownership.MESSAGES, MAILDROP, PRIVATE, "public"))}
-    for parent, directories, names in os.walk(own):
+               *(f"{local}/{part}" for part in (*ownership.MESSAGES, MAILDROP, PRIVATE, "public"))}
+    for parent, directories, names in os.walk(local):
         directories[:] = [name for name in directories if f"{parent}/{name}" not in skipped]
         if any(f"{parent}/{name}" not in skipped and pathlib.Path(parent, name).is_socket()
                for name in names):
@@ -128,65 +129,65 @@ def _origin(table: Table, path: str) -> tuple[str, str]:
     return mount.device, os.path.normpath(os.path.join(mount.root, inside))
 
 
-def _ask_disk(machine: Machine, question: Callable[[], bool], timeout: float) -> bool:
-    """Return the answer of a function that may hang on a dead disk. Raises errors.Failed."""
-    return bool(machine.children.bounded(lambda: b"yes" if question() else b"", timeout=timeout))
+def _test_disk(machine: Machine, test: Callable[[], bool], timeout: float) -> bool:
+    """Run a test that may hang on a dead disk, and return its result. Raises errors.Failed."""
+    return bool(machine.children.bounded(lambda: b"yes" if test() else b"", timeout=timeout))
 
 
-def _is_same(own: str, shared: str) -> bool:
-    """Tell whether the shared queue is what is mounted over the node's own one."""
-    return os.path.exists(shared) and os.path.samefile(own, shared)
+def _is_same(local: str, shared: str) -> bool:
+    """Return True if the shared queue is mounted over the local queue."""
+    return os.path.exists(shared) and os.path.samefile(local, shared)
 
 
-def unmount(machine: Machine, shared: str, own: str, timeout: float) -> None:
+def unmount(machine: Machine, shared: str, local: str, timeout: float) -> None:
     """Unmount the shared queue, so that its disk can move. Raises errors.Failed.
 
     Any other file system at the queue directory stays. shared: "" if the parameter is wrong.
     """
-    if shared == own:
-        return      # the start has found it mounted
+    if shared == local:
+        return      # it was already mounted before the start
     table = mounts.mounts(machine)
     units = []
-    if _is_ours(machine, table, shared, own, timeout):
-        units = listeners(machine, own)
+    if _is_ours(machine, table, shared, local, timeout):
+        units = listeners(machine, local)
         if units:
             machine.children.run(["systemctl", "stop", *units], timeout=timeout)
-        # This detaches the mounts below it, too. A shell that stands in it is no reason to fence
-        # the node. It keeps the disk busy, and Filesystem ends it when the disk moves.
-        machine.children.run(["umount", "--lazy", "--no-canonicalize", own], timeout=timeout)
+        # This also detaches the mounts below it. A shell with its working directory there must not
+        # get the node fenced. It keeps the disk busy, and Filesystem kills it when the disk moves.
+        machine.children.run(["umount", "--lazy", "--no-canonicalize", local], timeout=timeout)
     try:
         if shared:
-            _unbind(machine, shared, own, timeout)
-        _mount_again(machine, [mount.mount_point for mount in table.below(own)], timeout)
+            _unbind(machine, shared, local, timeout)
+        _mount_again(machine, [mount.mount_point for mount in table.below(local)], timeout)
     finally:
         if units:
             machine.children.run(["systemctl", "start", *units], timeout=timeout)
 
 
-def _is_ours(machine: Machine, table: Table, shared: str, own: str, timeout: float) -> bool:
-    """Return whether a start has mounted what is visible at the queue directory."""
-    if table.find(own).mount_point != own:
+def _is_ours(machine: Machine, table: Table, shared: str, local: str, timeout: float) -> bool:
+    """Return True if a start has mounted the file system that is visible at the queue directory."""
+    if table.find(local).mount_point != local:
         return False
-    # The table needs no disk. It cannot decide if queue_dir has a link, or its disk is unmounted.
-    return bool(shared) and _origin(table, shared) == _origin(table, own) or _ask_disk(
-        machine, lambda: _is_same(own, shared) or os.path.exists(f"{own}/{ownership.MARK}"),
+    # The mount table needs no disk access, but fails if queue_dir has a symlink or is unmounted.
+    return bool(shared) and _origin(table, shared) == _origin(table, local) or _test_disk(
+        machine, lambda: _is_same(local, shared) or os.path.exists(f"{local}/{ownership.MARK}"),
         timeout)
 
 
-def _unbind(machine: Machine, shared: str, own: str, timeout: float) -> None:
-    """Unmount what a start has bound from the node's queue into the shared one.
+def _unbind(machine: Machine, shared: str, local: str, timeout: float) -> None:
+    """Unmount the bind mounts that a start has made from the local queue into the shared queue.
 
-    It is left by a start that was killed, and where mounts do not propagate.
+    They remain after a start that was killed, and on systems where mounts do not propagate.
     """
     table = mounts.mounts(machine)
     for mount in reversed(table.below(shared)):
         path = mount.mount_point
-        if _origin(table, path) == _origin(table, own + path[len(shared):]):
+        if _origin(table, path) == _origin(table, local + path[len(shared):]):
             machine.children.run(["umount", "--lazy", "--no-canonicalize", path], timeout=timeout)
 
 
 def _mount_again(machine: Machine, paths: Sequence[str], timeout: float) -> None:
-    """Mount those of some paths that are in /etc/fstab and were only in the shared queue.
+    """Mount the paths that are in /etc/fstab and were mounted only in the shared queue.
 
     The administrator has added them while the shared queue was mounted.
     """
@@ -198,15 +199,15 @@ def _mount_again(machine: Machine, paths: Sequence[str], timeout: float) -> None
                                  timeout=timeout)
 
 
-def listeners(machine: Machine, own: str) -> list[str]:
+def listeners(machine: Machine, local: str) -> list[str]:
     """Return the units of other services with sockets on the disk of the shared queue.
 
-    They were started when it was mounted, and had no directory of their own in the node's queue.
+    They started while it was mounted, and had no directory in the local queue.
     """
     table = mounts.mounts(machine)
     return sorted(set(_owners(machine, {
         inode for path, inodes in machine.sockets.unix_listeners().items()
-        if mounts.is_at_or_below(path, own) and table.find(path).mount_point == own
+        if mounts.is_at_or_below(path, local) and table.find(path).mount_point == local
         for inode in inodes})))
 
 
@@ -220,54 +221,54 @@ def _owners(machine: Machine, inodes: set[int]) -> Iterator[str]:
                         if part.endswith(".service")][-1:]
 
 
-def _parts(own: str) -> list[str]:
+def _parts(local: str) -> list[str]:
     """Return the directories of a queue."""
-    return sorted(each.name for each in os.scandir(own) if each.is_dir(follow_symlinks=False))
+    return sorted(entry.name for entry in os.scandir(local) if entry.is_dir(follow_symlinks=False))
 
 
-def _make_mount_point(own: str, shared: str, part: str) -> None:
-    """Make a directory or an empty file in the shared queue, as the node's queue has there."""
-    path, is_directory = f"{shared}/{part}", os.path.isdir(f"{own}/{part}")
+def _make_mount_point(local: str, shared: str, part: str) -> None:
+    """Create a directory or an empty file in the shared queue, as the local queue has it."""
+    path, is_directory = f"{shared}/{part}", os.path.isdir(f"{local}/{part}")
     # mount would follow a link, which in a chroot leads to a file of the node.
     if os.path.islink(path) or is_directory and os.path.lexists(path) and not os.path.isdir(path):
         os.unlink(path)
-    _copy_directory(own, shared, part if is_directory else os.path.dirname(part))
+    _copy_directory(local, shared, part if is_directory else os.path.dirname(part))
     if not os.path.exists(path):
         pathlib.Path(path).touch()
 
 
-def _copy_directory(own: str, shared: str, part: str) -> None:
-    """Make a directory of one queue in the other one, with the same owner and mode.
+def _copy_directory(local: str, shared: str, part: str) -> None:
+    """Create a directory of the local queue in the shared queue, with the same owner and mode.
 
-    One that is there may have the numbers that a filter's user has on the other node.
+    An existing directory may have the uid and gid that a filter's user has on the other node.
     """
     path = ""
     for name in filter(None, part.split("/")):
         path = os.path.join(path, name)
-        seen = os.stat(f"{own}/{path}")
+        status = os.stat(f"{local}/{path}")
         os.makedirs(f"{shared}/{path}", exist_ok=True)
-        os.chown(f"{shared}/{path}", seen.st_uid, seen.st_gid)
-        os.chmod(f"{shared}/{path}", seen.st_mode & 0o7777)
+        os.chown(f"{shared}/{path}", status.st_uid, status.st_gid)
+        os.chmod(f"{shared}/{path}", status.st_mode & 0o7777)
 
 
-def _move_letter(old: str, new: str) -> None:
-    """Move a letter to another disk; it is in one of the two places at any time.
+def _move_message(old: str, new: str) -> None:
+    """Move a message to another disk. At any time it is in at least one of the two places.
 
-    One that cannot be moved stays, and is sent when the node is the standby node again.
+    A message that cannot be moved stays, and is sent when this node is the standby again.
     """
-    seen = os.stat(old)
-    if not seen.st_mode & stat.S_IXUSR or os.path.exists(new):
-        return      # it is being written, or another letter has the same number
+    status = os.stat(old)
+    if not status.st_mode & stat.S_IXUSR or os.path.exists(new):
+        return      # it is being written, or another message has the same name
     with open(old, "rb") as source:
         descriptor = os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         try:
             with open(descriptor, "wb") as target:
-                os.fchown(descriptor, seen.st_uid, seen.st_gid)
+                os.fchown(descriptor, status.st_uid, status.st_gid)
                 shutil.copyfileobj(source, target)
                 target.flush()
                 os.fsync(descriptor)
-                # From here on Postfix takes it for complete.
-                os.fchmod(descriptor, seen.st_mode & 0o777)
+                # From here on Postfix treats it as complete.
+                os.fchmod(descriptor, status.st_mode & 0o777)
         except OSError:
             os.unlink(new)
             return
