@@ -25,12 +25,15 @@ LINKS = ("/usr/sbin/corosync-cfgtool", "-s")
 class Situation:
     """The state of the cluster and its nodes: the input of all rules.
 
-    here: the name of this node. facts: the facts of each node that could be queried, by name.
-    silent: the nodes that were expected to answer and did not. links: the output of
-    corosync-cfgtool. fencing: the verdict that the fencing guard would give now. strangers: the MAC
-    of another machine that has a floating address of this node, by address. tried: the content of
-    mailha.check.fencing.TRIED. power: the power states that the fencing devices report. ballot: the
-    current votes; None without a witness or a disk for sbd.
+    here: the name of this node.
+    facts: the facts of each node that could be queried, by name.
+    unresponsive: the nodes that were expected to answer and did not.
+    links: the output of corosync-cfgtool.
+    fencing: the verdict that the fencing guard would give now.
+    foreign_owners: the MAC of another machine that has a floating address of this node, by address.
+    tested_devices: the content of mailha.check.fencing.TESTED_DEVICES.
+    power: the power states that the fencing devices report.
+    ballot: the current votes; None without a witness or a disk for sbd.
     """
 
     here: str

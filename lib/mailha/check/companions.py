@@ -85,10 +85,12 @@ _PLURAL = {"runs": "run", "starts at boot": "start at boot", "has jobs": "have j
 class Neighbour:
     """A service, a timer, or a file of cron jobs.
 
-    runs: it is running now. at_boot: it starts at boot. listens: its ports and sockets. jobs: a
-    digest of each crontab line, because a line may contain a password. on_demand: the cluster
-    starts it on this node when the mail server needs it. takes_letters: it accepts mail from other
-    machines.
+    runs: it is running now.
+    at_boot: it starts at boot.
+    listens: its ports and sockets.
+    jobs: a digest of each crontab line, because a line may contain a password.
+    on_demand: the cluster starts it on this node when the mail server needs it.
+    takes_letters: it accepts mail from other machines.
     """
 
     runs: bool
@@ -193,8 +195,8 @@ def _units(machine: Machine, managed: Sequence[str], started: Sequence[str]
     for name in names:
         at_boot = name in enabled
         # A unit that cannot be enabled runs only because another unit has started it.
-        is_standalone = name in active and units[name].enabled not in ("static", "alias",
-                                                                       "transient")
+        is_standalone = name in active \
+            and units[name].enabled not in ("static", "alias", "transient")
         if units[name].load != "not-found" and (at_boot or is_standalone or name in started):
             yield name, Neighbour(name in active, at_boot, on_demand=name in started)
 

@@ -134,9 +134,8 @@ def _tried(situation: Situation) -> set[str]:
         node, *tried = line.split()
         required = {word for resource in every(situation.cib) if resource.identifier in configured
                     and configured[resource.identifier].may_fence(node)
-                    for word in (resource.value("ip").lower(),
-                                 hosts_of_map(resource.value("pcmk_host_map").lower()).get(node,
-                                                                                           ""))}
+                    for word in (resource.value("ip").lower(), hosts_of_map(
+                        resource.value("pcmk_host_map").lower()).get(node, ""))}
         if required - {""} and required <= {"", *tried}:
             nodes.add(node)
     return nodes

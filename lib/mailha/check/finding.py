@@ -22,9 +22,12 @@ LEVELS = (CRITICAL, WARNING, NOTE)
 class Finding:
     """One result of a rule.
 
-    check: the name of the rule, which is the same in all releases. found: one sentence that names
-    the problem and its objects. why: the damage. remedy: the command that repairs it, or what to
-    do. node: where to apply the remedy, "" for any node. resource: the degraded resource, or "".
+    check: the name of the rule, which is the same in all releases.
+    found: one sentence that names the problem and its objects.
+    why: the damage.
+    remedy: the command that repairs it, or what to do.
+    node: where to apply the remedy, "" for any node.
+    resource: the degraded resource, or "".
     """
 
     check: str

@@ -29,8 +29,8 @@ def last_probe(situation: Situation) -> tuple[ProbeResult, float] | None:
     if service is None or facts is None or facts.probe is None:
         return None
     age = facts.time - facts.probe.time
-    is_current = abs(age) <= result.VALID and facts.probe.time >= (service.since(situation.status)
-                                                                   or 0)
+    is_current = abs(age) <= result.VALID \
+        and facts.probe.time >= (service.since(situation.status) or 0)
     return (facts.probe, max(age, 0.0)) if is_current else None
 
 

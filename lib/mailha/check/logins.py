@@ -23,13 +23,16 @@ TIMEOUT = 2.0
 class Logins:
     """The facts of one node about logins.
 
-    saslauthd: the socket on which Cyrus expects that daemon, "" if it does not use it. silent: no
-    process listens on that socket. on_demand: the cluster starts saslauthd when this node becomes
-    active. users: the system accounts with a password, each with a digest of the hash and the day
-    of its last change; None if the mail server does not use system accounts. numbers: their uids,
-    if they own the mail on the disk. sasldb, realm: the password file of Cyrus, and its realm.
-    unread: a newer password file that no program reads. strange: the users whose passwords are
-    valid only for this node's host name, which is not the realm of Cyrus.
+    saslauthd: the socket on which Cyrus expects that daemon, "" if it does not use it.
+    silent: no process listens on that socket.
+    on_demand: the cluster starts saslauthd when this node becomes active.
+    users: the system accounts with a password, each with a digest of the hash and the day of its
+        last change; None if the mail server does not use system accounts.
+    numbers: their uids, if they own the mail on the disk.
+    sasldb, realm: the password file of Cyrus, and its realm.
+    unread: a newer password file that no program reads.
+    strange: the users whose passwords are valid only for this node's host name, which is not the
+        realm of Cyrus.
     """
 
     saslauthd: str = ""
@@ -118,8 +121,8 @@ def examine(logins: Mapping[str, Logins]) -> Iterator[Finding]:
 def _different_uids(logins: Mapping[str, Logins]) -> Iterator[Finding]:
     """Yield the users whose uid differs between the nodes."""
     uids = [facts.numbers for facts in logins.values()]
-    differing = [name for name in sorted({name for of_node in uids for name in of_node})
-                 if len({of_node[name] for of_node in uids if name in of_node}) > 1]
+    differing = [name for name in sorted({name for by_user in uids for name in by_user})
+                 if len({by_user[name] for by_user in uids if name in by_user}) > 1]
     if differing:
         first = shlex.quote(differing[0])
         yield Finding("user-number", WARNING,

@@ -61,10 +61,11 @@ _DEVICES = ("/dev/", "UUID=", "LABEL=", "PARTUUID=", "PARTLABEL=", "-U", "-L")
 class Disk:
     """The disk of a Filesystem resource as the node sees it.
 
-    present: the device exists. mounted: its mount points in mount order; a mount that only a
-    container or service still sees is followed by the process in parentheses. at_boot: the fstab
-    line that mounts it. errors: the number of errors that the file system has recorded since its
-    last check.
+    present: the device exists.
+    mounted: its mount points in mount order; a mount that only a container or service still sees is
+        followed by the process in parentheses.
+    at_boot: the fstab line that mounts it.
+    errors: the number of errors that the file system has recorded since its last check.
     """
 
     device: str
@@ -99,17 +100,23 @@ class Passwords:
 class Facts:
     """The facts of one node.
 
-    disks, units: by resource. versions, users: by name. groups: the groups of each user. files: two
-    digests for each path, with and without the names of this node. mirrors: for each DRBD resource,
-    why another node could not take it over, or "". addresses: all addresses of the node.
-    neighbours: the companion services, None if unknown. one_node: the companion services that are
-    meant to run on one node only. dangers: see mailha.check.settings. certificates, block_lists,
-    logins, mailboxes, site, watch: see the modules with these names. old_addresses: for each file,
-    an address that setup has written and the cluster no longer has. boot_delay: Corosync waits
-    after a boot; None from a release without that delay. has_timer: mailha-watch.timer is enabled;
-    None from a release without it. probe: the last probe. space: the file systems of the mail that
-    are mounted here. own_space: the local file systems. sbd: None from a release that does not
-    report it.
+    disks, units: by resource.
+    versions, users: by name.
+    groups: the groups of each user.
+    files: two digests for each path, with and without the names of this node.
+    mirrors: for each DRBD resource, why another node could not take it over, or "".
+    addresses: all addresses of the node.
+    neighbours: the companion services, None if unknown.
+    one_node: the companion services that are meant to run on one node only.
+    dangers: see mailha.check.settings.
+    certificates, block_lists, logins, mailboxes, site, watch: see the modules with these names.
+    old_addresses: for each file, an address that setup has written and the cluster no longer has.
+    boot_delay: Corosync waits after a boot; None from a release without that delay.
+    has_timer: mailha-watch.timer is enabled; None from a release without it.
+    probe: the last probe.
+    space: the file systems of the mail that are mounted here.
+    own_space: the local file systems.
+    sbd: None from a release that does not report it.
     """
 
     node: str
@@ -219,8 +226,8 @@ def collect(machine: Machine, cib: Cib | None, name: str, release: str) -> Facts
     if cib is not None:
         cluster = cib
         parts += [lambda: _disks(machine, cluster, facts), lambda: _units(machine, cluster, facts),
-                  lambda: (_site if site.has_site(cluster) else _companions)(machine, cluster,
-                                                                             facts),
+                  lambda: (_site if site.has_site(cluster) else _companions)(
+                      machine, cluster, facts),
                   lambda: _old_addresses(machine, cluster, facts),
                   lambda: facts.mailboxes.update(
                       mailboxes.collect(machine, cluster, products, facts.unknown))]

@@ -89,15 +89,17 @@ def differences(facts: Mapping[str, Facts], update: str = SAME_RELEASE) -> Itera
 
     update: the remedy for different versions.
     """
-    yield from _differing(facts, "version", lambda of_node: of_node.versions, "is {} on {}",
+    yield from _differing(facts, "version", lambda node_facts: node_facts.versions, "is {} on {}",
                           "An older release does not open the data of a newer one.", update)
-    yield from _differing(facts, "user", lambda of_node: of_node.users, "has uid:gid {} on {}",
+    yield from _differing(facts, "user", lambda node_facts: node_facts.users,
+                          "has uid:gid {} on {}",
                           "On the other node, the files on the mail disk belong to another user.",
                           "on the standby, change them with usermod and groupmod, and change the "
                           "owner of the user's files")
-    for user in sorted({user for of_node in facts.values() for user in of_node.groups}):
-        memberships = {node: set(of_node.groups[user].split()) for node, of_node in facts.items()
-                       if user in of_node.groups}
+    for user in sorted({user for node_facts in facts.values() for user in node_facts.groups}):
+        memberships = {node: set(node_facts.groups[user].split())
+                       for node, node_facts in facts.items()
+                       if user in node_facts.groups}
         for node, groups in memberships.items():
             missing = sorted(set().union(*memberships.values()) - groups)
             if missing:
@@ -109,10 +111,12 @@ def differences(facts: Mapping[str, Facts], update: str = SAME_RELEASE) -> Itera
                     shlex.join(["usermod", "-aG", ",".join(missing), user]), node)
     yield from _files(facts)
     yield from _passwords(facts)
-    yield from certificates.examine({node: of_node.certificates for node, of_node in facts.items()},
-                                    max(of_node.time for of_node in facts.values()))
-    yield from block_lists.examine({node: of_node.block_lists for node, of_node in facts.items()})
-    yield from logins.examine({node: of_node.logins for node, of_node in facts.items()})
+    yield from certificates.examine({node: node_facts.certificates
+                                     for node, node_facts in facts.items()},
+                                    max(node_facts.time for node_facts in facts.values()))
+    yield from block_lists.examine({node: node_facts.block_lists
+                                    for node, node_facts in facts.items()})
+    yield from logins.examine({node: node_facts.logins for node, node_facts in facts.items()})
 
 
 def not_compared(node: str, reason: str) -> Finding:
@@ -126,8 +130,9 @@ def not_compared(node: str, reason: str) -> Finding:
 def _differing(facts: Mapping[str, Facts], check: str, select: Callable[[Facts], Mapping[str, str]],
                template: str, why: str, remedy: str) -> Iterator[Finding]:
     """Yield the names that have different values on the nodes, or are missing on one node."""
-    for name in sorted({name for of_node in facts.values() for name in select(of_node)}):
-        values = {node: select(of_node).get(name, "missing") for node, of_node in facts.items()}
+    for name in sorted({name for node_facts in facts.values() for name in select(node_facts)}):
+        values = {node: select(node_facts).get(name, "missing")
+                  for node, node_facts in facts.items()}
         if len({*values.values()} - {UNKNOWN}) > 1:
             text = " and ".join(template.format(value, node) for node, value in values.items())
             yield Finding(f"{check}-differs", WARNING, f"{name} {text}", why, remedy)
@@ -135,9 +140,10 @@ def _differing(facts: Mapping[str, Facts], check: str, select: Callable[[Facts],
 
 def _files(facts: Mapping[str, Facts]) -> Iterator[Finding]:
     """Yield the files whose settings differ."""
-    paths = {path for of_node in facts.values() for path in of_node.files}
+    paths = {path for node_facts in facts.values() for path in node_facts.files}
     differing = sorted(path for path in paths if all(
-        len({of_node.files.get(path, " ").split(" ")[index] for of_node in facts.values()}) > 1
+        len({node_facts.files.get(path, " ").split(" ")[index]
+             for node_facts in facts.values()}) > 1
         for index in (0, -1)))
     nodes = " and ".join(facts)
     if COROSYNC in differing:
@@ -157,9 +163,10 @@ def _files(facts: Mapping[str, Facts]) -> Iterator[Finding]:
 
 def _passwords(facts: Mapping[str, Facts]) -> Iterator[Finding]:
     """Yield the passwords that are valid on one node only."""
-    digests = {of_node.passwords.digest if of_node.passwords else "" for of_node in facts.values()}
-    for node, of_node in facts.items():
-        passwords = of_node.passwords
+    digests = {node_facts.passwords.digest if node_facts.passwords else ""
+               for node_facts in facts.values()}
+    for node, node_facts in facts.items():
+        passwords = node_facts.passwords
         if passwords is None or not passwords.users:
             continue
         if passwords.own or len(digests) > 1:

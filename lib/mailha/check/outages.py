@@ -66,8 +66,8 @@ def go_on_without(situation: Situation, node: str) -> str:
     """Return the remedy that lets the cluster continue without a dead node."""
     if situation.is_pair and situation.votes.device_votes and not situation.status.quorate:
         return witness.go_on_alone(situation.corosync, node)
-    if situation.status.quorate and node in situation.status.lost and has_watchdog(situation.cib,
-                                                                                   node):
+    if situation.status.quorate and node in situation.status.lost \
+            and has_watchdog(situation.cib, node):
         return f"wait a minute: {node} is treated as fenced when its watchdog timeout has passed"
     if situation.is_pair:
         return "mailha takeover"
@@ -76,8 +76,8 @@ def go_on_without(situation: Situation, node: str) -> str:
         else "corosync-cmapctl -s quorum.cancel_wait_for_all u8 1")
 
 
-def _cause(situation: Situation, needed: list[Resource], disabled: list[Resource]) -> tuple[str,
-                                                                                            str]:
+def _cause(situation: Situation, needed: list[Resource], disabled: list[Resource]
+           ) -> tuple[str, str]:
     """Return why a resource is down, "" if that is unknown, and the remedy.
 
     needed: the resource, followed by all that it depends on. disabled: the resources with

@@ -85,7 +85,7 @@ def examine(cib: Cib, companions: Mapping[str, Mapping[str, Neighbour]], one_nod
         units = outside(companions.get(active, {}))
         if not units or not set(units).isdisjoint(one_node) or place(cib) is None:
             continue
-        others = [outside(of_node) for node, of_node in companions.items() if node != active]
+        others = [outside(services) for node, services in companions.items() if node != active]
         if all(others):
             yield Finding("postfix", NOTE, f"Postfix on {active} does not move with the mail",
                           "Messages that it has accepted but not yet delivered stay on a dead node "

@@ -39,8 +39,10 @@ NAGIOS = 5.0
 class SafetyReport:
     """All findings, the worst first.
 
-    unknown: the checks that could not be done. has_mail: the cluster has a mail server. probe,
-    probe_state: the verdict of the last probe of the mail path; "" and unknown without a probe.
+    unknown: the checks that could not be done.
+    has_mail: the cluster has a mail server.
+    probe, probe_state: the verdict of the last probe of the mail path; "" and unknown without a
+        probe.
     situation: the input of the rules, None without a cluster.
     """
 
@@ -69,11 +71,11 @@ def own_facts(machine: Machine) -> Facts:
     return collect(machine, cib, name, mailha.__version__)
 
 
-def examine(machine: Machine, given: list[Facts], *, login: bool) -> SafetyReport:
+def examine(machine: Machine, supplied: list[Facts], *, login: bool) -> SafetyReport:
     """Return all findings about the cluster of this node.
 
-    given: facts of other nodes that the administrator has supplied. login: query the other nodes by
-    SSH. Raises errors.Failed if Pacemaker runs but does not answer.
+    supplied: facts of other nodes from --with. login: query the other nodes
+    by SSH. Raises errors.Failed if Pacemaker runs but does not answer.
     """
     timeout = QUESTION if login else HURRY
     try:
@@ -81,9 +83,9 @@ def examine(machine: Machine, given: list[Facts], *, login: bool) -> SafetyRepor
     except CibUnreadable:
         if is_pacemaker_active(machine):
             raise
-        return _without_cluster(machine, given)
+        return _without_cluster(machine, supplied)
     situation = _situation(machine, cib, timeout, quick=False)
-    situation.facts.update((facts.node, facts) for facts in given)
+    situation.facts.update((facts.node, facts) for facts in supplied)
     report = SafetyReport(situation.here)
     with ThreadPoolExecutor(2) as executor:
         readings = executor.submit(power.read, machine, cib, situation.here, situation.status,
@@ -159,8 +161,8 @@ def _situation(machine: Machine, cib: Cib, timeout: float, *, quick: bool) -> Si
     return situation
 
 
-def _add_other_nodes(machine: Machine, situation: Situation, report: SafetyReport) -> dict[str,
-                                                                                           float]:
+def _add_other_nodes(machine: Machine, situation: Situation, report: SafetyReport
+                     ) -> dict[str, float]:
     """Add the facts of the nodes that answer; return when each one did, by this node's clock."""
     moments = {}
     others = [node for node in situation.status.online if node not in situation.facts]
@@ -221,10 +223,10 @@ def _facts_of(machine: Machine, node: str) -> Facts | str:
     return reason if node in machine.files.names(peers.PEERS) else ""
 
 
-def _without_cluster(machine: Machine, given: list[Facts]) -> SafetyReport:
+def _without_cluster(machine: Machine, supplied: list[Facts]) -> SafetyReport:
     """Return the report for a node that has no cluster yet, or is currently outside it."""
     facts = own_facts(machine)
-    all_facts = {facts.node: facts, **{supplied.node: supplied for supplied in given}}
+    all_facts = {facts.node: facts, **{peer.node: peer for peer in supplied}}
     findings = [*watchdog.without_pacemaker(machine, facts.node), no_cluster(machine, facts.node),
                 *nodes.differences(all_facts)]
     if facts.sbd:

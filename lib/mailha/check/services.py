@@ -17,7 +17,7 @@ from mailha.products.catalog import in_cluster, mail_servers
 from mailha.site.model import SYNC, is_mta
 from mailha.site.service import MailService
 
-BOUNCES = "It has no mailboxes there, and bounces all mail that reaches it."
+BOUNCES = "The server has no mailboxes on that node, and bounces all mail that reaches it."
 
 NO_TAKEOVER = "If the active node fails, no node takes over."
 
@@ -46,7 +46,7 @@ def _nodes(situation: Situation) -> Iterator[Finding]:
     offline = [name for name in situation.status.nodes if name not in situation.status.online]
     if not situation.status.quorate and situation.votes.two_node and len(offline) == 1:
         yield Finding("quorum", CRITICAL, f"{situation.here} has started alone, and waits for "
-                      f"{offline[0]}", "It starts nothing before it has seen the other node once.",
+                      f"{offline[0]}", "It starts nothing until it has seen the other node.",
                       f"power on {offline[0]}; if it is dead: "
                       + outages.go_on_without(situation, offline[0]), situation.here)
     elif not situation.status.quorate and situation.votes.device_votes and situation.is_pair \

@@ -19,9 +19,10 @@ def collect(machine: Machine, cib: Cib | None, products: Iterable[Product]) -> l
 
 def examine(dangers: Mapping[str, Sequence[Sequence[str]]]) -> Iterator[Finding]:
     """Yield each dangerous setting once. dangers: the result of collect(), by node."""
-    for setting, damage, remedy in dict.fromkeys(tuple(danger) for of_node in dangers.values()
-                                                 for danger in of_node):
-        nodes = [node for node, of_node in dangers.items() if [setting, damage, remedy] in of_node]
+    for setting, damage, remedy in dict.fromkeys(tuple(danger) for settings in dangers.values()
+                                                 for danger in settings):
+        nodes = [node
+                 for node, settings in dangers.items() if [setting, damage, remedy] in settings]
         yield Finding("setting", WARNING, f"{setting} on {' and '.join(nodes)}",
                       f"{damage[:1].upper()}{damage[1:]}.", remedy, nodes[0] if len(nodes) == 1
                       else "")

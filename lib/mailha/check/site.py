@@ -28,10 +28,11 @@ from mailha.sync import node_identity
 class SiteFacts:
     """The facts of one node about the site.
 
-    digest: the digest of its list of what moves, "" without a list. unguarded: units that could
-    start outside the cluster. units, directories, files: these do not move, and are not part of the
-    operating system. gone: listed units that are removed or masked. bound: listeners on a fixed
-    address of this node.
+    digest: the digest of its list of what moves, "" without a list.
+    unguarded: units that could start outside the cluster.
+    units, directories, files: these do not move, and are not part of the operating system.
+    gone: listed units that are removed or masked.
+    bound: listeners on a fixed address of this node.
     """
 
     digest: str = ""
@@ -81,38 +82,38 @@ def collect(machine: Machine, cib: Cib, node: str) -> SiteFacts:
 
 def examine(facts: Mapping[str, SiteFacts]) -> Iterator[Finding]:
     """Yield the parts of the site that would be missing after a failover. facts: by node."""
-    if len({of_node.digest for of_node in facts.values()}) > 1:
+    if len({report.digest for report in facts.values()}) > 1:
         yield Finding("site-differs", WARNING, f"{contents.FILE} differs between "
                       f"{' and '.join(facts)}", "After a failover services or data are missing.",
                       BY_SETUP)
-    for node, of_node in facts.items():
-        if of_node.units:
-            yield Finding("site-service", WARNING, f"{listed(of_node.units)} on {node} "
-                          f"{'does' if len(of_node.units) == 1 else 'do'} not move with the mail",
+    for node, report in facts.items():
+        if report.units:
+            yield Finding("site-service", WARNING, f"{listed(report.units)} on {node} "
+                          f"{'does' if len(report.units) == 1 else 'do'} not move with the mail",
                           "After a failover users miss this service, or it has different data.",
                           BY_SETUP, node)
-        if of_node.gone:
+        if report.gone:
             yield Finding("site-service", WARNING,
-                          f"{listed(of_node.gone)} is removed or masked on "
+                          f"{listed(report.gone)} is removed or masked on "
                           f"{node}, but is still listed as part of the site",
                           "The other node starts it after a failover.", BY_SETUP, node)
-        if of_node.directories:
-            yield Finding("site-data", WARNING, f"{listed(of_node.directories)} "
-                          f"{'is' if len(of_node.directories) == 1 else 'are'} on a local disk of "
+        if report.directories:
+            yield Finding("site-data", WARNING, f"{listed(report.directories)} "
+                          f"{'is' if len(report.directories) == 1 else 'are'} on a local disk of "
                           f"{node}",
                           "After a failover these data are missing or old.", BY_SETUP, node)
-        if of_node.files:
-            yield Finding("site-file", NOTE, f"{listed(of_node.files)} on {node} "
-                          f"{'is' if len(of_node.files) == 1 else 'are'} not copied to the standby",
+        if report.files:
+            yield Finding("site-file", NOTE, f"{listed(report.files)} on {node} "
+                          f"{'is' if len(report.files) == 1 else 'are'} not copied to the standby",
                           "A plugin or a patched program is missing after a failover.", BY_SETUP,
                           node)
-        if of_node.bound:
+        if report.bound:
             yield Finding("site-address", WARNING,
-                          f"{of_node.bound[0]}, an address that only {node} has",
+                          f"{report.bound[0]}, an address that only {node} has",
                           "Clients use the floating address, and after a failover the service "
                           "does not start.", "let it listen on all addresses", node)
-        if of_node.unguarded:
+        if report.unguarded:
             yield Finding("site-unguarded", WARNING,
-                          f"{listed(of_node.unguarded)} can be started on "
+                          f"{listed(report.unguarded)} can be started on "
                           f"{node} outside the cluster", "On the standby it would work on empty or "
                           "old data, and its jobs would run twice.", BY_SETUP, node)

@@ -67,11 +67,11 @@ def _faults(machine: Machine, settings: WatchSettings) -> Iterator[errors.Failed
 
 def examine(facts: Mapping[str, WatchFacts]) -> Iterator[Finding]:
     """Yield settings that cannot work, or that differ. facts: by node."""
-    for node, of_node in facts.items():
-        for reason, remedy in of_node.faults:
+    for node, report in facts.items():
+        for reason, remedy in report.faults:
             yield Finding(SETTINGS, WARNING, reason, "An alert or a probe may fail.",
                           remedy or f"correct {watch_settings.FILE}", node)
-    if len({of_node.digest for of_node in facts.values() if of_node.digest}) > 1:
+    if len({report.digest for report in facts.values() if report.digest}) > 1:
         yield Finding("watch-differs", WARNING, f"{watch_settings.FILE} differs between "
                       f"{' and '.join(facts)}", "After a failover, alerts may not be sent.",
                       "copy the correct file to the other node; then: mailha alert test")

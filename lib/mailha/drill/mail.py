@@ -107,7 +107,7 @@ class Smtp(Way):
 class DrillSender:
     """Delivers two messages per second on one path, until it is stopped.
 
-    taken: the last word of the subject and the time of each message that the server has
+    accepted: the last word of the subject and the time of each message that the server has
     acknowledged. refusal: why the server currently accepts no message, or "".
     """
 
@@ -157,7 +157,7 @@ class DrillSender:
 
 
 class DrillMailbox:
-    """The test messages that have arrived. found: the last word of each subject seen so far."""
+    """The test messages that have arrived. arrived: the last word of each subject seen."""
 
     def __init__(self, account: DrillAccount) -> None:
         self.account = account

@@ -30,9 +30,11 @@ CONFIRMED = 2
 class Outcome:
     """The result of one test of a probe.
 
-    kind: one of KINDS. target: the address, socket or table. text: the result in words, with the
-    server's reply. remedy: what to do if the test has failed. failures: the number of consecutive
-    failures.
+    kind: one of KINDS.
+    target: the address, socket or table.
+    text: the result in words, with the server's reply.
+    remedy: what to do if the test has failed.
+    failures: the number of consecutive failures.
     """
 
     kind: str

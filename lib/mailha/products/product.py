@@ -54,9 +54,11 @@ class Volume:
 class Accounts:
     """Where a mail server looks up its users' passwords; "" for a source that it does not use.
 
-    saslauthd: the socket of that daemon. sasldb: a Cyrus SASL password file. realm: the realm of
-    the passwords in that file. unread: a second password file, which saslpasswd2 writes by default
-    and no program reads. system: its users are system accounts.
+    saslauthd: the socket of that daemon.
+    sasldb: a Cyrus SASL password file.
+    realm: the realm of the passwords in that file.
+    unread: a second password file, which saslpasswd2 writes by default and no program reads.
+    system: its users are system accounts.
     """
 
     saslauthd: str = ""

@@ -26,8 +26,10 @@ VALID = INTERVAL + 180.0
 class Comparison:
     """The result of a comparison of both nodes by the active node.
 
-    layout: see layout(). findings: without those that `mailha status` finds itself. nodes: the
-    nodes that have answered. certificates: the expiry time of each, by path.
+    layout: see layout().
+    findings: without those that `mailha status` finds itself.
+    nodes: the nodes that have answered.
+    certificates: the expiry time of each, by path.
     """
 
     time: float

@@ -94,10 +94,13 @@ class HardwarePart(Part):
 class StatusReport:
     """The state of the pair.
 
-    node: where the report was made. state: the worst of all parts. summary: one sentence.
-    is_mail_down: True if mail is refused or stuck, or the mail server runs on no node. hardware:
-    empty unless requested. findings: as in `mailha check`, the worst first. unknown: the checks
-    that could not be done.
+    node: where the report was made.
+    state: the worst of all parts.
+    summary: one sentence.
+    is_mail_down: True if mail is refused or stuck, or the mail server runs on no node.
+    hardware: empty unless requested.
+    findings: as in `mailha check`, the worst first.
+    unknown: the checks that could not be done.
     """
 
     node: str

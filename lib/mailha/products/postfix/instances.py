@@ -18,8 +18,10 @@ _BOOT_LINK = "/etc/systemd/system/multi-user.target.wants/postfix.service"
 class Instance(NamedTuple):
     """A running instance of Postfix.
 
-    settings: all of main.cf, expanded. explicit: the names that main.cf sets. overrides: the -o
-    options of each service of master.cf. programs: the command of each service.
+    settings: all of main.cf, expanded.
+    explicit: the names that main.cf sets.
+    overrides: the -o options of each service of master.cf.
+    programs: the command of each service.
     """
 
     directory: str
