@@ -142,7 +142,7 @@ def test_a_user_who_may_not_open_a_socket_on_one_node_is_named():
     facts = {name: Facts(name, 0.0, groups={"postfix": groups, "cyrus": "sasl"})
              for name, groups in (("alice", "mail sasl"), ("bob", "sasl"))}
     [finding] = nodes.differences(facts)
-    assert finding.found == "postfix is not in the group mail on bob, and is on the other node"
+    assert finding.found == "postfix is in the group mail on the other node, but not on bob"
     assert (finding.remedy, finding.node) == ("usermod -aG mail postfix", "bob")
 
 
@@ -152,7 +152,7 @@ def test_who_was_switched_off_by_setup_need_not_be_for_a_test():
     assert found(situation(seen=fresh, tried=tried)) == {}
     # The BMC of bob has been replaced since.
     replaced = found(situation(seen=fresh, tried=tried.replace(".2\n", ".3\n")))
-    assert "bob was never switched off" in replaced["never-fired"].found
+    assert "bob was never fenced" in replaced["never-fired"].found
 
 
 def test_a_healthy_cluster_has_no_findings():
@@ -209,7 +209,7 @@ def test_ordinary_clusters_are_left_alone(resources, more):
         "resources": MAIL + disk("second", "/srv/mail")}),
     ("disk-in-fstab", "/dev/san is in /etc/fstab of alice", {
         "alice": facts("alice", disks={"lib": Disk("/dev/san", at_boot="/dev/san /x ext4")})}),
-    ("disk-missing", "alice has no /dev/san ('lib')", {
+    ("disk-missing", "/dev/san does not exist on alice ('lib')", {
         "alice": facts("alice", disks={"lib": Disk("/dev/san", present=False)})}),
     ("disk-errors", "has recorded 9 errors", {
         "bob": facts("bob", disks={"lib": Disk("/dev/san", mounted=["/m"], errors=9)})}),
@@ -225,37 +225,37 @@ def test_ordinary_clusters_are_left_alone(resources, more):
         others='<resource id="st-bob" failed="true"/>')}),
     ("fence-device-name", "is 'bbo', which is no node", {
         "devices": DEVICES.replace('value="bob"', 'value="bbo"')}),
-    ("fence-address-twice", "at the same address, 192.0.2.1", {
+    ("fence-address-twice", "through the same address, 192.0.2.1", {
         "devices": DEVICES.replace("192.0.2.2", "192.0.2.1")}),
-    ("fence-address-twice", "'st-alice' and 'st-bob' switch off different nodes at the same", {
+    ("fence-address-twice", "'st-alice' and 'st-bob' fence different nodes through the same", {
         "devices": DEVICES.replace("192.0.2.2", "192.0.2.1").replace("fence_ipmilan",
                                                                      "fence_bmc_redfish")}),
-    ("fence-race", "no node has to wait", {"devices": DEVICES.replace(DELAY, "")}),
-    ("starts-without-fencing", "'lib' may start before a lost node is off (requires=nothing)", {
+    ("fence-race", "no fencing delay is configured", {"devices": DEVICES.replace(DELAY, "")}),
+    ("starts-without-fencing", "'lib' may start before a lost node is fenced (requires=nothing)", {
         "resources": MAIL.replace('<group id="mail">', '<group id="mail"><meta_attributes id="m">'
                                   '<nvpair id="m-r" name="requires" value="nothing"/>'
                                   "</meta_attributes>")}),
-    ("never-fired", "alice was never switched off", {"seen": status(fenced=["bob"])}),
+    ("never-fired", "alice was never fenced", {"seen": status(fenced=["bob"])}),
     # what runs
-    ("runs-outside", "cyrus-imapd.service runs on alice, and 'imapd' does not", {
+    ("runs-outside", "cyrus-imapd.service runs on alice, but 'imapd' does not", {
         "alice": facts("alice", units={"imapd": [
             UnitFacts("cyrus-imapd.service", "loaded", "active", "disabled", True)]})}),
-    ("unguarded", "can be started on alice without the cluster, and is at each boot", {
+    ("unguarded", "can be started on alice outside the cluster, and starts at each boot", {
         "alice": facts("alice", units={"imapd": [
             UnitFacts("cyrus-imapd.service", "loaded", "inactive", "enabled", False)]})}),
     ("masked", "cyrus-imapd.service is masked on alice", {
         "alice": facts("alice", units={"imapd": [
             UnitFacts("cyrus-imapd.service", "masked", "inactive", "masked", True)]})}),
-    ("not-installed", "alice has no cyrus-imapd.service", {
+    ("not-installed", "cyrus-imapd.service is not installed on alice", {
         "alice": facts("alice", units={"imapd": [
             UnitFacts("cyrus-imapd.service", "not-found", "inactive", "", True)]})}),
     ("not-running", "'imapd' runs on no node: it has failed on bob: it is broken", {"seen": status(
         active="", more='<failures><failure op_key="imapd_start_0" node="bob" exitcode="1" '
                         'exitreason="it is broken"/></failures>')}),
-    ("degraded", "'guard' on bob says that it is degraded: no fencing", {"seen": status(
+    ("degraded", "'guard' on bob is degraded: no fencing", {"seen": status(
         more='<failures><failure op_key="guard_monitor_30000" node="bob" exitcode="190" '
              'exitreason="no fencing"/></failures>')}),
-    ("degraded", "'guard' on bob says that it is degraded: one replica", {"seen": status(
+    ("degraded", "'guard' on bob is degraded: one replica", {"seen": status(
         more='<failures><failure op_key="guard_monitor_30000" node="bob" exitcode="191" '
              'exitreason="one replica"/></failures>')}),
     ("active-twice", "'imapd' is active on alice and bob", {"seen": status(
@@ -270,12 +270,13 @@ def test_ordinary_clusters_are_left_alone(resources, more):
     ("node-standby", "alice is in maintenance", {"seen": status(maintenance="alice")}),
     ("maintenance-mode", "maintenance-mode is on", {
         "options": properties(maintenance_mode="true")}),
-    ("not-seen", "'imapd' may run on bob, which is in maintenance and out of sight", {
+    ("not-seen", "'imapd' may run on bob, which is in maintenance and offline", {
         "seen": status(active="", online=["alice"]),
         "options": properties(maintenance_mode="true")}),
     ("not-seen", "'imapd' may run on bob", {"seen": status(online=["alice"], maintenance="bob")}),
     # Corosync
-    ("two-node", "does not say 'two_node: 1'", {"corosync": COROSYNC.replace("two_node: 1", "")}),
+    ("two-node", "does not contain 'two_node: 1'",
+     {"corosync": COROSYNC.replace("two_node: 1", "")}),
     ("two-node", "has 'auto_tie_breaker: 1'", {
         "corosync": COROSYNC.replace("two_node: 1", "two_node: 1\nauto_tie_breaker: 1")}),
     ("one-link", "has one link", {"corosync": COROSYNC.replace("ring1_addr", "#")}),
@@ -283,7 +284,7 @@ def test_ordinary_clusters_are_left_alone(resources, more):
         "links": "LINK ID 0 udp\n\tstatus:\n\t\tnodeid:          2:\tconnected\nLINK ID 1 udp\n"
                  "\tstatus:\n\t\tnodeid:          1:\tlocalhost\n"
                  "\t\tnodeid:          2:\tdisconnected\n"}),
-    ("failed-too-often", "'imapd' has failed on alice as often as it may", {
+    ("failed-too-often", "'imapd' has reached its migration-threshold on alice", {
         "seen": status(more='<node_history><node name="alice"><resource_history id="imapd" '
                        'migration-threshold="3" fail-count="1000000"/></node></node_history>')}),
     ("failed-too-often", "'imapd' may not start on alice any more: no such user", {
@@ -296,31 +297,31 @@ def test_ordinary_clusters_are_left_alone(resources, more):
     # nodes
     ("version-differs", "Cyrus is 3.6.1 on bob and is 3.4.0 on alice", {
         "alice": facts("alice", versions={"Cyrus": "3.4.0"})}),
-    ("user-differs", "cyrus has the numbers 107:8 on bob and has the numbers 112:8 on alice", {
+    ("user-differs", "cyrus has uid:gid 107:8 on bob and has uid:gid 112:8 on alice", {
         "alice": facts("alice", users={"cyrus": "112:8"})}),
     ("file-differs", "/etc/imapd.conf differs between bob and alice", {
         "alice": facts("alice", files={"/etc/imapd.conf": "b"})}),
     ("setting", "MariaDB has sync_binlog = 0 on bob and alice", {name: facts(name, dangers=[
         ["MariaDB has sync_binlog = 0", "a power cut loses mail", "write another"]])
         for name in ("bob", "alice")}),
-    ("passwords", "the passwords of 3 users are in /etc/sasldb2 of bob", {
+    ("passwords", "the passwords of 3 users are in /etc/sasldb2 on bob", {
         "bob": facts("bob", passwords=Passwords("/etc/sasldb2", 3, 3, "x"))}),
     ("certificate", "/etc/ssl/mail.pem expires on 1970-01-14", {
         "bob": facts("bob", certificates={"/etc/ssl/mail.pem": 13 * DAY})}),
-    ("certificate", "/etc/ssl/mail.pem has expired on 1970-01-01", {
+    ("certificate", "/etc/ssl/mail.pem expired on 1970-01-01", {
         "alice": facts("alice", certificates={"/etc/ssl/mail.pem": 900.0})}),
-    ("certificate-differs", "each node has another certificate in /etc/ssl/mail.pem", {
+    ("certificate-differs", "the nodes have different certificates in /etc/ssl/mail.pem", {
         "alice": facts("alice", certificates={"/etc/ssl/mail.pem": 40 * DAY})}),
-    ("user-number", "anna has another number on each node", {
+    ("user-number", "anna has a different uid on each node", {
         name: facts(name, logins=Logins(users={"anna": ["x", "1"]}, numbers={"anna": number}))
         for name, number in (("bob", "1001"), ("alice", "1002"))}),
-    ("address-twice", "alice has the address 192.0.2.50 as well as bob", {
+    ("address-twice", "alice has the address 192.0.2.50 in addition to bob", {
         "alice": facts("alice", addresses=["192.0.2.50"])}),
-    ("address-old", "/etc/mailha/exim.conf on alice has 192.0.2.49, which is no floating", {
+    ("address-old", "/etc/mailha/exim.conf on alice contains 192.0.2.49, which is not a floating", {
         "alice": facts("alice", old_addresses={"/etc/mailha/exim.conf": "192.0.2.49"})}),
-    ("address-foreign", "MAC address 52:54:00:12:34:56 answers for 192.0.2.50, too", {
+    ("address-foreign", "MAC address 52:54:00:12:34:56 also answers for 192.0.2.50", {
         "strangers": {"192.0.2.50": "52:54:00:12:34:56"}}),
-    ("block-list", "zen.example.org says 'listed' of every sender when alice asks", {
+    ("block-list", "zen.example.org reports every sender as listed to alice", {
         "alice": facts("alice", block_lists=["zen.example.org"])}),
 ])
 def test_what_endangers_mail_is_named(name, words, where):
@@ -435,7 +436,7 @@ def test_a_monitor_that_maintenance_has_ended_for_good_is_reported():
 
 def test_a_node_does_not_get_the_old_reason_of_the_other_one():
     assert about_resources("degraded-on-both")["degraded"].found == \
-        "'imapd' on alice says that it is degraded: reason of alice"
+        "'imapd' on alice is degraded: reason of alice"
 
 
 STOPPED = meta("target-role", "Stopped")
@@ -447,7 +448,8 @@ STOPPED = meta("target-role", "Stopped")
     ("all-in-standby", {"options": properties(stop_all_resources="true")}, "critical",
      "stop-all-resources is on", "crm_attribute --name stop-all-resources --delete"),
     ("all-in-standby", {"resources": MAIL.replace(GUARD, STOPPED + GUARD)}, "note",
-     "as the administrator wants it", "crm_resource -r mail --meta --delete-parameter target-role"),
+     "as the administrator has requested",
+     "crm_resource -r mail --meta --delete-parameter target-role"),
     ("all-in-standby", {"resources": group(primitive("lib", "ocf:x:y", meta=STOPPED), CYRUS)},
      "critical", "it needs 'lib', which the administrator has stopped",
      "crm_resource -r lib --meta --delete-parameter target-role"),

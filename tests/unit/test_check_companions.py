@@ -84,7 +84,7 @@ def test_filters_on_both_nodes_are_quiet():
 
 def test_a_filter_that_is_only_on_the_node_with_the_mail_will_be_missing():
     finding = named(machine(), machine("opendkim.service enabled\n", ["opendkim.service"]))
-    assert finding.found == "opendkim.service runs on bob and not on alice"
+    assert finding.found == "opendkim.service runs on bob but not on alice"
     assert (finding.level, finding.node) == ("warning", "alice")
     assert companions.STAYS in finding.remedy
     # What only the standby node has is missed by nobody.
@@ -133,9 +133,9 @@ BACKUP = "# the good copy\nPASSWORD=secret\n30 2 * * * root rsync --delete /var/
 @pytest.mark.parametrize("path", ["/etc/cron.d/backup", "/var/spool/cron/crontabs/root"])
 def test_a_backup_by_cron(path):
     there = machine(files={path: BACKUP})
-    assert named(machine(), there).found == f"{path} runs on bob and not on alice"
+    assert named(machine(), there).found == f"{path} runs on bob but not on alice"
     other = machine(files={path: BACKUP.replace("30 2", "0 4")})
-    assert named(other, there).found == f"{path} has jobs on bob and not on alice"
+    assert named(other, there).found == f"{path} has jobs on bob but not on alice"
     # Another order or comment is no difference.
     assert named(machine(files={path: BACKUP.replace("good", "best")}), there) is None
 

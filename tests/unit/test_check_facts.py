@@ -11,12 +11,12 @@ import pytest
 from fake_machine import FakeMachine, FakeUnit, Program, Script
 
 from mailha.check import certificates, logins
-from mailha.products.postfix import block_lists, settings
 from mailha.node.machine import Machine
 from mailha.products.cyrus.imapd import SASLAUTHD
 from mailha.products.cyrus.product import PRODUCT as CYRUS
 from mailha.products.cyrus.saslauthd import UNIT
 from mailha.products.kopano.product import PRODUCT as KOPANO
+from mailha.products.postfix import block_lists, settings
 
 MAIN_CF = """smtpd_recipient_restrictions = permit_mynetworks, reject_rbl_client {}, permit
 postscreen_dnsbl_sites = {}
@@ -146,8 +146,8 @@ def test_saslauthd_that_does_not_run_and_users_who_are_on_one_node_alone():
     assert named(alice=said_by(alice), bob=said_by(alice)) == []
     assert named(alice=said_by(alice), bob=said_by(bob)) == [
         "saslauthd does not listen at /var/run/saslauthd/mux on bob",
-        "bert can log in on the other node, and not on bob",
-        "the password of anna was changed on one node alone"]
+        "bert can log in on the other node, but not on bob",
+        "the password of anna was changed on one node only"]
     asked = said_by(bob)
     asked.on_demand = True
     assert not [each for each in named(bob=asked) if "saslauthd" in each], "the agent starts it"
@@ -164,7 +164,7 @@ def test_a_password_that_was_typed_on_both_nodes():
 def test_the_user_by_which_mailboxes_are_made_is_missed_on_the_other_node():
     alice = node_with("saslauthd")
     alice.files.put("/etc/shadow", SHADOW.replace(b"cyrus:!", b"cyrus:$y$j9T$c"))
-    assert "cyrus can log in on the other node, and not on bob" in named(
+    assert "cyrus can log in on the other node, but not on bob" in named(
         alice=said_by(alice), bob=said_by(node_with("saslauthd")))
 
 
@@ -191,7 +191,7 @@ def test_passwords_that_are_made_in_a_file_that_nobody_reads():
     node.clock.sleep(1)
     node.files.put("/etc/sasldb2", b"")
     assert named(bob=said_by(node)) == [
-        "passwords were changed in /etc/sasldb2 of bob, and Cyrus reads /var/lib/cyrus/sasldb2"]
+        "passwords were changed in /etc/sasldb2 on bob, but Cyrus reads /var/lib/cyrus/sasldb2"]
     node.files.put("/etc/postfix/sasl/smtpd.conf", b"pwcheck_method: auxprop\n")
     assert named(bob=said_by(node)) == [], "Postfix reads it"
     node.files.remove("/etc/postfix/sasl/smtpd.conf")
@@ -207,4 +207,4 @@ def test_a_password_under_the_name_of_the_node_that_has_taken_over(monkeypatch):
                          b"anna@bob: userPassword\nfrida@bob: userPassword\n"
                          b"gert@example.com: userPassword\n")
     assert named(bob=said_by(node)) == [
-        "frida can log in under the name bob alone, and Cyrus asks for alice"]
+        "the passwords of frida are for the realm bob, but Cyrus uses alice"]

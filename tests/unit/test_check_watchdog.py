@@ -91,9 +91,9 @@ def test_sound_and_ordinary_clusters_are_left_alone(case):
     ("watchdog-timeouts", "warning", "is 30 s, more than SBD_WATCHDOG_TIMEOUT",
      {"corosync": WITNESSED.replace("sync_timeout", "#"),
       "options": options(stonith_watchdog_timeout="50")}),
-    ("watchdog-timeouts", "warning", "is 70 s, but Pacemaker gives a fencing only 60 s",
+    ("watchdog-timeouts", "warning", "is 70 s, but Pacemaker's fencing timeout is 60 s",
      {"options": options(stonith_watchdog_timeout="70", dc_version="2.1.5-a3f44794f94")}),
-    ("watchdog-timeouts", "warning", "msgwait is 120 s, but Pacemaker gives a fencing only 60 s",
+    ("watchdog-timeouts", "warning", "msgwait is 120 s, but Pacemaker's fencing timeout is 60 s",
      {**WITH_DISK, "everywhere": {**DISK, "message_wait": 120}}),
     ("watchdog-timeouts", "warning", "is 12 s, less than twice",
      {**WITH_DISK, "everywhere": {**DISK, "message_wait": 12}}),
@@ -105,7 +105,7 @@ def test_sound_and_ordinary_clusters_are_left_alone(case):
      {**WITH_DISK, "on_alice": {"is_virtual": True}}),
     ("softdog", "note", "of alice is softdog", {"on_alice": {"is_softdog": True}}),
     ("sbd-delay-start", "warning", "set on alice", {"on_alice": {"delays_start": True}}),
-    ("boot-delay", "warning", "on alice at once", {"devices": "", "boot_delay": False}),
+    ("boot-delay", "warning", "without a boot delay", {"devices": "", "boot_delay": False}),
     ("sbd-not-running", "critical", "does not run on alice", {"on_alice": NO_SBD}),
     ("sbd-not-running", "critical", "does not run on alice", {**WITH_DISK, "on_alice": NO_SBD}),
     ("sbd-disabled", "warning", "not enabled on alice", {"on_alice": {"is_enabled": False}}),
@@ -222,4 +222,4 @@ def test_a_takeover_without_the_witness_fences_nothing_and_says_what_to_do(
     said = call(alone, "takeover", "--yes")
     assert said.code == 1 and "start bob or the witness 203.0.113.9" in said.err
     assert not [ran for ran in alone.children.ran if ran.argv[0] in ("sh", "systemd-run")]
-    assert "alice reaches neither bob nor the witness" in call(alone, "check").out
+    assert "alice can reach neither bob nor the witness" in call(alone, "check").out

@@ -145,9 +145,9 @@ def test_a_timer_that_has_stopped_is_a_warning(node):
 
 
 @pytest.mark.parametrize("free, inodes, words", [
-    (20 << 20, 900, "WARNING  the mail's disk /var/lib/cyrus is 96 % full, 20 MiB left"),
-    (1 << 20, 900, "CRITICAL  the mail's disk /var/lib/cyrus is 100 % full"),
-    (400 << 20, 0, "CRITICAL  the mail's disk /var/lib/cyrus has used 100 % of its inodes"),
+    (20 << 20, 900, "WARNING  the mail disk /var/lib/cyrus is 96 % full, 20 MiB left"),
+    (1 << 20, 900, "CRITICAL  the mail disk /var/lib/cyrus is 100 % full"),
+    (400 << 20, 0, "CRITICAL  the mail disk /var/lib/cyrus has used 100 % of its inodes"),
     (60 << 20, 900, "No danger")])
 def test_a_nearly_full_disk_was_ok(node, monkeypatch, free, inodes, words):
     fill(monkeypatch, free, inodes)
@@ -155,13 +155,13 @@ def test_a_nearly_full_disk_was_ok(node, monkeypatch, free, inodes, words):
 
 
 def fill(monkeypatch, free, inodes=900):
-    """Let the mail's disk of 500 MiB and 1000 inodes have so much left."""
+    """Let the mail disk of 500 MiB and 1000 inodes have so much left."""
     numbers = os.statvfs_result((1, 1, 500 << 20, free, free, 1000, inodes, inodes, 0, 255))
     monkeypatch.setattr(space, "measure", lambda *_: [space._of("/var/lib/cyrus", numbers)])
 
 
 @pytest.mark.parametrize("option, words", [
-    ([], "CRITICAL  'st-bob' says that bob is off, and it runs"),
+    ([], "CRITICAL  'st-bob' reports bob as off, but the node is running"),
     (["--nagios"], "MAILHA CRITICAL")])
 def test_a_device_that_says_off_of_a_node_that_runs_is_for_another_machine(node, option, words):
     def power(ran):
@@ -179,7 +179,7 @@ def test_a_node_that_dies_while_it_is_looked_at_is_no_wrong_device(node):
         return Finished(2 if b"ip=192.0.2.2\n" in ran.stdin else 0)
 
     node.children.answer(["/usr/sbin/fence_ipmilan"], function=power)
-    assert "is off" not in call(node, "check").out
+    assert "[fence-power]" not in call(node, "check").out
 
 
 @pytest.mark.parametrize("silent, named", [("192.0.2.2", True), ("192.0.2.1", False)])
@@ -191,7 +191,7 @@ def test_only_a_device_that_this_node_uses_has_to_answer_it(node, silent, named)
     running = '<resource id="st-alice"><node name="bob"/></resource>' \
               '<resource id="st-bob"><node name="alice"/></resource>'
     node.children.answer(pacemaker.MONITOR, stdout=CRM_MON.format(running).encode())
-    assert ("'st-bob' does not say whether bob is on" in call(node, "check").out) is named
+    assert ("'st-bob' cannot read the power state of bob" in call(node, "check").out) is named
 
 
 def test_a_device_that_answers_again_has_no_finding(node):
@@ -254,7 +254,7 @@ def test_what_the_next_fault_would_do_is_named(node, played, finding, code, leve
     said = call(node, "check")
     assert said.code == code and widest(said.out) <= 80
     assert said.out.startswith(level) and "[fault]" in said.out
-    assert f"{finding.remedy}; 'mailha prove' says more" in said.out
+    assert f"{finding.remedy}; 'mailha prove' shows more" in said.out
 
 
 def test_what_could_not_be_played_is_said_and_is_no_danger(node, played, monkeypatch):
@@ -290,7 +290,7 @@ def test_nagios_hears_of_a_hanging_pacemaker_before_it_gives_up(node, tool):
 
 def test_who_has_begun_a_setup_is_sent_back_to_it(node):
     node.files.put(KEY, b"key")
-    assert "'mailha setup' goes on" in call(node, "check").out
+    assert "has not finished" in call(node, "check").out
 
 
 def test_a_node_that_is_paired_is_asked_by_its_key_and_nobody_has_to_let_root_in(node):
@@ -308,8 +308,8 @@ def test_a_node_that_is_slow_is_not_taken_for_one_that_is_not_paired(node):
     node.children.answer(["ssh"], function=late)
     said = call(node, "check")
     assert said.code == 3
-    assert "what bob has: it did not answer within 15 s" in said.err
-    assert "Not all could be looked at" in said.out and "paired" not in said.out
+    assert "the facts of bob: it did not answer within 15 s" in said.err
+    assert "Some checks could not be done" in said.out and "paired" not in said.out
 
 
 @pytest.mark.parametrize("listens, reason", [(True, "timed out"), (False, "Connection refused")],
@@ -328,7 +328,7 @@ def test_a_paired_node_without_a_working_sshd_was_not_paired_and_no_danger(
         peers.write(node, Peer("bob", *sshd.getsockname()))
         said = call(node, "check")
     assert said.code == 3
-    assert "not found out: what bob has" in said.err and reason in " ".join(said.err.split())
+    assert "cannot check: the facts of bob" in said.err and reason in " ".join(said.err.split())
     assert "paired" not in said.out and "No danger" not in said.out
 
 
@@ -337,13 +337,13 @@ def test_a_paired_node_whose_answer_cannot_be_read_was_not_paired(node):
     node.children.answer([ssh.PROGRAM], stdout=b"Welcome\xff\n")
     node.children.answer(["ssh"], code=255, stderr=b"Permission denied (publickey).")
     answer = json.loads(call(node, "check", "--json").out)
-    assert answer["unknown"][0].startswith("what bob has: this is not what 'mailha check --facts'")
+    assert answer["unknown"][0].startswith("the facts of bob: this is not the output of")
 
 
 def test_what_the_other_node_could_not_find_out_was_no_danger(node):
     answer_for_bob(node, unknown=["`master -V` did not end within 5 s"])
     said = call(node, "check")
-    assert said.code == 3 and "not found out: on bob: `master -V` did not end" in said.err
+    assert said.code == 3 and "cannot check: on bob: `master -V` did not end" in said.err
 
 
 def test_a_key_of_root_is_enough_where_that_of_the_pairing_fails(node):
@@ -370,7 +370,7 @@ def test_a_node_that_lets_nobody_in_is_a_note_and_can_be_asked_by_hand(node, tmp
     assert "alice and bob" in call(node, "check", "--with", str(carried)).out
     carried.write_text("Permission denied")
     said = call(node, "check", "--with", str(carried))
-    assert said.code == 3 and "this is not what 'mailha check --facts' prints" in said.err
+    assert said.code == 3 and "this is not the output of 'mailha check --facts'" in said.err
 
 
 def test_before_there_is_a_cluster_two_nodes_can_be_compared(node, tmp_path):

@@ -132,7 +132,7 @@ def test_the_standby_shows_the_report_of_the_active_node(pair):
     assert pair.status("--json").out == active
     pair.machine.children.answer(["ssh"], code=255)
     said = pair.status()
-    assert said.code == 3 and "only alice knows" in said.out
+    assert said.code == 3 and "only alice has the result" in said.out
 
 
 def test_a_node_without_pacemaker_says_what_to_do(pair):
@@ -179,7 +179,7 @@ def test_a_clean_shutdown_has_15_minutes(pair):
     assert not pair.minutes(14) and "cable" not in pair.status().out
     pair.machine.children.answer(["/usr/sbin/corosync-cfgtool"])
     said = pair.status()
-    assert said.code == 1 and said.out.startswith(OFF) and "on bob: switch it on" in said.out
+    assert said.code == 1 and said.out.startswith(OFF) and "on bob: power it on" in said.out
     assert pair.minutes(5) == [OFF]
     pair.show()
     assert pair.minutes(3) == [ALL_CLEAR]
@@ -211,7 +211,7 @@ def test_a_known_warning_hides_neither_a_new_problem_nor_its_end(pair, monkeypat
     assert pair.minutes(3) == [OFF]
     pair.show()
     [subject] = pair.minutes(3)
-    assert subject.startswith(f"resolved: {OFF}; still open: the mail's disk")
+    assert subject.startswith(f"resolved: {OFF}; still open: the mail disk")
 
 
 def test_a_monitor_that_notices_the_repair_late_causes_no_third_alert(pair, monkeypatch):

@@ -63,7 +63,7 @@ def test_only_devices_that_cut_the_power_are_called():
     machine.call(failover.cut_power, cib.parse(configuration(
         resources=devices, more=f"<fencing-topology>{levels}</fencing-topology>")), "bob")
     assert len(machine.children.ran) == 2
-    with pytest.raises(errors.Failed, match="no fencing device of bob can be called"):
+    with pytest.raises(errors.Failed, match="cannot use any fencing device of bob"):
         failover.cut_power(machine, cib.parse(configuration(
             resources=device("a", agent="external/ipmi"))), "bob")
 
@@ -263,7 +263,7 @@ def test_a_letter_that_waits_in_the_queue_is_missed_and_its_reason_told(server):
 """)
     assert machine.call(probe_messages.missing, DrillMailbox(account(server)), ["smtp-1"],
                         Reasons(machine.clock, told.append), 40) == 1
-    assert told == ["Accepted letters are not in the mailbox yet: Permission denied"]
+    assert told == ["Accepted messages are not in the mailbox yet: Permission denied"]
 
 
 def test_a_reason_is_told_after_half_a_minute_and_when_it_changes():
@@ -290,7 +290,7 @@ def test_the_node_that_is_back_logs_in_and_sends_a_letter(server, postfix):
 def test_who_cannot_log_in_is_told_before_anything_happens():
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
-    with pytest.raises(errors.Failed, match="no message can be put into the mailbox") as failure:
+    with pytest.raises(errors.Failed, match="cannot store a message in the mailbox") as failure:
         require_login(DrillSender(Imap(account([port]))))
     # No other account would help.
     assert "--port" in failure.value.remedy

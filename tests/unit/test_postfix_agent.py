@@ -32,7 +32,7 @@ def letter(tmp_path):
 
 def test_a_letter_of_the_node_goes_along_with_the_mail_service(letter):
     old, new = letter
-    queue._move_letter(str(old), str(new))
+    queue._move_message(str(old), str(new))
     assert new.read_bytes() == LETTER and new.stat().st_mode & 0o777 == 0o700
     assert not old.exists()
 
@@ -40,14 +40,14 @@ def test_a_letter_of_the_node_goes_along_with_the_mail_service(letter):
 def test_a_letter_that_is_still_written_stays(letter):
     old, new = letter
     old.chmod(0o600)
-    queue._move_letter(str(old), str(new))
+    queue._move_message(str(old), str(new))
     assert old.exists() and not new.exists()
 
 
 def test_two_letters_with_one_number_are_both_kept(letter):
     old, new = letter
     new.write_bytes(b"another one")
-    queue._move_letter(str(old), str(new))
+    queue._move_message(str(old), str(new))
     assert old.read_bytes() == LETTER and new.read_bytes() == b"another one"
 
 
@@ -58,7 +58,7 @@ def test_a_letter_stays_whole_where_the_shared_disk_is_full(letter, monkeypatch)
 
     monkeypatch.setattr(shutil, "copyfileobj", full)
     old, new = letter
-    queue._move_letter(str(old), str(new))
+    queue._move_message(str(old), str(new))
     assert old.read_bytes() == LETTER and not new.exists()
 
 
@@ -108,7 +108,7 @@ def test_postfix_starts_on_a_node_that_has_no_log_of_it_yet(queues):
 def test_a_queue_that_is_a_disk_of_the_node_does_not_count_as_moved(queues):
     machine, own, shared = queues
     machine.mount(str(own))
-    with pytest.raises(errors.Failed, match="is a disk of its own"):
+    with pytest.raises(errors.Failed, match="is a separate disk"):
         queue.mount(machine, str(shared), str(own), 10)
 
 
