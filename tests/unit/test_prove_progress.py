@@ -37,5 +37,5 @@ def test_one_long_task_shows_progress(monkeypatch):
 def test_too_many_resources_are_refused_before_the_older_configuration_is_simulated():
     shown = []
     with pytest.raises(CannotBePlayed, match="101 resources are too many: the limit is 100"):
-        proof.prove(cib(101), than=cib(100), progress=shown.append)
+        proof.prove(cib(101), baseline=cib(100), progress=shown.append)
     assert not shown

@@ -5,262 +5,194 @@ from __future__ import annotations
 
 import argparse
 import json
-import shlex
 import signal
 
 import mailha
 from mailha.agent.values import Invalid
-from mailha.cluster import quorum
 from mailha.cluster.quorum import Quorum
-from mailha.common import errors, text_files
+from mailha.cluster.stonith import COROSYNC
+from mailha.common import errors
 from mailha.console.terminal import Negative, Progress, Terminal
 from mailha.node.machine import Machine
-from mailha.prove import faults, junit, proof, reading, verdict
-from mailha.prove.accepted import parse
+from mailha.prove import accepted, faults, junit, proof, reading, report, verdict
 from mailha.prove.proof import Proof, ProofFinding
 
 DESCRIPTION = """\
 Simulate every single failure of a Pacemaker cluster, whatever runs on it, and
-report what would be lost: a node, its power, its BMC, its network, each fence
-device, each resource that dies, does not start again, or does not stop.
-Pacemaker's own scheduler decides what happens. Nothing is loaded, started or
-switched off.
+report what would be lost. The failures: a node, its power, its BMC, its
+network, each fence device, and each resource that dies, does not restart or
+does not stop. Pacemaker's own scheduler decides what happens. Nothing is
+loaded, started or powered off.
 
 FILE is a CIB ('cibadmin --query', 'pcs cluster cib'), a file for crmsh, or a
-script with commands of pcs or crm, which is read and never run; "-" is the
-standard input. If there are several, each is loaded over those before it.
-Without a FILE, the configuration of the cluster that runs here is read."""
+script with pcs or crm commands, which is read but never run; "-" is the
+standard input. With several files, each is loaded on top of the previous ones.
+Without a FILE, the configuration of the local cluster is read."""
 
 EPILOG = """\
 examples:
   mailha prove                        the running cluster
-  mailha prove new.crm --double       a draft, and every second failure too
-  mailha prove now.xml more.crm       what runs, with a change loaded over it
-  mailha prove new.sh --than now.xml  only what the new one makes worse
+  mailha prove new.crm --double       a draft, also with double failures
+  mailha prove now.xml more.crm       the current configuration plus a change
+  mailha prove new.sh --baseline now.xml
+                                      only the findings that are new
   mailha prove --trace power:bob,crash:mysqld@alice
                                       what happens, step by step
 
 exit code:
   0  no finding among the simulated failures
-  1  something was found that --ignore does not name
+  1  there are findings that --ignore does not accept
   2  the command line is wrong
-  3  there is no answer; one line says why"""
-
-COROSYNC = "/etc/corosync/corosync.conf"
+  3  there is no result; one line gives the reason"""
 
 FAILED, WRONG_USAGE, TROUBLE = 1, 2, 3
-"""Exit codes: a counter-example; a wrong command line; no answer."""
+"""Exit codes: there are findings; the command line is wrong; there is no result."""
 
 FORMAT = 1
-"""The number of the form of the JSON document; new keys do not change it."""
-
-SHOWN = 3
-"""So many faults are named that lead to the same."""
+"""The format version of the JSON document. New keys do not change it."""
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
-    """Give the parser its arguments."""
+    """Add the command's arguments to the parser."""
     parser.add_argument("files", metavar="FILE", nargs="*", help="the configuration")
     parser.add_argument("--double", action="store_true",
-                        help="also simulate every second failure after each first one")
+                        help="also simulate double failures: each failure after each other one")
     parser.add_argument("--corosync", metavar="FILE",
-                        help="corosync.conf of that cluster, for its votes (default: "
+                        help="read the quorum settings from this corosync.conf (default: "
                              f"{COROSYNC} for the running cluster)")
     parser.add_argument("--bmc-power", choices=(faults.BMC_OWN, faults.BMC_SHARED),
-                        help="whether the BMCs keep their power when their nodes lose it; "
-                             "without it both are simulated")
+                        help="own: a BMC keeps its power when its node loses power; shared: it "
+                             "does not (default: simulate both)")
     parser.add_argument("--limit", metavar="SECONDS", type=float, default=proof.LIMIT,
-                        help="simulate no further failure after that time "
-                             "(default: %(default)g)")
+                        help="stop simulating after this time (default: %(default)g)")
     parser.add_argument("--ignore", metavar="NAME", action="append", default=[],
-                        help="leave out a finding that you know and accept, by the name in "
-                             "brackets, or with ':RESOURCE' for one alone; may be repeated")
-    parser.add_argument("--than", metavar="FILE",
-                        help="report only what is worse than in this configuration")
+                        help="omit a finding that you accept; NAME is shown in brackets, and "
+                             "NAME:RESOURCE applies to one resource; can be repeated")
+    parser.add_argument("--baseline", metavar="FILE",
+                        help="report only the findings that this configuration does not have")
+    parser.add_argument("--than", dest="baseline", help=argparse.SUPPRESS)  # the name up to 0.2
     parser.add_argument("--json", action="store_true", help="print a JSON document, for programs")
     parser.add_argument("--junit", metavar="FILE",
-                        help="write the result as JUnit's XML, too, which CI systems show")
+                        help="also write the result as JUnit XML, for CI systems")
     parser.add_argument("--trace", metavar="FAULT[,FAULT]",
-                        help="show each step after these faults, named as --json names them")
+                        help="show each step after these faults; use the names that --json prints")
 
 
 def needs_root(options: argparse.Namespace) -> bool:
-    """Tell whether only root may do it."""
+    """Return False: every user may run this command."""
     return False
 
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    """Print what was found.
+    """Run the simulation and print the findings.
 
-    Raises Negative if there is a counter-example, Invalid for a fault or a name that there is not,
-    and errors.Failed if there is no answer.
+    Raises Negative if there is a counter-example, Invalid for an unknown fault or name, and
+    errors.Failed if there is no result.
     """
-    for end in (signal.SIGTERM, signal.SIGHUP):     # copies with passwords are removed then, too
-        signal.signal(end, signal.default_int_handler)
+    # Handle these signals like Ctrl-C, so that temporary copies with passwords are removed.
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, signal.default_int_handler)
     if options.trace:
-        struck, votes = _faults(options.trace), _quorum(options)
-        draft = _draft(machine, terminal, options)
-        _trace(terminal, proof.trace(draft.cib, votes, struck, Progress()))
+        _trace(machine, terminal, options)
         return
     if options.junit:
-        _write(options.junit, "", "a")      # a wrong path is refused before the work
-    report, version = Proof(), ""
+        junit.require_writable(options.junit)
+    result, version = Proof(), ""
     try:
-        report = _proved(machine, terminal, options)
+        result = _prove(machine, terminal, options)
         version = reading.version(machine.children)
-        _judge(report)
+        _raise_unless_passed(result)
     except (Invalid, errors.MailhaError) as error:
-        _report(terminal, options, report, version, error)
+        _output(terminal, options, result, version, error)
         raise
-    _report(terminal, options, report, version, None)
+    _output(terminal, options, result, version, None)
 
 
-def _proved(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> Proof:
-    """Return what comes of the faults that the command line asks for."""
-    accepted, votes = list(map(parse, options.ignore)), _quorum(options)
-    draft = _draft(machine, terminal, options)
-    than = reading.read(machine.children, options.than).cib if options.than else None
-    report = proof.prove(draft.cib, votes, double=options.double,
+def _prove(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> Proof:
+    """Run the proof with the options of the command line."""
+    ignored = list(map(accepted.parse, options.ignore))
+    draft, quorum = _read(machine, terminal, options)
+    baseline = reading.read(machine.children, options.baseline).cib if options.baseline else None
+    result = proof.prove(draft.cib, quorum, double=options.double,
                          bmc_power=options.bmc_power or "", limit=options.limit,
-                         progress=Progress(), accepted=accepted, than=than)
-    report.assumed += draft.notes
-    return report
+                         progress=Progress(), accepted=ignored, baseline=baseline)
+    result.assumed += draft.notes
+    return result
 
 
-def _draft(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> reading.Draft:
-    """Return the configuration that is to be proved."""
-    if not options.files:
-        return reading.Draft(reading.running(machine.children), [])
-    draft = reading.read(machine.children, *options.files)
+def _trace(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
+    """Print each step after the faults of --trace. Raises Invalid for an unknown fault."""
+    try:
+        traced = [faults.parse(word) for word in options.trace.split(",")]
+    except ValueError as error:
+        raise Invalid(f"--trace: {error}") from None
+    draft, quorum = _read(machine, terminal, options)
+    for story, steps in proof.trace(draft.cib, quorum, traced, Progress()):
+        terminal.line(story)
+        for step in steps:
+            terminal.line(f"    {step}")
+
+
+def _read(machine: Machine, terminal: Terminal, options: argparse.Namespace
+          ) -> tuple[reading.Draft, Quorum]:
+    """Return the configuration and the quorum settings, and print the warnings about the files."""
+    draft, quorum = reading.read_cluster(machine.children, options.files, options.corosync)
     for warning in draft.warnings:
         terminal.warn(warning)
-    return draft
+    return draft, quorum
 
 
-def _judge(report: Proof) -> None:
-    """Raise Negative for a counter-example, and errors.Failed where there is no answer."""
-    if report.counter_examples:
-        endangered = any(each.severity == verdict.DATA for each in report.counter_examples)
-        raise Negative("data are in danger after a fault; see above" if endangered
-                       else "not everything comes back by itself after every fault; see above")
-    if report.missed:
-        raise errors.Failed(f"nothing was found, but {report.missed}",
-                            remedy="give it more time with --limit")
+def _raise_unless_passed(result: Proof) -> None:
+    """Raise Negative if there is a counter-example, and errors.Failed if the time ran out."""
+    if result.counter_examples:
+        data_at_risk = any(finding.severity == verdict.DATA for finding in result.counter_examples)
+        raise Negative("data are in danger after a fault; see above" if data_at_risk
+                       else "some resources do not recover automatically after a fault; see above")
+    if result.missed:
+        raise errors.Failed(f"nothing was found, but {result.missed}",
+                            remedy="allow more time with --limit")
 
 
-def _report(terminal: Terminal, options: argparse.Namespace, report: Proof, version: str,
+def _output(terminal: Terminal, options: argparse.Namespace, result: Proof, version: str,
             error: Exception | None) -> None:
-    """Say what was found, in the forms that are wanted. error: how it ends, None for well."""
+    """Write the result in the requested formats. error: why the command fails, or None."""
     code = 0 if error is None else WRONG_USAGE if isinstance(error, Invalid) \
         else FAILED if isinstance(error, Negative) else TROUBLE
     name = " ".join(options.files) or "the running cluster"
     if options.junit:
         failure = str(error) if code in (WRONG_USAGE, TROUBLE) else ""
-        _write(options.junit, junit.document(report, name, failure), "w")
+        junit.write(options.junit, junit.document(result, name, failure))
     if options.json:
-        why = str(error or "").partition("; see above")[0]
+        reason = str(error or "").partition("; see above")[0]
         terminal.line(json.dumps({
             "format": FORMAT, "mailha": mailha.__version__, "configuration": name,
-            "exit": {"code": code, "reason": why}, **report.document(version)}, indent=2))
+            "exit": {"code": code, "reason": reason}, **result.document(version)}, indent=2))
     elif version:
-        _print(terminal, report, version)
+        _print_text(terminal, result, version)
 
 
-def _write(path: str, text: str, mode: str) -> None:
-    """Write a file. Raises errors.Failed."""
-    try:
-        with open(path, mode, encoding="utf-8") as file:
-            file.write(text)
-    except OSError as error:
-        raise errors.Failed(f"cannot write {path}: {error.strerror}") from None
-
-
-def _faults(text: str | None) -> list[faults.Fault]:
-    """Return the faults that --trace names. Raises Invalid."""
-    try:
-        return [faults.parse(word) for word in text.split(",")] if text else []
-    except ValueError as error:
-        raise Invalid(f"--trace: {error}") from None
-
-
-def _quorum(options: argparse.Namespace) -> Quorum:
-    """Return how the nodes vote. Raises errors.Failed."""
-    path = options.corosync or ("" if options.files else COROSYNC)
-    if not path:
-        return Quorum()
-    try:
-        data = text_files.load(path)
-    except errors.Failed:
-        if options.corosync:
-            raise
-        return Quorum()
-    return quorum.parse(text_files.decode(data))
-
-
-def _print(terminal: Terminal, report: Proof, version: str) -> None:
-    """Print the report for people."""
-    doubles = f" and {report.double:,} double" if report.double else ""
-    terminal.say(f"{report.single} single{doubles} failures simulated in {report.seconds:.1f} s "
+def _print_text(terminal: Terminal, result: Proof, version: str) -> None:
+    """Print the summary, the findings and the assumptions."""
+    doubles = f" and {result.double:,} double" if result.double else ""
+    terminal.say(f"{result.single} single{doubles} failures simulated in {result.seconds:.1f} s "
                  f"with the scheduler of Pacemaker {version}")
-    terminal.items(_summary(report))
+    terminal.items(report.summary(result))
     terminal.line("")
-    for number, finding in enumerate(report.counter_examples, start=1):
+    for number, finding in enumerate(result.counter_examples, start=1):
         _print_finding(terminal, str(number), finding)
-    for finding in report.findings:
+    for finding in result.findings:
         if finding.severity == verdict.HINT:
             _print_finding(terminal, "-", finding)
-    played = [finding.fault for finding in report.findings if finding.fault]
-    if played:
-        terminal.say(f"'--trace {shlex.quote(','.join(played[0]))}' shows each step of such a "
-                     "failure.")
-    if report.accepted:
-        terminal.say(f"Left out with --ignore: {', '.join(report.accepted)}.")
-    if report.unused:
-        terminal.say(f"Nothing to leave out for --ignore {', '.join(report.unused)}.")
-    if report.known:
-        terminal.say(f"Left out with --than: {report.known} findings that are not new.")
-    if report.missed:
-        terminal.warn(report.missed)
-    if report.assumed:
-        terminal.say(f"Assumed: {'; '.join(report.assumed)}.")
+    for note in report.notes(result):
+        terminal.say(note)
+    if result.missed:
+        terminal.warn(result.missed)
+    if result.assumed:
+        terminal.say(f"Assumed: {'; '.join(result.assumed)}.")
 
 
-def _summary(report: Proof) -> list[tuple[str, str]]:
-    """Return what is proved of the data and of the service, in a few words each."""
-    if not report.starts:
-        if not report.severities:
-            return [("service", "there is no resource that could start")]
-        return [("service", "NEVER STARTS, so nothing else can be simulated"
-                 + ("; see below" if report.findings else ""))]
-    below = {each.severity for each in report.findings}
-    data = "never active on two nodes, nor started before the other node was off"
-    if verdict.DATA in report.severities:
-        data = "NOT SAFE, see below" if verdict.DATA in below \
-            else "NOT SAFE, as --ignore or --than accepts"
-    unhurt = report.single - report.hurt
-    service = f"comes back by itself after {unhurt} of {report.single} single failures" \
-        if report.hurt else f"comes back by itself after each of {report.single} single failures"
-    if any(each.cause == verdict.NEVER for each in report.findings):
-        service = f"NOT ALL OF IT STARTS; what runs {service}"
-    if verdict.SERVICE in below or report.hurt and verdict.HINT in below:
-        service += "; see below"
-    return [("data", data), ("service", service)]
-
-
-def _print_finding(terminal: Terminal, mark: str, finding: ProofFinding) -> None:
-    """Print a story and its remedy."""
-    condition = f" (if {finding.depends_on})" if finding.depends_on else ""
-    more = [" and ".join(struck) for struck in finding.alike]
-    alike = f" And {len(more)} like it: {', '.join(more[:SHOWN])}" if more else ""
-    alike += ", ..." if len(more) > SHOWN else "." if more else ""
-    terminal.items([(mark, f"{finding.story}{condition}.{alike} [{finding.cause}]")]
+def _print_finding(terminal: Terminal, label: str, finding: ProofFinding) -> None:
+    """Print a finding and its remedy."""
+    terminal.items([(label, report.describe(finding))]
                    + ([("", f"Remedy: {finding.remedy}.")] if finding.remedy else []))
     terminal.line("")
-
-
-def _trace(terminal: Terminal, steps: list[tuple[str, list[str]]]) -> None:
-    """Print what happens after each fault."""
-    for story, what in steps:
-        terminal.line(story)
-        for line in what:
-            terminal.line(f"    {line}")

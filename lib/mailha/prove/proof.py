@@ -25,10 +25,10 @@ from mailha.prove.scheduler import OutOfTime, Scheduler, SchedulerFailed
 from mailha.prove.world import World
 
 LIMIT = 300.0
-"""Seconds after which no further fault is simulated."""
+"""The default time limit in seconds. No further fault is simulated after it."""
 
 Progress = Callable[[str], None]
-"""Called with the work that is under way and how far it is; with "" when that has ended."""
+"""A callback that receives the current task and its progress, and "" when the task has ended."""
 
 TICK = 0.5
 """Seconds between two reports of progress."""
@@ -40,12 +40,13 @@ _SEVERITIES = (verdict.DATA, verdict.SERVICE, verdict.HINT)
 
 @dataclass
 class ProofFinding:
-    """One thing that was found, told once however many faults lead to it.
+    """One finding. It is reported once, even if several faults lead to it.
 
-    severity: "data", "service" or "hint". cause: a word for scripts. fault: the faults one after
-    the other, empty for what the configuration alone shows. story: what happens. remedy: what
-    prevents it, or what to do; played, where it is a change of the configuration. depends_on: a
-    fact outside the configuration without which it is no flaw. alike: what else leads to the same.
+    severity: "data", "service" or "hint". cause: the name of the finding, for scripts. fault: the
+    sequence of faults; empty if the configuration alone shows the problem. story: what happens.
+    remedy: how to prevent it, or what to do; a configuration change has been simulated. depends_on:
+    a condition outside the configuration that must hold for the finding to apply. alike: other
+    fault sequences with the same result.
     """
 
     severity: str
@@ -59,14 +60,14 @@ class ProofFinding:
 
 @dataclass
 class Proof:
-    """What a proof has found.
+    """The result of a proof.
 
-    single, double: how many faults were simulated; of double ones those count that are equal to a
-    simulated one. played: the single ones. starts: whether anything runs as long as all is well.
-    hurt: how many single faults end without something that users had. missed: why some were not
-    simulated, "" if all were. severities: of all that was found, also of what is left out.
-    accepted, unused: the names that have left something out, and those that have not. known: how
-    much was left out because another configuration has it, too.
+    single, double: how many faults were simulated; a double fault also counts if it is equivalent
+    to a simulated one. simulated: the names of the single faults. starts: True if any resource runs
+    in the healthy cluster. with_outage: how many single faults leave a service down. missed: why
+    some faults were not simulated, or "". severities: of all findings, including omitted ones.
+    accepted, unused: the --ignore values that matched a finding, and those that did not.
+    in_baseline: how many findings were omitted because the baseline has them too.
     """
 
     single: int = 0
@@ -77,128 +78,134 @@ class Proof:
     missed: str = ""
     findings: list[ProofFinding] = field(default_factory=list)
     assumed: list[str] = field(default_factory=list)
-    played: list[str] = field(default_factory=list)
+    simulated: list[str] = field(default_factory=list)
     severities: set[str] = field(default_factory=set)
     accepted: list[str] = field(default_factory=list)
     unused: list[str] = field(default_factory=list)
-    known: int = 0
+    in_baseline: int = 0
 
     @property
     def counter_examples(self) -> list[ProofFinding]:
-        """All but the hints."""
-        return [each for each in self.findings if each.severity != verdict.HINT]
+        """All findings except the hints."""
+        return [finding for finding in self.findings if finding.severity != verdict.HINT]
 
     def document(self, pacemaker: str) -> dict[str, Any]:
         """Return the report for JSON."""
         return {"pacemaker": pacemaker, "faults": {"single": self.single, "double": self.double},
-                "findings": [asdict(each) for each in self.findings], "assumed": self.assumed,
-                "accepted": self.accepted, "unused": self.unused, "known": self.known,
+                "findings": [asdict(finding) for finding in self.findings], "assumed": self.assumed,
+                "accepted": self.accepted, "unused": self.unused, "known": self.in_baseline,
                 "missed": self.missed, "seconds": round(self.seconds, 1)}
 
 
 def prove(cib: Element, quorum: Quorum | None = None, *, double: bool = False, bmc_power: str = "",
           limit: float = LIMIT, progress: Progress = lambda text: None,
-          accepted: Sequence[Accepted] = (), than: Element | None = None) -> Proof:
-    """Simulate every single fault of a configuration, and with `double` every pair of them.
+          accepted: Sequence[Accepted] = (), baseline: Element | None = None) -> Proof:
+    """Simulate every single fault of a configuration, and with `double` every pair of faults.
 
-    cib: from mailha.prove.reading; it is changed. quorum: from mailha.cluster.quorum. bmc_power:
-    whether controllers keep their power when their nodes lose it: "own", "shared", "" if unknown.
-    limit: seconds for the faults; to look for remedies may take as long again. accepted: what is
-    left out. than: another configuration, whose flaws are left out, too. Raises CannotBePlayed and
-    SchedulerFailed, Invalid for accepted names that there are not.
+    cib: from mailha.prove.reading; it is modified. quorum: from mailha.cluster.quorum. bmc_power:
+    "own" if a BMC keeps its power when its node loses power, "shared" if not, "" if unknown. limit:
+    seconds for the faults; the search for remedies may take the same time again. accepted: the
+    findings to omit. baseline: another configuration, whose findings are also omitted. Raises
+    CannotBePlayed, SchedulerFailed, and Invalid for an accepted name that does not exist.
     """
     began = time.monotonic()
     quorum = quorum or Quorum()
-    examine = functools.partial(_examine, limit=limit, double=double, bmc_power=bmc_power)
-    # All that can be refused is refused before the first simulation.
+    simulate = functools.partial(_simulate, limit=limit, double=double, bmc_power=bmc_power)
+    # Validate all input before the first simulation.
     configuration = ProvedConfiguration(cib, quorum)
     selection = FindingSelection(configuration, accepted)
-    if than is not None:
-        older = ProvedConfiguration(than, quorum)
-        with _Workers(older, int(time.time()), progress) as workers:
-            _, cases, hazards = examine(workers, older)
-        selection.known = KnownFlaws(older, [*cases, *hazards])
+    if baseline is not None:
+        old_configuration = ProvedConfiguration(baseline, quorum)
+        with _Workers(old_configuration, int(time.time()), progress) as workers:
+            _, cases, hazards = simulate(workers, old_configuration)
+        selection.known = KnownFlaws(old_configuration, [*cases, *hazards])
     with _Workers(configuration, int(time.time()), progress) as workers:
-        report, cases, hazards = examine(workers, configuration)
+        report, cases, hazards = simulate(workers, configuration)
         report.findings = _findings(workers, time.monotonic() + limit,
                                     list(filter(selection.tells, cases)),
                                     list(filter(selection.tells, hazards)))
     report.accepted = sorted(map(str, selection.used))
     report.unused = sorted(map(str, {*accepted} - selection.used))
-    report.known = selection.dropped
+    report.in_baseline = selection.dropped
     report.seconds = time.monotonic() - began
     return report
 
 
-def _examine(workers: _Workers, configuration: ProvedConfiguration, *, limit: float, double: bool,
-             bmc_power: str) -> tuple[Proof, list[Case], list[verdict.Hazard]]:
-    """Simulate the faults, and return a report without findings, and what was found."""
+def _simulate(workers: _Workers, configuration: ProvedConfiguration, *, limit: float, double: bool,
+              bmc_power: str) -> tuple[Proof, list[Case], list[verdict.Hazard]]:
+    """Simulate the faults. Return a report without findings, the cases and the hazards."""
     deadline = time.monotonic() + limit
     start = workers.run("starting the cluster", deadline, workers.player.begin, [()])[0]
     if start is None:
-        raise SchedulerFailed(f"{limit:g} s are not even enough to start everything",
-                              remedy="give it more time")
+        raise SchedulerFailed(f"timed out after {limit:g} s while simulating the cluster's start",
+                              remedy="allow more time")
     singles = list(faults.singles(configuration, start.world, bmc_power))
-    after = workers.run("single failures", deadline, workers.player.single,
-                        [(fault,) for fault in singles])
-    known: dict[Fault, After] = {fault: each for fault, each in zip(singles, after) if each}
-    report = Proof(len(known), starts=bool(start.world.serving(configuration)),
-                   played=list(map(str, known)))
-    cases = [case for each in known.values() for case in each.cases]
+    results = workers.run("single failures", deadline, workers.player.single,
+                          [(fault,) for fault in singles])
+    by_fault: dict[Fault, After] = {fault: result
+                                    for fault, result in zip(singles, results) if result}
+    report = Proof(len(by_fault), starts=bool(start.world.serving(configuration)),
+                   simulated=list(map(str, by_fault)))
+    cases = [case for result in by_fault.values() for case in result.cases]
     report.hurt = len({case.struck for case in cases if case.flaw.hurts})
     if double:
-        report.double, more = _doubles(workers, deadline, start, singles, known)
-        cases += more
+        report.double, double_cases = _doubles(workers, deadline, start, singles, by_fault)
+        cases += double_cases
     if workers.late:
-        report.missed = f"after {limit:.0f} s not all failures had been simulated"
+        report.missed = f"the time limit of {limit:.0f} s ended the simulation early"
     report.assumed = [*configuration.assumed, *_assumed(configuration, start.world)]
     hazards = list(rules.check(configuration, start.world, workers.player.ignored()))
-    if any(each.cause == verdict.NO_DEVICE for each in hazards):    # that is why
-        cases = [each for each in cases
-                 if each.flaw.cause not in (verdict.UNFENCED, verdict.HOSTAGE)]
+    # A missing fence device already explains why a node cannot be fenced.
+    if any(hazard.cause == verdict.NO_DEVICE for hazard in hazards):
+        cases = [case for case in cases
+                 if case.flaw.cause not in (verdict.UNFENCED, verdict.HOSTAGE)]
     cases += start.cases
-    report.severities = {case.flaw.severity for case in cases} | {each.severity for each in hazards}
+    report.severities = {case.flaw.severity for case in cases} | {hazard.severity
+                                                                  for hazard in hazards}
     return report, cases, hazards
 
 
 def trace(cib: Element, quorum: Quorum, struck: Sequence[Fault],
           progress: Progress = lambda text: None) -> list[tuple[str, list[str]]]:
-    """Return for each of these faults what it is, and step by step what happens after it.
+    """Return the description of each fault, and the steps that follow it.
 
-    Raises CannotBePlayed and SchedulerFailed, errors.Failed for what is not in the configuration.
+    Raises CannotBePlayed, SchedulerFailed, and errors.Failed for an unknown node or resource.
     """
     configuration = ProvedConfiguration(cib, quorum)
     for fault in struck:
-        known = configuration.places if fault.kind in faults.NODES \
+        names = configuration.places if fault.kind in faults.NODES \
             else [*configuration.resources]
-        if fault.what and fault.what.partition(":")[0] not in known \
+        if fault.what and fault.what.partition(":")[0] not in names \
                 or fault.node and fault.node not in configuration.places:
             raise errors.Failed(f"{fault}: there is no such node or resource",
-                                remedy=f"there are {', '.join(known)}")
+                                remedy=f"valid names: {', '.join(names)}")
     with _Workers(configuration, int(time.time()), progress) as workers:
         return workers.run("tracing", math.inf, workers.player.trace, [(struck,)])[0] or []
 
 
 def _doubles(workers: _Workers, deadline: float, start: After, singles: Sequence[Fault],
-             known: dict[Fault, After]) -> tuple[int, list[Case]]:
-    """Return how many double faults are proved, and those that lead to what neither half does.
+             by_fault: dict[Fault, After]) -> tuple[int, list[Case]]:
+    """Return the number of proved double faults, and the cases that neither fault causes alone.
 
-    Of first faults that leave the same behind only one is simulated.
+    If several first faults lead to the same state, only one of them is simulated.
     """
     firsts: dict[object, Fault] = {}
-    singles = [fault for fault in singles if fault.kind != "blackout"]      # which ends all others
-    for fault, after in known.items():
-        if fault in singles and after.mark != start.mark and not after.world.doubled:
-            firsts[after.mark] = fault      # of a group the last member, before which most starts
+    # A blackout supersedes every other fault.
+    singles = [fault for fault in singles if fault.kind != "blackout"]
+    for fault, result in by_fault.items():
+        if fault in singles and result.mark != start.mark and not result.world.doubled:
+            # In a group the last member wins, because most resources start before it.
+            firsts[result.mark] = fault
     results = workers.run("double failures", deadline, workers.player.doubles, [
-        (fault, known[fault].world, singles) for fault in firsts.values()])
-    played = {mark: result for mark, result in zip(firsts, results) if result}
-    played[start.mark] = len(singles), []
-    causes = {fault: {_kind(case.flaw.cause) for case in after.cases}
-              for fault, after in known.items()}
-    new = [case for _, cases in played.values() for case in cases if _kind(case.flaw.cause)
+        (fault, by_fault[fault].world, singles) for fault in firsts.values()])
+    simulated = {mark: result for mark, result in zip(firsts, results) if result}
+    simulated[start.mark] = len(singles), []
+    causes = {fault: {_kind(case.flaw.cause) for case in result.cases}
+              for fault, result in by_fault.items()}
+    new = [case for _, cases in simulated.values() for case in cases if _kind(case.flaw.cause)
            not in causes[case.struck[0]] | causes[case.struck[1]._replace(midway=False)]]
-    return sum(played[after.mark][0] for after in known.values() if after.mark in played), new
+    return sum(simulated[result.mark][0]
+               for result in by_fault.values() if result.mark in simulated), new
 
 
 def _kind(cause: str) -> str:
@@ -206,76 +213,79 @@ def _kind(cause: str) -> str:
 
 
 def _findings(workers: _Workers, deadline: float, cases: Sequence[Case],
-              looked: Sequence[verdict.Hazard]) -> list[ProofFinding]:
-    """Return each cause once, with the first of its cases and what helps, the worst first."""
+              hazards: Sequence[verdict.Hazard]) -> list[ProofFinding]:
+    """Return one finding for each cause, with its first case and its remedy, the worst first."""
     groups: dict[tuple[str, str, str], list[Case]] = {}
     for case in cases:
         groups.setdefault((case.flaw.severity, case.flaw.cause, case.flaw.only), []).append(case)
-    advice = workers.run("remedies", deadline, workers.player.advise,
-                         [(group[0],) for group in groups.values()])
-    found = [ProofFinding(each.severity, each.cause, [], each.story, each.remedy, each.depends_on)
-             for each in looked]
-    for (severity, cause, _), group, found_help in zip(groups, groups.values(), advice):
-        case, help_ = group[0], found_help or Advice("", "")
-        found.append(ProofFinding(severity, cause, [str(fault) for fault in case.struck],
-                                  _opening(case) + case.flaw.text
-                                  + (f" {help_.until}" if help_.until else ""), help_.remedy,
-                                  _depends_on(case), [[str(fault) for fault in other.struck]
-                                                      for other in group[1:]]))
-    return sorted(found, key=lambda each: (_SEVERITIES.index(each.severity), len(each.fault)))
+    all_advice = workers.run("remedies", deadline, workers.player.advise,
+                             [(group[0],) for group in groups.values()])
+    findings = [ProofFinding(hazard.severity, hazard.cause, [], hazard.story, hazard.remedy,
+                             hazard.depends_on)
+                for hazard in hazards]
+    for (severity, cause, _), group, case_advice in zip(groups, groups.values(), all_advice):
+        case, help_ = group[0], case_advice or Advice("", "")
+        findings.append(ProofFinding(severity, cause, [str(fault) for fault in case.struck],
+                                     _opening(case) + case.flaw.text
+                                     + (f" {help_.until}" if help_.until else ""), help_.remedy,
+                                     _depends_on(case), [[str(fault) for fault in other.struck]
+                                                         for other in group[1:]]))
+    return sorted(findings,
+                  key=lambda finding: (_SEVERITIES.index(finding.severity), len(finding.fault)))
 
 
 def _opening(case: Case) -> str:
-    """Return what happens, as the beginning of a story."""
+    """Return the first sentence of a finding, which describes the faults."""
     if not case.struck:
         return ""
     first, name = case.struck[0].story, case.struck[0].what
-    if not name or not first.startswith(name):      # names are written as they are
+    if not name or not first.startswith(name):      # do not capitalize a name
         first = first[0].upper() + first[1:]
     if len(case.struck) == 1:
         return f"{first}. "
-    return f"{first}; {'in the middle of the changeover' if case.struck[1].midway else 'later'} " \
+    return f"{first}; {'during the failover' if case.struck[1].midway else 'later'} " \
         f"{case.struck[1].story}. "
 
 
 def _depends_on(case: Case) -> str:
-    """Return the fact outside the configuration on which a case rests."""
-    return "the BMCs have no power of their own" \
+    """Return the condition outside the configuration that a case depends on, or ""."""
+    return "the BMCs have no separate power supply" \
         if any(fault.kind == "power+bmc" for fault in case.struck) else case.flaw.depends_on
 
 
 def _assumed(configuration: ProvedConfiguration, start: World) -> list[str]:
-    """Return what every proof takes for granted. start: before the faults."""
-    has: dict[str, set[str]] = {}
+    """Return the assumptions of the proof. start: the cluster before the faults."""
+    running: dict[str, set[str]] = {}
     for name, node in start.active:
         resource = configuration.resource(name)
         if not resource.cloned and not resource.internal:
-            has.setdefault(node, set()).add(resource.top)
-    found = [f"before each fault {node} has {listed(sorted(names))}"
-             for node, names in sorted(has.items())]
+            running.setdefault(node, set()).add(resource.top)
+    assumptions = [f"before each fault {node} runs {listed(sorted(names))}"
+                   for node, names in sorted(running.items())]
     if not configuration.quorum.known and len(configuration.nodes) == 2:
-        votes = "has a quorum device" if configuration.quorum.device_votes else "says two_node: 1"
-        found.append(f"corosync.conf {votes} (--corosync FILE reads it)")
+        votes = "has a quorum device" if configuration.quorum.device_votes else "sets two_node: 1"
+        assumptions.append(f"corosync.conf {votes} (--corosync FILE reads it)")
     if configuration.watched or configuration.sbd_disks:
-        found.append("each watchdog resets its node in time, which that of a paused virtual "
-                     "machine does not")
+        assumptions.append("each watchdog resets its node in time (the watchdog of a paused "
+                           "virtual machine does not)")
     if configuration.devices:
-        found.append("each fence device kills the node that it names: only firing it shows that")
-    cycling = [each.name for each in configuration.devices
-               if each.parameters.get("method") == "cycle"]
+        assumptions.append("each fence device powers off the right node (only a real fencing "
+                           "test shows that)")
+    cycling = [device.name for device in configuration.devices
+               if device.parameters.get("method") == "cycle"]
     if cycling:
-        found.append(f"a node is off as soon as {listed(cycling)} "
-                     f"{'report' if len(cycling) > 1 else 'reports'} success, which method=cycle "
-                     "does not check, unlike method=onoff")
-    if any(each.holds_data for each in configuration.resources.values()):
-        found.append("all nodes reach the same data, and each replica is up to date")
-    return found
+        assumptions.append(f"a node is off as soon as {listed(cycling)} "
+                           f"{'report' if len(cycling) > 1 else 'reports'} success, which method=cycle "
+                           "does not check, unlike method=onoff")
+    if any(resource.holds_data for resource in configuration.resources.values()):
+        assumptions.append("all nodes reach the same data, and each replica is up to date")
+    return assumptions
 
 
 class _Workers:
-    """Threads that simulate. Most of their time they wait for Pacemaker's scheduler.
+    """A pool of simulation threads. They spend most of their time waiting for the scheduler.
 
-    late: whether there was no time for some task.
+    late: True if a task missed the deadline.
     """
 
     def __init__(self, configuration: ProvedConfiguration, now: int, progress: Progress) -> None:
@@ -289,15 +299,15 @@ class _Workers:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._scheduler.deadline = 0.0      # whoever was interrupted does not want to wait
+        self._scheduler.deadline = 0.0      # after an interruption, end the running tasks quickly
         self._pool.shutdown(wait=True, cancel_futures=True)
 
     def run(self, title: str, deadline: float, function: Callable[..., Result],
             tasks: Sequence[Sequence[Any]]) -> list[Result | None]:
-        """Return the result of the function for the arguments of each task.
+        """Call the function with the arguments of each task, and return the results.
 
-        It is None for those that had no time until the deadline. title: for the progress.
-        Raises SchedulerFailed.
+        The result of a task that missed the deadline is None. title: the text for the progress
+        line. Raises SchedulerFailed.
         """
         self._scheduler.deadline = deadline
 

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Get the configuration that is to be proved: from the cluster, a CIB, or what crmsh or pcs take.
+"""Read the configuration to prove: from the cluster, from a CIB, or from input for crmsh or pcs.
 
-Nothing is loaded anywhere, and no cluster is asked but the one that is to be proved.
+Nothing is loaded into a cluster. The local cluster is queried only if no file is given.
 """
 
 from __future__ import annotations
@@ -17,60 +17,62 @@ from typing import NamedTuple, Sequence
 from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
 
+from mailha.cluster import quorum
 from mailha.cluster.cib import document
+from mailha.cluster.stonith import COROSYNC
 from mailha.common import errors, text_files
 from mailha.node.commands import ENVIRONMENT, ChildFailed, ChildMissing, Children
 from mailha.prove import crmsh, pcs, shell
 from mailha.prove.configuration import require_size
 
 LARGEST = 8 << 20
-"""Bytes in a file, also after it has been unpacked."""
+"""The maximum size of a file in bytes, also after decompression."""
 
 TIMEOUT = 60.0
-"""Seconds for a tool of the cluster; crm has taken seven on a busy machine."""
+"""The timeout in seconds for a cluster tool. crm has taken 7 s on a busy machine."""
 
 MEMORY = "/dev/shm"
-"""Where copies lie, which may hold passwords: not on a disk."""
+"""The directory for temporary copies. They may contain passwords, so they stay off the disk."""
 
-_MARKS = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
+_BYTE_ORDER_MARKS = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 _SCRIPT = re.compile(r"\A#!|^\s*(sudo\s+)?(/\S*/)?(pcs|crm)\s", re.MULTILINE)
-"""Shows a shell script that builds a cluster."""
+"""Matches a shell script that builds a cluster."""
 
 _INVALID = re.compile(r"(?:.*:(\d+): element \S+: Relax-NG validity error : )?(.+)")
-"""What crm_verify says first of a file that does not fit the schema; Pacemaker 3 names no line."""
+"""Matches the first schema error that crm_verify prints. Pacemaker 3 prints no line number."""
 
 _COLOURS = re.compile(r"\x1b\[[\d;]*m")
 """crmsh colours the words ERROR and WARNING wherever it writes them."""
 
 
 def running(children: Children) -> Element:
-    """Return the CIB of the cluster that runs here. Raises errors.Failed."""
+    """Return the CIB of the local cluster. Raises errors.Failed."""
     try:
-        said = children.run(["cibadmin", "--query", "--local"], timeout=TIMEOUT).stdout
+        output = children.run(["cibadmin", "--query", "--local"], timeout=TIMEOUT).stdout
     except errors.MailhaError as error:
         if os.geteuid():
             raise errors.Failed("only root and members of the group haclient may read the "
                                 f"configuration of a running cluster: {error.reason}",
-                                remedy="use sudo, or name a file with a configuration") from None
-        raise errors.Failed(f"no cluster answers on this machine ({error.reason})",
-                            remedy="name a file with the configuration that is to be proved"
-                            ) from None
-    return parse(children, said)
+                                remedy="use sudo, or specify a configuration file") from None
+        raise errors.Failed(f"cannot connect to a cluster on this machine ({error.reason})",
+                            remedy="specify a file with the configuration") from None
+    return parse(children, output)
 
 
 class ToolsMissing(errors.Failed):
     """A command of Pacemaker is not installed."""
 
     def __init__(self, error: ChildMissing) -> None:
-        super().__init__(f"Pacemaker's tools are missing here: {error.reason}",
+        super().__init__(f"Pacemaker's tools are not installed: {error.reason}",
                          remedy="install pacemaker-cli-utils (Debian) or pacemaker-cli (RHEL, "
-                         "SUSE); no cluster has to run")
+                         "SUSE); a running cluster is not needed")
 
 
 class Draft(NamedTuple):
-    """A configuration that was read. notes: what was left out or assumed, without an end.
+    """A configuration that was read.
 
-    warnings: why crmsh or the shell would not read a file as it is.
+    notes: what was omitted or assumed, as sentences without a full stop. warnings: why crmsh or the
+    shell would reject a file.
     """
 
     cib: Element
@@ -78,91 +80,110 @@ class Draft(NamedTuple):
     warnings: Sequence[str] = ()
 
 
-def read(children: Children, *paths: str) -> Draft:
-    """Return the CIB that files say: each for crmsh or pcs is loaded over those before it.
+def read_cluster(children: Children, paths: Sequence[str], corosync: str | None
+                 ) -> tuple[Draft, quorum.Quorum]:
+    """Return the configuration and the quorum settings. Raises errors.Failed.
 
-    "-" is the standard input. Raises errors.Failed.
+    paths: the configuration files; empty for the local cluster. corosync: the path of
+    corosync.conf; by default the local cluster uses the local file, if that is readable.
+    """
+    settings = quorum.Quorum()
+    if corosync or not paths:
+        try:
+            data = text_files.load(corosync or COROSYNC)
+        except errors.Failed:
+            if corosync:
+                raise
+        else:
+            settings = quorum.parse(text_files.decode(data))
+    return read(children, *paths) if paths else Draft(running(children), []), settings
+
+
+def read(children: Children, *paths: str) -> Draft:
+    """Return the CIB that files describe. Raises errors.Failed.
+
+    A file for crmsh or pcs is loaded on top of the previous files. "-" is the standard input.
     """
     cib: Element | None = None
     notes: list[str] = []
     warnings: list[str] = []
     for path in paths:
-        saved = _content(path)
-        data = text_files.normalize(saved)
+        raw = _load(path)
+        data = text_files.normalize(raw)
         if not data.strip():
             raise errors.Failed(f"{path} is empty")
         if data.lstrip().startswith(b"<"):
             if cib is not None:
-                raise errors.Failed(f"{path} is a whole configuration, which would replace the "
-                                    "others", remedy="name it first")
+                raise errors.Failed(f"{path} is a complete configuration and would replace the "
+                                    "previous files", remedy="specify it as the first file")
             if len(paths) == 1:     # a later file may delete resources
                 whole = document(data)
                 require_size(len(whole.findall(".//nodes/node")),
                              len(whole.findall(".//resources//primitive")))
-            data, older = _with_known_schema(children, data)
-            notes += older
+            data, schema_notes = _with_known_schema(children, data)
+            notes += schema_notes
             if document(data).get("validate-with", "none") != "none":
-                _fits_schema(children, path, data, of_newer=bool(older))
+                _validate_schema(children, path, data, of_newer=bool(schema_notes))
             cib = parse(children, data)
             continue
         text = data.decode("utf-8", "replace")
         if re.match(r"\s*Cluster Name:|\s*Resources:\n", text):
-            raise errors.Failed(f"{path} is what 'pcs config' prints, which leaves out too much",
-                                remedy="name what 'pcs cluster cib' prints")
-        cib = parse(children, _empty(children)) if cib is None else cib
+            raise errors.Failed(f"{path} is the output of 'pcs config', which omits too much",
+                                remedy="use the output of 'pcs cluster cib'")
+        cib = parse(children, _empty_cib(children)) if cib is None else cib
         is_script = _SCRIPT.search(text) is not None
-        if saved.startswith(_MARKS) or is_script and data != saved:
-            warnings.append(f"save {path} as UTF-8 without a byte order mark, and with LF at the "
-                            "end of lines, before you load it")
+        if raw.startswith(_BYTE_ORDER_MARKS) or is_script and data != raw:
+            warnings.append(f"save {path} as UTF-8 without a byte order mark, and with LF line "
+                            "endings, before you load it")
         if not is_script and crmsh.without_comments(text) != text:
             warnings.append(f"remove the comments after commands from {path} before you load it: "
                             "crmsh refuses them")
         if is_script:
-            _can_run(children, path, text)
-            text = _of_script(path, text, cib, notes)
+            _check_syntax(children, path, text)
+            text = _apply_script(path, text, cib, notes)
         elif not crmsh.is_configuration(text):
-            raise errors.Failed(f"{path} is no configuration: it is neither a CIB in XML nor what "
-                                "crmsh takes, and has no command of pcs or crm")
+            raise errors.Failed(f"{path} is not a configuration: expected a CIB in XML, a file for "
+                                "crmsh, or a script with pcs or crm commands")
         if text.strip() or not is_script:
             text, dropped = crmsh.tidied(text)
             require_size(*(len(re.findall(rf"^[ \t]*{word}\s", text, re.MULTILINE))
                            for word in ("node", "primitive")))
             notes += dropped
-            cib = _through_crmsh(children, path, text.encode(), cib)
+            cib = _load_with_crmsh(children, path, text.encode(), cib)
     assert cib is not None
     return Draft(cib, notes, warnings)
 
 
-def _can_run(children: Children, path: str, text: str) -> None:
-    """Raise errors.Failed for a script that the shell would refuse. It is not run."""
+def _check_syntax(children: Children, path: str, text: str) -> None:
+    """Raise errors.Failed if a script has a syntax error. The script is not run."""
     try:
-        done = children.run(["bash", "-n"], stdin=text.encode(), timeout=TIMEOUT,
-                            accept=range(256))
+        result = children.run(["bash", "-n"], stdin=text.encode(), timeout=TIMEOUT,
+                              accept=range(256))
     except ChildMissing:
         return
     except ChildFailed as error:
         raise errors.Failed(f"the shell cannot read {path}: {error.reason}",
                             remedy="look for commands that are nested too deeply") from None
-    if done.code:
-        said = done.stderr.decode("utf-8", "replace").strip().splitlines() or ["it is wrong"]
-        raise errors.Failed(f"{path} is a script that the shell refuses: "
-                            f"{said[0].removeprefix('bash: ')}")
+    if result.code:
+        lines = result.stderr.decode("utf-8", "replace").strip().splitlines() or ["syntax error"]
+        raise errors.Failed(f"{path} is not a valid shell script: "
+                            f"{lines[0].removeprefix('bash: ')}")
 
 
-def _of_script(path: str, text: str, cib: Element, notes: list[str]) -> str:
-    """Add what the pcs commands of a script say to a CIB, and return what it gives to crmsh.
+def _apply_script(path: str, text: str, cib: Element, notes: list[str]) -> str:
+    """Apply the pcs commands of a script to a CIB, and return the script's input for crmsh.
 
-    The script is read, and never run: it would change the running cluster.
+    The script is never run, because it would change the running cluster.
     """
     by_program: dict[str, list[shell.Command]] = {"pcs": [], "crm": []}
     for command in shell.commands(text):
         by_program.get(os.path.basename(command.words[0]), []).append(command)
     if not any(by_program.values()):
-        raise errors.Failed(f"{path} has neither a command of pcs nor one of crm")
+        raise errors.Failed(f"{path} contains no pcs or crm command")
     draft = pcs.Drafted(cib)
-    said = re.search(r"^# *nodes: *([\w. -]+)", text, re.MULTILINE)
-    if said:
-        draft.add_nodes(said[1].split())
+    nodes_comment = re.search(r"^# *nodes: *([\w. -]+)", text, re.MULTILINE)
+    if nodes_comment:
+        draft.add_nodes(nodes_comment[1].split())
     for command in by_program["pcs"]:
         draft.run(command)
     draft.finish()
@@ -170,17 +191,17 @@ def _of_script(path: str, text: str, cib: Element, notes: list[str]) -> str:
     used = [*by_program["pcs"], *by_program["crm"]]
     unknown = sorted(set().union(*(command.unknown() for command in used)))
     if unknown:
-        notes.append(f"the values of {', '.join(unknown)} are not in the script, and their names "
-                     "stand for them")
+        notes.append(f"the script does not set {', '.join(unknown)}, so the names are used as "
+                     "values")
     if re.search(r"^\s*(if|while|until)\b", text, re.MULTILINE):
         notes.append(f"every branch of {path} is taken")
     return crmsh.of_script(by_program["crm"])
 
 
-def _content(path: str) -> bytes:
-    """Return what is in a file. Raises errors.Failed."""
+def _load(path: str) -> bytes:
+    """Return the content of a file, decompressed if necessary. Raises errors.Failed."""
     data = text_files.load(path, LARGEST)
-    if data.startswith(b"BZh"):     # as Pacemaker keeps what its scheduler was asked
+    if data.startswith(b"BZh"):     # Pacemaker saves the scheduler inputs with bzip2
         try:
             data = bz2.BZ2File(io.BytesIO(data)).read(LARGEST + 1)
         except (OSError, EOFError) as error:
@@ -189,46 +210,46 @@ def _content(path: str) -> bytes:
 
 
 def _with_known_schema(children: Children, data: bytes) -> tuple[bytes, list[str]]:
-    """Let a CIB of a newer Pacemaker claim the newest schema here, and return what to say of it."""
+    """Relabel a CIB of a newer Pacemaker with the local schema. Return it, and notes about this."""
     schema = document(data).get("validate-with", "none")
-    newest = document(_empty(children)).get("validate-with", "none")
-    if _numbers(schema) <= _numbers(newest):
+    newest = document(_empty_cib(children)).get("validate-with", "none")
+    if _schema_version(schema) <= _schema_version(newest):
         return data, []
     return (re.sub(rb"(validate-with=[\"'])[\w.-]+", rb"\g<1>" + newest.encode(), data, count=1),
-            [f"the older Pacemaker here decides as the one whose schema is {schema}"])
+            [f"the older local Pacemaker decides like the version with the schema {schema}"])
 
 
-def _fits_schema(children: Children, path: str, data: bytes, *, of_newer: bool) -> None:
-    """Raise errors.Failed with the first line that no cluster would load.
+def _validate_schema(children: Children, path: str, data: bytes, *, of_newer: bool) -> None:
+    """Raise errors.Failed with the first line that violates the schema.
 
-    of_newer: whether another cluster may, which has a newer Pacemaker.
+    of_newer: True if the CIB comes from a newer Pacemaker, where it may be valid.
     """
     with tempfile.NamedTemporaryFile(dir=MEMORY, prefix="mailha-prove-", suffix=".xml") as copy:
         copy.write(data)
         copy.flush()
         try:
-            said = children.run(["crm_verify", "--verbose", "--xml-file", copy.name],
-                                timeout=TIMEOUT, accept=range(256)).stderr
+            output = children.run(["crm_verify", "--verbose", "--xml-file", copy.name],
+                                  timeout=TIMEOUT, accept=range(256)).stderr
         except ChildFailed:
             return
-    found = _INVALID.match(said.decode("utf-8", "replace").lstrip())
-    if not found or not found[1] and b"did not pass schema validation" not in said:
+    match = _INVALID.match(output.decode("utf-8", "replace").lstrip())
+    if not match or not match[1] and b"did not pass schema validation" not in output:
         return
-    line = f", line {found[1]}," if found[1] else ""
+    line = f", line {match[1]}," if match[1] else ""
     if of_newer:
-        raise errors.Failed(f"{path} is of a newer Pacemaker{line} and does not fit the one here: "
-                            f"{found[2].strip()}",
-                            remedy="run this command on a node of that cluster, or where "
-                            "Pacemaker's tools are as new as there; no cluster has to run")
-    raise errors.Failed(f"{path}{line} is not as Pacemaker's schema wants it: {found[2].strip()}",
-                        remedy=f"'crm_verify -V -x {shlex.quote(path)}' says more")
+        raise errors.Failed(f"{path}{line} needs a newer Pacemaker than the one installed here: "
+                            f"{match[2].strip()}",
+                            remedy="run this command on a node of that cluster, or on a machine "
+                            "with equally new Pacemaker tools; a running cluster is not needed")
+    raise errors.Failed(f"{path}{line} violates Pacemaker's schema: {match[2].strip()}",
+                        remedy=f"'crm_verify -V -x {shlex.quote(path)}' shows details")
 
 
 def parse(children: Children, data: bytes) -> Element:
-    """Return a CIB as the installed Pacemaker has it. Raises errors.Failed.
+    """Return a CIB in the format of the installed Pacemaker. Raises errors.Failed.
 
-    An older schema is brought up to date. The feature set becomes that of this Pacemaker: with an
-    older one the scheduler reads failures under other names, and tries a failed start for ever.
+    An older schema is upgraded. The feature set is upgraded too: with an older one, the scheduler
+    reads failures under other names and retries a failed start forever.
     """
     cib = document(data)
     if cib.tag == "configuration":
@@ -236,51 +257,52 @@ def parse(children: Children, data: bytes) -> Element:
         whole.append(cib)
         cib = whole
     if cib.tag != "cib":
-        raise errors.Failed(f"the file is no CIB: it begins with <{cib.tag[:40]}>",
-                            remedy="name what 'cibadmin --query' or 'pcs cluster cib' prints")
-    empty = document(_empty(children))
+        raise errors.Failed(f"the file is not a CIB: it begins with <{cib.tag[:40]}>",
+                            remedy="use the output of 'cibadmin --query' or 'pcs cluster cib'")
+    empty = document(_empty_cib(children))
     status = cib.find("status")
     if status is not None:
         cib.remove(status)
     schema, newest = cib.get("validate-with", "none"), empty.get("validate-with", "none")
     if schema not in ("none", newest):
         ElementTree.SubElement(cib, "status")
-        cib = document(_with_file(children, ["cibadmin", "--upgrade", "--force"],
-                                  ElementTree.tostring(cib)))
+        cib = document(_run_on_cib_file(children, ["cibadmin", "--upgrade", "--force"],
+                                        ElementTree.tostring(cib)))
     cib.set("crm_feature_set", empty.get("crm_feature_set", ""))
     return cib
 
 
-def _numbers(schema: str) -> list[int]:
-    """Return the version of a schema ("pacemaker-3.9"), to be compared."""
+def _schema_version(schema: str) -> list[int]:
+    """Return the version of a schema ("pacemaker-3.9") as a list of numbers."""
     return [int(number) for number in re.findall(r"\d+", schema)]
 
 
 def version(children: Children) -> str:
     """Return the version of the installed Pacemaker."""
-    # Pacemaker 2.0 says it and ends with 64.
-    said = children.run(["crm_simulate", "--version"], timeout=TIMEOUT,
-                        accept=(0, 64)).stdout.decode()
-    found = re.search(r"\d+\.\d+\.\d+", said)
-    return found[0] if found else "?"
+    # Pacemaker 2.0 prints the version and exits with 64.
+    output = children.run(["crm_simulate", "--version"], timeout=TIMEOUT,
+                          accept=(0, 64)).stdout.decode()
+    match = re.search(r"\d+\.\d+\.\d+", output)
+    return match[0] if match else "?"
 
 
-def _through_crmsh(children: Children, path: str, data: bytes, over: Element) -> Element:
-    """Return the CIB that crmsh makes of a file. over: what it is loaded over."""
-    ElementTree.SubElement(over, "status")
+def _load_with_crmsh(children: Children, path: str, data: bytes, base: Element) -> Element:
+    """Return the CIB that results when crmsh loads a file on top of the CIB `base`."""
+    ElementTree.SubElement(base, "status")
     with tempfile.NamedTemporaryFile(dir=MEMORY, prefix="mailha-prove-", suffix=".crm") as copy:
         copy.write(data)
         copy.flush()
-        made = _with_file(children, ["crm", "-F", "configure", "load", "update", copy.name],
-                          ElementTree.tostring(over))
-    cib = parse(children, made)
+        output = _run_on_cib_file(children, ["crm", "-F", "configure", "load", "update", copy.name],
+                                  ElementTree.tostring(base))
+    cib = parse(children, output)
     if cib.find(".//primitive") is None:
         raise errors.Failed(f"crm finds no resource in {path}",
-                            remedy=f"see what 'crm configure load update {shlex.quote(path)}' says")
+                            remedy="check the output of "
+                            f"'crm configure load update {shlex.quote(path)}'")
     return cib
 
 
-def _empty(children: Children) -> bytes:
+def _empty_cib(children: Children) -> bytes:
     """Return the empty CIB of the installed Pacemaker."""
     try:
         return children.run(["cibadmin", "--empty"], timeout=TIMEOUT).stdout
@@ -288,11 +310,8 @@ def _empty(children: Children) -> bytes:
         raise ToolsMissing(error) from None
 
 
-def _with_file(children: Children, command: list[str], cib: bytes) -> bytes:
-    """Return what a command makes of a CIB, which it takes for the cluster's.
-
-    Raises errors.Failed.
-    """
+def _run_on_cib_file(children: Children, command: list[str], cib: bytes) -> bytes:
+    """Run a command on a temporary CIB file, and return the changed CIB. Raises errors.Failed."""
     with tempfile.TemporaryDirectory(dir=MEMORY, prefix="mailha-prove-") as directory:
         file = os.path.join(directory, "cib.xml")
         with open(file, "wb") as draft:
@@ -302,20 +321,23 @@ def _with_file(children: Children, command: list[str], cib: bytes) -> bytes:
             # crm keeps settings and a history in the home directory.
             children.run(command, timeout=TIMEOUT, environment={
                 **ENVIRONMENT, "CIB_file": file, "HOME": directory})
-        except ChildMissing:    # cibadmin has answered before
-            raise errors.Failed(f"{command[0]} is missing here, which reads what is for crmsh",
-                                remedy="install the package crmsh, or name a CIB in XML") from None
+        except ChildMissing:    # this is crm, because cibadmin has already run
+            raise errors.Failed(f"cannot read input for crmsh: {command[0]} is not installed",
+                                remedy="install the package crmsh, or use a CIB in XML") from None
         except ChildFailed as error:
-            said = _COLOURS.sub("", (error.stderr or error.stdout).decode("utf-8", "replace")
-                                ).splitlines()
-            wrong = [line for line in said if line.startswith("ERROR")] or said[-1:] or [str(error)]
-            if any("did not pass schema validation" in line for line in wrong):
-                wrong = wrong[:1]       # the later ones follow from it, or are no obstacle
-            if os.geteuid() and "Permission denied" in wrong[-1]:       # crm writes a log
-                raise errors.Failed(f"{command[0]} cannot be used by this user: {wrong[-1][:300]}",
-                                    remedy="use sudo, or name a CIB in XML") from None
-            raise errors.Failed(f"{command[0]} refuses the configuration: {wrong[-1][:300]}",
-                                remedy="if it belongs to another one, name that before it"
-                                if "doesn't exist" in wrong[-1] else "") from None
+            lines = _COLOURS.sub("", (error.stderr or error.stdout).decode("utf-8", "replace")
+                                 ).splitlines()
+            error_lines = [line for line in lines
+                           if line.startswith("ERROR")] or lines[-1:] or [str(error)]
+            if any("did not pass schema validation" in line for line in error_lines):
+                error_lines = error_lines[
+                    :1]       # the later errors follow from it or are harmless
+            reason = error_lines[-1]
+            if os.geteuid() and "Permission denied" in reason:      # crm writes a log
+                raise errors.Failed(f"this user cannot run {command[0]}: {reason[:300]}",
+                                    remedy="use sudo, or use a CIB in XML") from None
+            raise errors.Failed(f"{command[0]} rejects the configuration: {reason[:300]}",
+                                remedy="if it extends another configuration, specify that file "
+                                "first" if "doesn't exist" in reason else "") from None
         with open(file, "rb") as draft:
             return draft.read()

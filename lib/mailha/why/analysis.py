@@ -1,0 +1,126 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Analyze the records of a cluster: its incidents, their causes, and what is left to do."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+from typing import Any, Callable, Sequence
+
+from mailha.common import errors
+from mailha.node.machine import Machine
+from mailha.why import collection, copies, incident_text, inputs, record, watchdogs
+from mailha.why.bmc import BmcEvent
+from mailha.why.causes import Cause, Causes
+from mailha.why.fencings import fencings
+from mailha.why.incident_text import Left
+from mailha.why.incidents import Finder, Incident, Progress
+from mailha.why.inputs import Recorded
+from mailha.why.logs import Logs
+from mailha.why.node_losses import Deaths
+
+CLOCK_SAMPLE = 40
+"""How many of the newest inputs are used to compare the clocks of the nodes."""
+
+
+@dataclass
+class IncidentReport:
+    """The result of `mailha why`.
+
+    series: the scheduler inputs of all nodes, in order. incidents: the incidents to show.
+    all_incidents: all that were found on the way. open_items: the problems that remain at the end
+    of the records. absences: the periods in which a node could not reach the witness.
+    """
+
+    series: list[Recorded]
+    incidents: list[Incident]
+    all_incidents: list[Incident]
+    open_items: list[Left]
+    absences: list[watchdogs.Absence]
+    deaths: Deaths
+
+    @property
+    def to_do(self) -> list[Left]:
+        """The open items that need the administrator."""
+        return [item for item in self.open_items if not item.passes]
+
+    def fenced_at(self, node: str) -> float:
+        """Return the time of a node's first fencing in the last incident, or infinity."""
+        return min((fencing.when for incident in self.incidents[-1:] for fencing in incident.fencing
+                    if fencing.target == node), default=math.inf)
+
+    def document(self, bmc_events: Sequence[BmcEvent]) -> dict[str, Any]:
+        """Return the report for --json. Keys may be added; existing keys keep their meaning."""
+        return {"incidents": [self._incident_document(incident) for incident in self.incidents],
+                "witness_away": [absence._asdict() for absence in self.absences],
+                "bmc": [event._asdict() for event in bmc_events]}
+
+    def _incident_document(self, incident: Incident) -> dict[str, Any]:
+        """Return one incident for --json. The last incident also lists what is left to do."""
+        def documents(causes: Sequence[Cause]) -> list[dict[str, Any]]:
+            return [{**incident_text.because(cause, incident, self.deaths)._asdict(),
+                     "when": cause.when, "key": cause.change.key, "needed": cause.needed,
+                     "alone": cause.alone} for cause in causes]
+
+        to_do = self.to_do if incident is self.incidents[-1] else []
+        return {"begin": incident.began, "end": incident.ended,
+                "text": incident_text.sentence(incident, self.deaths),
+                "causes": documents(incident.causes), "then": documents(incident.then),
+                "did": [" ".join(filter(None, effect)) for effect in incident.did],
+                "fencing": [fencing._asdict() for fencing in incident.fencing],
+                "away": [{"resource": outage.resource, "from": outage.began, "to": outage.ended,
+                          "was_on": outage.was_on, "is_on": outage.is_on, "role": outage.role}
+                         for outage in incident.away],
+                "degraded": [period._asdict() for period in incident.degraded],
+                "left": [item._asdict() for item in to_do],
+                "inputs": [recorded.name for recorded in incident.inputs]}
+
+
+def analyze(machine: Machine, paths: Sequence[str], since: float | None,
+            warn: Callable[[str], None], progress: Progress) -> IncidentReport:
+    """Read the records of a cluster and find its incidents.
+
+    paths: copies of the records; empty for the local cluster. since: report all incidents from this
+    time on; None for the last incident only. Raises errors.Failed if there is nothing to read.
+    """
+    records = copies.read(paths) if paths else collection.collect_all(machine, warn)
+    series, clocks = _read_series(records, paths, warn)
+    logs = Logs(records, clocks, series[-1].when)
+    fenced = fencings(records, clocks, logs)
+    finder = Finder(Causes(machine.children), fenced, logs, progress)
+    if since is None:
+        all_incidents = finder.latest(series)
+        shown = ([incident for incident in all_incidents if incident.hurt] or all_incidents)[-1:]
+        since = shown[0].began if shown else 0.0
+    else:
+        all_incidents = shown = finder.since(series, since)
+    last = all_incidents[-1] if all_incidents else None
+    return IncidentReport(series, shown, all_incidents,
+                          list(incident_text.left(series[-1], fenced, last)),
+                          watchdogs.absences(logs, since), Deaths(logs))
+
+
+def _read_series(records: Sequence[record.NodeRecord], paths: Sequence[str],
+                 warn: Callable[[str], None]) -> tuple[list[Recorded], dict[str, int]]:
+    """Return the inputs in order and with corrected times, and the clock offset of each node."""
+    series, unreadable = inputs.in_order(records)
+    for name, reason in unreadable.items():
+        warn(f"cannot read {name}: {reason}")
+    if not series and paths:
+        raise errors.Failed(f"no Pacemaker records found in {' or '.join(paths)}",
+                            remedy=f"copy {record.PLACE} of each node into a directory named "
+                                   "after the node, and specify these directories: alice/ bob/")
+    if not series:
+        raise errors.Failed("no readable Pacemaker records found",
+                            remedy=f"check {record.PLACE} on all nodes; "
+                                   "with pe-input-series-max=0 Pacemaker saves none")
+    if any(recorded.time_is_estimated for recorded in series):
+        warn("some inputs have no execution-date: their times are estimated from the "
+             "operations in them, and may be wrong")
+    clocks = inputs.clocks(series[-CLOCK_SAMPLE:])
+    if clocks:
+        for node, ahead in clocks.items():
+            warn(f"the clock of {node} was about {abs(ahead)} s "
+                 f"{'ahead' if ahead > 0 else 'behind'}: its times are corrected here")
+        series, _ = inputs.in_order(records, clocks)
+    return series, clocks
