@@ -11,7 +11,7 @@ import pytest
 
 from mailha.cluster.quorum import Quorum
 from mailha.prove import proof
-from mailha.prove.configuration import CannotBePlayed, ProvedConfiguration
+from mailha.prove.configuration import ProvedConfiguration, UnsupportedConfiguration
 
 
 def cib(resources):
@@ -36,6 +36,7 @@ def test_one_long_task_shows_progress(monkeypatch):
 
 def test_too_many_resources_are_refused_before_the_older_configuration_is_simulated():
     shown = []
-    with pytest.raises(CannotBePlayed, match="101 resources are too many: the limit is 100"):
+    with pytest.raises(UnsupportedConfiguration,
+                       match="101 resources are too many: the limit is 100"):
         proof.prove(cib(101), baseline=cib(100), progress=shown.append)
     assert not shown

@@ -47,7 +47,7 @@ def test_a_script_that_makes_no_sense_is_refused_with_its_line(script, said):
 
 def drafted(script, cib="<cib><configuration/></cib>"):
     root = ElementTree.fromstring(cib)
-    draft = pcs.Drafted(root)
+    draft = pcs.CibBuilder(root)
     for command in shell.commands(script):
         draft.run(command)
     draft.finish()
@@ -160,8 +160,9 @@ def test_a_command_that_is_not_known_is_refused_with_its_line(script, said):
 
 
 def test_what_a_session_of_crm_takes_becomes_a_file_for_load():
-    text, notes = crmsh.tidied("primitive a Dummy \\\n  op monitor interval=10s\ncommit\n"
-                               "property a=1 default-resource-stickiness=5\nproperty a=2 b='3 4'\n")
+    text, notes = crmsh.normalize(
+        "primitive a Dummy \\\n  op monitor interval=10s\ncommit\n"
+        "property a=1 default-resource-stickiness=5\nproperty a=2 b='3 4'\n")
     assert text.split("\n")[:1] == ["primitive a Dummy    op monitor interval=10s"]
     assert "commit" not in text and "property a=2 'b=3 4'" in text
     assert notes == ["default-resource-stickiness is left out, as Pacemaker 2 refuses it"]
@@ -176,22 +177,22 @@ def test_a_here_document_belongs_to_the_command_that_reads_it():
 def test_a_variable_stands_for_a_value_that_is_not_in_the_script():
     [command] = [each for each in shell.commands("X=$(hostname)\npcs cluster setup a $X $Y")
                  if each.words[0] == "pcs"]
-    assert command.known()[-2:] == ["X", "Y"] and command.unknown() == {"$X", "$Y"}
+    assert command.resolved_words()[-2:] == ["X", "Y"] and command.unknown() == {"$X", "$Y"}
 
 
 def test_a_shell_script_of_crm_commands_is_one_configuration():
     script = ("sudo crm configure primitive a Dummy params x='1 2'\ncrm node standby bob\n"
               "crm configure <<EOF\nprimitive b Dummy\ncommit\nEOF\ncrm configure property p=1")
-    assert crmsh.of_script(shell.commands(script)).split("\n") == [
+    assert crmsh.from_script(shell.commands(script)).split("\n") == [
         "primitive a Dummy params 'x=1 2'", "primitive b Dummy", "commit", "property p=1"]
 
 
 def test_a_comment_after_a_line_for_crmsh_is_left_out():
-    text, _ = crmsh.tidied("# it's a pair\nprimitive a Dummy \\  # don't\n"
-                           '  description="no # comment"  # it\'s one\n'
-                           "location l a rule -inf: #uname eq bob #\n")
+    text, _ = crmsh.normalize("# it's a pair\nprimitive a Dummy \\  # don't\n"
+                              '  description="no # comment"  # it\'s one\n'
+                              "location l a rule -inf: #uname eq bob #\n")
     assert [" ".join(line.split()) for line in text.splitlines()] == [
         "# it's a pair", 'primitive a Dummy description="no # comment"',
         "location l a rule -inf: #uname eq bob"]
     with pytest.raises(errors.Failed, match="a quotation mark has no end"):
-        crmsh.tidied('property cluster-name="mail\n')
+        crmsh.normalize('property cluster-name="mail\n')

@@ -7,9 +7,9 @@ import pytest
 from why_records import BEGIN, cib, logs, operation, series
 
 from mailha.why import incident_text
-from mailha.why.causes import Cause, Step
+from mailha.why.causes import Cause, InputAnalysis
 from mailha.why.changes import changes
-from mailha.why.incidents import WINDOW, Finder
+from mailha.why.incidents import WINDOW, IncidentFinder
 
 RESTART = frozenset({("stop", "mail", "alice"), ("start", "mail", "alice")})
 
@@ -24,7 +24,7 @@ class Restarts:
         self.explained.append(now)
         causes = [Cause(change, change.now.when, RESTART)
                   for change in changes(before or now, now, frozenset())]
-        return Step(before or now, now, frozenset(), RESTART, causes)
+        return InputAnalysis(before or now, now, frozenset(), RESTART, causes)
 
 
 @pytest.fixture(scope="module")
@@ -37,13 +37,14 @@ def flapping():
 
 def test_last_incident_of_a_flapping_resource_needs_only_the_last_inputs(flapping):
     scheduler = Restarts()
-    incidents = Finder(scheduler, [], logs(), lambda done, total: None).latest(flapping)
+    incidents = IncidentFinder(scheduler, [], logs(), lambda done, total: None).latest(flapping)
     assert incidents[-1].began == BEGIN + 12000 and len(scheduler.explained) == WINDOW
 
 
 def test_since_explains_only_that_time_and_reports_progress(flapping):
     progress = []
-    incidents = Finder(Restarts(), [], logs(), lambda *counts: progress.append(counts)).since(
+    incidents = IncidentFinder(Restarts(), [], logs(),
+                               lambda *counts: progress.append(counts)).since(
         flapping, BEGIN + 11900)
     assert [each.began - BEGIN for each in incidents] == [11940, 12000]
     assert progress == [(done, 17) for done in range(1, 18)]
@@ -54,5 +55,5 @@ def test_a_lost_node_with_a_watchdog_needs_no_takeover():
         'value="true"/><nvpair id="b" name="stonith-watchdog-timeout" value="20s"/>' \
         "</cluster_property_set></crm_config><nodes>"
     [now] = series(cib(0, 1, states=("online", "lost")).replace(b"<nodes>", options.encode()))
-    [said] = [item.text for item in incident_text.left(now, [], None) if "bob" in item.text]
+    [said] = [item.text for item in incident_text.open_items(now, [], None) if "bob" in item.text]
     assert "when the time of its watchdog is over" in said

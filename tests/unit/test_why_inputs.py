@@ -15,7 +15,7 @@ from mailha.why import copies
 from mailha.why.fencings import fencings
 from mailha.why.inputs import clocks, in_order
 from mailha.why.logs import Logs
-from mailha.why.record import LARGEST, LOG, NOW, NodeRecord
+from mailha.why.record import LOG, MAX_SIZE, NOW, NodeRecord
 
 STARTED, PROBED = operation("start", 0), operation("monitor", 1, 7, expected=7)
 
@@ -69,7 +69,7 @@ def test_input_without_a_date_or_an_operation_is_not_of_1970():
 
 
 def test_input_that_unpacks_beyond_the_limit_is_not_read():
-    data = bz2.compress(cib(1, 1) + b" " * LARGEST, 1)
+    data = bz2.compress(cib(1, 1) + b" " * MAX_SIZE, 1)
     assert in_order([NodeRecord("alice", {"pe-input-1.bz2": data})]) \
         == ([], {"alice/pe-input-1.bz2": "it has 8 MiB or more"})
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 from why_records import BEGIN, logs
 
-from mailha.why.node_losses import Deaths
+from mailha.why.node_losses import LossAnalyzer
 
 START = (0, "corosync[1]: [MAIN  ] Corosync Cluster Engine 3.1.7 starting up")
 
@@ -16,9 +16,9 @@ def fenced(at, fields):
 
 
 def test_reading_of_the_bmc_beats_every_sign_of_a_cut_network():
-    deaths = Deaths(logs(alice=[fenced(105, "orders=2 found=off")],
-                         bob=[START, (99, "host: 1 has no active links")]))
-    assert deaths.explain("bob", BEGIN + 100, cut_from="alice").kind == "power-cut"
+    losses = LossAnalyzer(logs(alice=[fenced(105, "orders=2 found=off")],
+                               bob=[START, (99, "host: 1 has no active links")]))
+    assert losses.explain("bob", BEGIN + 100, cut_from="alice").kind == "power-cut"
 
 
 @pytest.mark.parametrize("lines, kind", [
@@ -27,28 +27,29 @@ def test_reading_of_the_bmc_beats_every_sign_of_a_cut_network():
     ([fenced(160, "orders=2 found=off")], "node-lost"),
 ])
 def test_only_the_reading_before_the_first_order_of_this_loss_is_a_cause(lines, kind):
-    deaths = Deaths(logs(alice=lines, bob=[START]))
-    assert deaths.explain("bob", BEGIN + 100, fenced=BEGIN + 105).kind == kind
+    losses = LossAnalyzer(logs(alice=lines, bob=[START]))
+    assert losses.explain("bob", BEGIN + 100, fenced=BEGIN + 105).kind == kind
 
 
 def test_outage_begins_with_the_lost_token():
-    deaths = Deaths(logs(alice=[(88, "[TOTEM ] A processor failed, forming new configuration: "
-                                     "token timed out (10000ms), waiting 12000ms for consensus.")]))
-    assert deaths.silent_since("bob", BEGIN + 100) == BEGIN + 78
+    losses = LossAnalyzer(logs(alice=[(
+        88, "[TOTEM ] A processor failed, forming new configuration: "
+            "token timed out (10000ms), waiting 12000ms for consensus.")]))
+    assert losses.unresponsive_since("bob", BEGIN + 100) == BEGIN + 78
 
 
 def test_name_of_the_node_is_quoted_in_the_option():
-    assert "--bmc 'a;b'" in Deaths(logs()).explain("a;b", BEGIN).more
+    assert "--bmc 'a;b'" in LossAnalyzer(logs()).explain("a;b", BEGIN).more
 
 
 def test_restart_without_logs_has_an_unknown_cause():
-    said = Deaths(logs()).explain_restart(["alice", "bob"], BEGIN, BEGIN + 100)
+    said = LossAnalyzer(logs()).explain_restart(["alice", "bob"], BEGIN, BEGIN + 100)
     assert said.kind == "restart" and "No record says what happened on alice and bob" in said.more
 
 
 def test_corosync_that_was_stopped_in_order_is_no_blackout():
-    deaths = Deaths(logs(alice=[START, (50, "Corosync Cluster Engine exiting normally")]))
-    assert deaths.explain_restart(["alice"], BEGIN + 10, BEGIN + 100).kind == "shutdown"
+    losses = LossAnalyzer(logs(alice=[START, (50, "Corosync Cluster Engine exiting normally")]))
+    assert losses.explain_restart(["alice"], BEGIN + 10, BEGIN + 100).kind == "shutdown"
 
 
 STALLS = [START, (92, "sbd[48]:  warning: inquisitor_child: Servant cluster is outdated (age: 4)"),
@@ -64,5 +65,5 @@ PANICS = (121, "pacemaker-controld[88]:  emerg: Signaling sbd[48] to panic")
       (122, "sbd[57]:    cluster:  warning: notify_parent: Our parent is dead."),
       (160, START[1]), (161, RECOVERS[-1][1])], "it heard that it had been fenced")])
 def test_a_node_that_has_reset_itself_is_explained_by_the_first_reason(log, reason):
-    said = Deaths(logs(bob=log)).explain("bob", BEGIN + 100, fenced=BEGIN + 120)
+    said = LossAnalyzer(logs(bob=log)).explain("bob", BEGIN + 100, fenced=BEGIN + 120)
     assert ("reset itself" in said.more) == bool(reason) and reason in said.more

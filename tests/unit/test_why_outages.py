@@ -9,7 +9,7 @@ import pytest
 from why_records import BEGIN, CLONE, MAIL, PROMOTABLE, cib, operation, series
 
 from mailha.why import incident_text
-from mailha.why.outages import UNRECORDED, Event, degraded_since, down, outages
+from mailha.why.outages import UNRECORDED, ResourceEvent, degraded_since, down, find_outages
 
 STARTED = operation("start", 0)
 
@@ -20,7 +20,7 @@ def monitor(at, code):
 
 def spans(inputs, **options):
     return [(each.began - BEGIN, each.ended and each.ended - BEGIN, each.role)
-            for each in outages(series(*inputs), **options)]
+            for each in find_outages(series(*inputs), **options)]
 
 
 @pytest.mark.parametrize("code, is_away", [(0, False), (7, True), (190, False)])
@@ -70,7 +70,8 @@ def test_resource_that_never_ran_did_not_go_down():
 def test_outage_whose_end_was_lost_in_a_blackout_does_not_last_until_after_it():
     inputs = series(cib(10, 50, operation("stop", 10)), cib(300, 5),
                     cib(320, 20, operation("start", 310, dc="second")))
-    first, second = outages(inputs, logged={"mail": [Event(BEGIN + 10.5, UNRECORDED, "bob")]})
+    first, second = find_outages(inputs,
+                                 logged={"mail": [ResourceEvent(BEGIN + 10.5, UNRECORDED, "bob")]})
     assert (first.began, first.ended, first.unrecorded) == (BEGIN + 10, None, True)
     assert (second.began, second.ended) == (BEGIN + 299, BEGIN + 310)
 
@@ -92,7 +93,7 @@ def test_restart_ends_nothing_that_started_after_it():
 
 def test_node_that_booted_alone_says_that_mail_is_down_and_what_it_waits_for():
     [now] = series(cib(10, 5, states=("online", "left"), quorum=False))
-    mail, quorum, _ = incident_text.left(now, [], None)
+    mail, quorum, _ = incident_text.open_items(now, [], None)
     assert mail.text.startswith("mail was down")
     assert "Nothing starts on alice without quorum" in quorum.text
     assert "Only if you have seen that bob has no power" in quorum.text
@@ -107,7 +108,7 @@ FOREIGN = '<primitive id="mail" class="ocf" provider="heartbeat" type="pgsql"/>'
     FOREIGN + '<primitive id="guard" class="ocf" provider="mailha" type="fencing-guard"/>'])
 def test_lone_node_without_a_mail_server_gets_the_command_of_corosync(resources):
     [now] = series(cib(10, 5, states=("online", "left"), quorum=False, resources=resources))
-    assert "cancel_wait_for_all" in [*incident_text.left(now, [], None)][1].command
+    assert "cancel_wait_for_all" in [*incident_text.open_items(now, [], None)][1].command
 
 
 NODE = "a;touch x"
@@ -129,6 +130,6 @@ def test_commands_fit_the_cluster_and_names_are_quoted(resources, look, confirm,
     text = text.replace("</resources>", '</resources><constraints><rsc_location id="cli-ban-x" '
                         f'rsc="{resource}" node="bob"/></constraints>')
     [now] = series(text.encode())
-    assert [shlex.split(each.command) for each in incident_text.left(now, [], None)] == [
+    assert [shlex.split(each.command) for each in incident_text.open_items(now, [], None)] == [
         look, ["crm_resource", "--clear", "-r", resource], confirm,
         ["crm_resource", "--cleanup", "-r", resource, "-N", node], back]

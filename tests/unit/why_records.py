@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import time
 
-from mailha.why.inputs import Recorded, in_order
+from mailha.why.inputs import SchedulerInput, in_order
 from mailha.why.logs import Logs
 from mailha.why.record import LOG, NodeRecord
 
@@ -42,7 +42,7 @@ def cib(at, updates, alice="", bob="", *, dc="alice", states=("online", "online"
             f"</configuration><status>{status}</status></cib>").encode()
 
 
-def series(*inputs) -> list[Recorded]:
+def series(*inputs) -> list[SchedulerInput]:
     """Return inputs in the order that ``mailha why`` gives them."""
     files = {f"pe-input-{number}.bz2": data for number, data in enumerate(inputs)}
     ordered, torn = in_order([NodeRecord("copy", files)])

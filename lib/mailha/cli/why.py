@@ -18,8 +18,8 @@ from mailha.why.analysis import IncidentReport
 from mailha.why.bmc import BmcEvent
 from mailha.why.changes import FAILURE
 from mailha.why.incidents import Incident
-from mailha.why.node_losses import Deaths
-from mailha.why.record import clock
+from mailha.why.node_losses import LossAnalyzer
+from mailha.why.record import time_of_day
 
 DESCRIPTION = """\
 Report what happened in a Pacemaker cluster, the causes, and what is left to do.
@@ -42,9 +42,9 @@ MAX_EVENTS = 10
 def declare(parser: argparse.ArgumentParser) -> None:
     """Add the command's arguments to the parser."""
     parser.add_argument("directories", nargs="*", metavar="DIRECTORY",
-                        help=f"a copy of a node's {record.PLACE}, named after the node; a "
-                             "directory that contains these copies; a crm_report archive; or one "
-                             "pe-input file (default: the local cluster)")
+                        help=f"a copy of a node's {record.PENGINE_DIRECTORY}, named after the "
+                             "node; a directory that contains these copies; a crm_report archive; "
+                             "or one pe-input file (default: the local cluster)")
     span = parser.add_mutually_exclusive_group()
     span.add_argument("--since", metavar="TIME",
                       help="show all incidents since TIME, not only the last: yesterday, "
@@ -93,7 +93,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
             terminal.say()
         hidden = len(report.all_incidents) - len(report.incidents)
         terminal.say(f"{hidden} more incident{'s' * (hidden > 1)} since "
-                     f"{clock(report.all_incidents[0].began)}: --all" if hidden else
+                     f"{time_of_day(report.all_incidents[0].began)}: --all" if hidden else
                      "'--all' shows all recorded incidents.")
     return exit_code
 
@@ -107,28 +107,28 @@ def _print_incidents(terminal: Terminal, report: IncidentReport, since: float) -
     incidents = report.incidents
     if not incidents:
         begin = max(since, report.series[0].when)
-        terminal.say(f"No incident is recorded since {_day(begin)}, {clock(begin)}.")
+        terminal.say(f"No incident is recorded since {_day(begin)}, {time_of_day(begin)}.")
         terminal.say()
     for index, incident in enumerate(incidents):
         if not index or _day(incident.began) != _day(incidents[index - 1].began):
             terminal.say(_day(incident.began))
-        _print_incident(terminal, incident, report.deaths)
+        _print_incident(terminal, incident, report.losses)
     for absence in report.absences:
         terminal.say(f"{_day(absence.began)}: {absence.text}")
     if report.absences:
         terminal.say()
 
 
-def _print_incident(terminal: Terminal, incident: Incident, deaths: Deaths) -> None:
+def _print_incident(terminal: Terminal, incident: Incident, losses: LossAnalyzer) -> None:
     """Print the headline of an incident, and the details if something failed or stopped."""
-    terminal.say(incident_text.sentence(incident, deaths))
-    if incident.hurt or incident.fencing or any(
-            cause.change.key[0] == FAILURE for cause in incident.then):
-        for remark in incident_text.remarks(incident, deaths):
+    terminal.say(incident_text.headline(incident, losses))
+    if incident.is_disruptive or incident.fencing or any(
+            cause.change.key[0] == FAILURE for cause in incident.consequences):
+        for remark in incident_text.remarks(incident, losses):
             terminal.say(remark, indent=2)
-        entries = incident_text.course(incident, deaths)
+        entries = incident_text.timeline(incident, losses)
         if entries:
-            terminal.items([(f"  {clock(when)}", text) for when, text in entries])
+            terminal.items([(f"  {time_of_day(when)}", text) for when, text in entries])
     terminal.say()
 
 
@@ -156,7 +156,7 @@ def _print_events(terminal: Terminal, node: str, events: list[BmcEvent], fenced_
     terminal.say(f"The BMC of {node} reports{' up to the fencing' * (fenced_at < math.inf)}:"
                  if earlier else f"The BMC of {node} reports nothing.")
     for event in earlier:
-        when = f"{_day(event.when)} {clock(event.when)}  " if event.when else ""
+        when = f"{_day(event.when)} {time_of_day(event.when)}  " if event.when else ""
         terminal.say(when + event.text, indent=2)
 
 

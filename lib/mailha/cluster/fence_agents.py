@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Fence agents: how each of them fences, and whether its success proves that the node is off.
+"""The table of fence agents: how each one fences, and if its success proves that the node is off.
 
-This is the only table of fence agents. It covers fence-agents 4.12, cluster-glue 1.0.12 and our own
-agents. An agent that is not in it counts as MANAGER.
+This is the only such table. It covers fence-agents 4.12, cluster-glue 1.0.12 and our own agents. An
+agent that is not listed counts as MANAGER.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 CONTROLLER = "controller"
-"""A controller in the machine itself (BMC). It loses its power together with the machine."""
+"""The BMC of the machine. It loses power together with the machine."""
 
 POWER = "power"
 """A power strip, or a UPS."""
@@ -19,31 +19,31 @@ MANAGER = "manager"
 """A hypervisor, a cloud, or the manager of a chassis."""
 
 STORAGE = "storage"
-"""Takes the disks away from the node, or the node from the network. The node runs on."""
+"""Cuts the node off from its disks or from the network. The node keeps running."""
 
 WATCHDOG = "watchdog"
-"""The node resets itself when it finds the order on a shared disk."""
+"""The node resets itself when it reads a fencing request from a shared disk."""
 
 NEEDS_LIFE = "needs life"
-"""Succeeds only while the node answers. A node that is off or cut off cannot be fenced so."""
+"""Succeeds only while the node responds. It cannot fence a node that is off or unreachable."""
 
 PRETENDS = "pretends"
-"""Reports success and switches nothing off."""
+"""Reports success without powering anything off."""
 
 BY_HAND = "by hand"
-"""Waits until an administrator says that the node is off."""
+"""Waits until an administrator confirms that the node is off."""
 
 
 class FencingMethod(NamedTuple):
     """How an agent fences.
 
-    kind: one of the constants above. unproven: why its success proves no power-off, as the end of a
-    sentence; "" if it does. chosen_by: the parameters that choose one of several machines behind
-    one address; empty if an address belongs to one machine. one_node: whether it refuses to act for
-    another node than the one in its parameter "node". addressed_by: the parameters that
-    belong to the address, such as a port or a controller to which the first one passes orders on.
-    resumes: whether it treats a virtual machine as off that its host may have suspended, and then
-    resumes it in a reboot. That is only a warning: as "unproven" it would stop the next failover.
+    kind: one of the constants above. unproven: why its success does not prove a power-off, as the
+    end of a sentence; "" if it does. chosen_by: the parameters that select one of several machines
+    at the same address; empty if an address belongs to one machine. one_node: True if it fences
+    only the node in its parameter "node". addressed_by: the parameters that are part of the
+    address, such as a port, or a second BMC that the first one forwards commands to. resumes: True
+    if it treats a suspended virtual machine as off, and resumes it during a reboot. This causes
+    only a warning, because "unproven" would block the next failover.
     """
 
     kind: str
@@ -55,7 +55,7 @@ class FencingMethod(NamedTuple):
 
 
 PLUG = ("plug", "port")
-"""The new and the old name of the parameter in which Pacemaker names the machine to an agent."""
+"""The new and the old name of the parameter that passes the target machine to an agent."""
 
 _TABLE = (
     (FencingMethod(CONTROLLER, one_node=True), "fence_ipmi"),
@@ -64,9 +64,9 @@ _TABLE = (
     (FencingMethod(MANAGER, chosen_by=PLUG, one_node=True), "fence_libvirt"),
     (FencingMethod(MANAGER, chosen_by=PLUG, resumes=True), "fence_virsh fence_vmware*"),
     (FencingMethod(CONTROLLER, chosen_by=("systems_uri",)), "fence_redfish"),
-    # The controller of a Dell chassis speaks like that of one server.
+    # The management module of a Dell chassis has the same interface as the BMC of one server.
     (FencingMethod(CONTROLLER, chosen_by=PLUG), "fence_drac5"),
-    # These two are chassis, and would fit the patterns below.
+    # These two manage a chassis, but would match the patterns below.
     (FencingMethod(MANAGER, chosen_by=PLUG), "fence_ilo_moonshot external/dracmc-telnet"),
     (FencingMethod(CONTROLLER, addressed_by=("ipport", "target")),
      "fence_ipmilan* fence_idrac* fence_ilo* fence_imm fence_drac fence_rsa fence_rsb fence_amt* "
@@ -80,43 +80,44 @@ _TABLE = (
      "fence_scsi fence_mpath fence_brocade fence_cisco_mds fence_sanbox2 fence_ifmib"),
     (FencingMethod(WATCHDOG, chosen_by=PLUG), "fence_sbd external/sbd"),
     (FencingMethod(NEEDS_LIFE), "fence_kdump external/kdumpcheck suicide external/suicide"),
-    (FencingMethod(NEEDS_LIFE, "says success as soon as the node has been told to shut down"),
+    (FencingMethod(NEEDS_LIFE, "reports success as soon as it has sent the shutdown command"),
      "fence_ssh"),
-    (FencingMethod(PRETENDS, "says success without doing anything"),
+    (FencingMethod(PRETENDS, "reports success without doing anything"),
      "null external/null fence_null fence_dummy"),
-    (FencingMethod(PRETENDS, "says success for a node that it cannot reach"), "ssh external/ssh"),
-    (FencingMethod(PRETENDS, "takes a node that gives no ping for switched off"),
+    (FencingMethod(PRETENDS, "reports success for a node that it cannot reach"),
+     "ssh external/ssh"),
+    (FencingMethod(PRETENDS, "treats a node that does not answer a ping as powered off"),
      "fence_crosslink"),
-    (FencingMethod(PRETENDS, "says success when a gateway answers, and switches nothing off"),
+    (FencingMethod(PRETENDS, "reports success when a gateway answers, and powers nothing off"),
      "fence_heuristics_ping"),
-    (FencingMethod(PRETENDS, "tells OpenStack that the node is down, and switches nothing off"),
+    (FencingMethod(PRETENDS, "marks the node as down in OpenStack, and powers nothing off"),
      "fence_compute fence_evacuate"),
     (FencingMethod(BY_HAND), "meatware fence_manual fence_ack_manual"))
-"""Agents by their method. A "*" at the end stands for any more letters; the first match counts."""
+"""The agents of each method. A trailing "*" matches any characters; the first match counts."""
 
 LISTS_NO_NAMES = ("fence_aws",)
-"""Agents that list their machines by number alone. Pacemaker uses them only for the nodes that
-pcmk_host_list or pcmk_host_map names."""
+"""Agents that list their machines only by id. Pacemaker uses them only for the nodes in
+pcmk_host_list or pcmk_host_map."""
 
 _METHODS = [(name.rstrip("*"), name.endswith("*"), method)
             for method, names in _TABLE for name in names.split()]
 
-_OTHER = FencingMethod(MANAGER, chosen_by=PLUG)
+_DEFAULT = FencingMethod(MANAGER, chosen_by=PLUG)
 
 
 def method_of(agent: str) -> FencingMethod:
     """Return how an agent fences. agent: its type in Pacemaker, such as "external/ipmi"."""
     return next((method for name, is_prefix, method in _METHODS
-                 if agent == name or is_prefix and agent.startswith(name)), _OTHER)
+                 if agent == name or is_prefix and agent.startswith(name)), _DEFAULT)
 
 
 class SetupOffer(NamedTuple):
-    """A kind of device that `mailha setup` offers; all else it learns from the agent's meta-data.
+    """A kind of fence device that `mailha setup` offers. Other details come from its meta-data.
 
-    title: what people call it. agent: "" for a BMC, where it is found out. plug: what the device
-    calls a machine, for the question; "" if it has only one. given: the parameters that nobody
-    needs to be asked for. needs: what has to be prepared. apart: whether each machine has a device
-    at an address of its own.
+    title: the name in the menu. agent: the fence agent; "" for a BMC, whose agent is detected.
+    plug: the question for the name of a machine on the device; "" if the device has only one
+    machine. fixed_parameters: the parameters that setup sets without a question. needs: what the
+    administrator must prepare. address_per_node: True if each node's device has its own address.
     """
 
     title: str
@@ -130,10 +131,10 @@ class SetupOffer(NamedTuple):
 BMC = "bmc"
 
 KEY = "/etc/mailha/fencing-key"
-"""The key with which the nodes log in where a device wants one; `mailha setup` makes it."""
+"""The SSH key for devices that need one. `mailha setup` creates it."""
 
-_OF_A_STRIP = ("SSH enabled on the strip, a user who may switch the outlets, no UPS behind them, "
-               "and servers that start when the power returns (BIOS)")
+_STRIP_NEEDS = ("SSH enabled on the strip, a user who may switch the outlets, no UPS behind the "
+                "outlets, and servers that boot when the power returns (BIOS setting)")
 
 SETUP_OFFERS = {
     BMC: SetupOffer(
@@ -142,31 +143,31 @@ SETUP_OFFERS = {
     "proxmox": SetupOffer(
         "Proxmox VE, for virtual machines", "fence_pve", "number of the virtual machine {} (VMID)",
         (("pve_node_auto", "1"), ("vmtype", "qemu")),
-        "a user such as fencing@pve with VM.Audit and VM.PowerMgmt; and /etc/pve/pve-root-ca.pem "
-        "of a host as /usr/local/share/ca-certificates/pve.crt on both machines, then "
-        "update-ca-certificates", apart=True),
+        "a user such as fencing@pve with VM.Audit and VM.PowerMgmt, and a copy of a host's "
+        "/etc/pve/pve-root-ca.pem as /usr/local/share/ca-certificates/pve.crt on both machines "
+        "(then run update-ca-certificates)", apart=True),
     "vmware": SetupOffer(
         "VMware vCenter, for virtual machines", "fence_vmware_rest",
         "name of the virtual machine {} in vCenter", (),
-        "a user who may switch the power; and vCenter's authority in /usr/local/share/"
-        "ca-certificates of both machines, then update-ca-certificates"),
+        "a user who may switch the power, and vCenter's CA certificate in /usr/local/share/"
+        "ca-certificates on both machines (then run update-ca-certificates)"),
     "libvirt": SetupOffer(
         "the KVM hosts of virtual machines, with libvirt", "fence_libvirt",
-        "name of the virtual machine {} there (virsh list)",
+        "name of the virtual machine {} on its host (virsh list)",
         (("identity_file", KEY), ("known_hosts_file", "/etc/mailha/fencing-known-hosts"),
          ("host_key_checking", "accept-new")),
-        "virtual machines that never move to another host: the one that they have left would go on "
-        "saying that they are off", apart=True),
+        "virtual machines that never migrate, because the previous host would keep reporting "
+        "them as off", apart=True),
     "apc": SetupOffer(
-        "a switched power strip of APC", "fence_apc", "outlet of {}", (), _OF_A_STRIP),
+        "a switched power strip from APC", "fence_apc", "outlet of {}", (), _STRIP_NEEDS),
     "raritan": SetupOffer(
-        "a switched power strip of Raritan (PX2, PX3)", "fence_raritan_px3", "outlet of {}",
-        (("ipport", "22"),), _OF_A_STRIP)}
-"""By the answer that chooses it. A new kind of device is one more entry."""
+        "a switched power strip from Raritan (PX2, PX3)", "fence_raritan_px3", "outlet of {}",
+        (("ipport", "22"),), _STRIP_NEEDS)}
+"""The offers, by the answer that selects them. Add an entry for a new kind of device."""
 
 
 def setup_offer(answer: str) -> SetupOffer | None:
-    """Return what an answer chooses: an offer, or a fence agent by its name; None for neither."""
+    """Return the offer for a key of SETUP_OFFERS or a suitable fence agent, otherwise None."""
     if answer in SETUP_OFFERS or not answer.startswith("fence_"):
         return SETUP_OFFERS.get(answer)
     method = method_of(answer)
@@ -174,4 +175,4 @@ def setup_offer(answer: str) -> SetupOffer | None:
         return None
     if method.kind == CONTROLLER:
         return SetupOffer(answer, answer, apart=True)
-    return SetupOffer(answer, answer, "outlet or virtual machine of {}, as the device calls it")
+    return SetupOffer(answer, answer, "outlet or virtual machine of {}, as named on the device")

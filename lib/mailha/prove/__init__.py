@@ -2,26 +2,27 @@
 """Simulate every single and double fault of a Pacemaker cluster before its configuration is loaded.
 
 Pacemaker's own scheduler decides. This package simulates the nodes and the fence devices, because
-the scheduler believes that every fencing succeeds. It works for any cluster.
+the scheduler assumes that every fencing succeeds. It works for any cluster.
 
     cib = reading.read(machine.children, "new.crm").cib     # or reading.running(), parse()
     report = proof.prove(cib)
     for finding in report.counter_examples:
         print(finding.story, finding.remedy)
 
-reading        reads the configuration from a cluster or a file
-shell, pcs, crmsh   what scripts and sessions say, without running them
-configuration  what the simulation needs of it
-knowledge      what resource agents do
-world          the state of the cluster, and what Pacemaker believes of it
-scheduler      asks Pacemaker's scheduler what it would do
-simulation     does that; fencing: whether a node can be switched off
-faults         what can happen
-verdict        what is wrong after a fault. "data" is what is active on two nodes and, by
-               knowledge.holds_data(), can be destroyed so
-reasons        the constraints that cannot both hold where something stays down
-rules          what is wrong with the configuration itself; fence_devices, ties: by subject
-accepted       what is left out of the findings
-remedies       changes of the configuration that may prevent it
-player, proof  simulate all faults, on all processors; junit: the result for CI systems
+reading              reads the configuration from a cluster or from files
+shell, pcs, crmsh    parse scripts and crmsh files without running them
+configuration        the model of the configuration; bundles and remote handle special cases
+agent_traits         what is known about resource agents
+world                the real state of the cluster, and Pacemaker's view of it
+scheduler            runs Pacemaker's scheduler and returns the planned actions
+simulation           executes these actions; fencing decides if a node can be powered off
+faults               the faults that are simulated
+verdict              finds the flaws after a fault. The severity is "data" if a resource is active
+                     on two nodes and agent_traits.holds_data() is true for it
+reasons              finds the conflicting constraints that keep a resource down
+rules                static checks of the configuration, with fence_devices and missing_constraints
+accepted             selects the findings to report
+remedies             configuration changes that may prevent a flaw
+fault_runner, proof  simulate all faults, on all processors
+report, junit        format the result for the administrator and for CI systems
 """

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Which findings are left out: those that are accepted, and those that are no news."""
+"""Select the findings to report: omit those that are accepted or already in the baseline."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from mailha.prove.verdict import Hazard
 
 
 class Accepted(NamedTuple):
-    """A cause that somebody accepts, everywhere or for one node or resource only."""
+    """A cause that the administrator accepts, everywhere or only for one node or resource."""
 
     cause: str
     about: str = ""
@@ -23,7 +23,7 @@ class Accepted(NamedTuple):
 
 
 def parse(text: str) -> Accepted:
-    """Return what is written so ("unwatched", "unwatched:address"). Raises Invalid."""
+    """Parse a value of --ignore ("unwatched", "unwatched:address"). Raises Invalid."""
     cause, _, about = text.partition(":")
     if cause not in verdict.CAUSES:
         raise Invalid(f"--ignore: '{cause}' is not one of {', '.join(verdict.CAUSES)}")
@@ -34,76 +34,78 @@ def parse(text: str) -> Accepted:
 
 
 class FindingSelection:
-    """What is to be told of a configuration.
+    """Decides which findings of a configuration are reported.
 
-    accepted: what is left out. known: the flaws of another configuration, which are no news here.
-    used: what has left anything out. dropped: how much was no news. Raises Invalid for the name of
-    something that is not in the configuration.
+    accepted: the findings to omit. baseline: the flaws of another configuration, which are also
+    omitted. used: the accepted entries that matched a finding. dropped: how many findings the
+    baseline has too. Raises Invalid for a name that is not in the configuration.
     """
 
     def __init__(self, configuration: ProvedConfiguration, accepted: Collection[Accepted]) -> None:
-        self._tops = {each.name: each.top for each in configuration.resources.values()}
-        names = {*configuration.places, *self._tops, *self._tops.values()}
-        for each in accepted:
-            if each.about and each.about not in names:
-                raise Invalid(f"--ignore {each}: there is no {each.about} in the configuration")
+        self._tops = {resource.name: resource.top for resource in configuration.resources.values()}
+        names = {*configuration.all_nodes, *self._tops, *self._tops.values()}
+        for entry in accepted:
+            if entry.about and entry.about not in names:
+                raise Invalid(f"--ignore {entry}: there is no {entry.about} in the configuration")
         self._accepted = accepted
-        self.known: KnownFlaws | None = None
+        self.baseline: BaselineFlaws | None = None
         self.used: set[Accepted] = set()
         self.dropped = 0
 
-    def tells(self, finding: Case | Hazard) -> bool:
-        """Return whether a finding is to be told, and note why if it is not."""
+    def should_report(self, finding: Case | Hazard) -> bool:
+        """Return True if a finding must be reported. Otherwise record why it is omitted."""
         cause, subjects = _subjects(finding)
-        fitting = {each for each in self._accepted
-                   if cause == each.cause or cause.startswith(f"{each.cause}:")}
+        same_cause = {entry for entry in self._accepted
+                      if cause == entry.cause or cause.startswith(f"{entry.cause}:")}
         for about in subjects:
             names = [{"", name, self._tops.get(name, "")} for name in about] or [{""}]
-            by = {each for each in fitting if any(each.about in known for known in names)}
-            if all({each.about for each in by} & known for known in names):
-                self.used |= by
+            matching = {entry
+                        for entry in same_cause if any(entry.about in aliases for aliases in names)}
+            if all({entry.about for entry in matching} & aliases for aliases in names):
+                self.used |= matching
                 return False
-        if self.known is not None and self.known.has(finding):
+        if self.baseline is not None and self.baseline.has(finding):
             self.dropped += 1
             return False
         return True
 
 
-class KnownFlaws:
-    """The flaws of another configuration, with which a new one is compared."""
+class BaselineFlaws:
+    """The flaws of the baseline, the configuration that a new one is compared with."""
 
     def __init__(self, configuration: ProvedConfiguration, findings: Iterable[Case | Hazard]
                  ) -> None:
         self._names = set(configuration.resources)
         self._about: dict[object, set[str]] = {}
-        for each in findings:
-            kind, about = _flaw(each)
+        for finding in findings:
+            kind, about = _comparison_key(finding)
             self._about.setdefault(kind, set()).update(about)
 
     def has(self, finding: Case | Hazard) -> bool:
-        """Tell whether the other configuration has the same flaw.
+        """Return True if the baseline has the same flaw.
 
-        What is new there may share it; it is worse where something else suffers that was there.
+        New resources may share an old flaw. The flaw counts as new if it now affects a resource
+        that the baseline has and that it did not affect there.
         """
-        kind, about = _flaw(finding)
+        kind, about = _comparison_key(finding)
         old = about & self._names
         return kind in self._about and old <= self._about[kind] and bool(old or not about)
 
 
-def _flaw(finding: Case | Hazard) -> tuple[object, AbstractSet[str]]:
-    """Return what two configurations have in common that have the same flaw, and what it is about.
+def _comparison_key(finding: Case | Hazard) -> tuple[object, AbstractSet[str]]:
+    """Return a key that is equal for the same flaw in two configurations, and its resources.
 
-    The node does not count: which of them has the service before the fault is chance.
+    The key omits the node, because the active node before the fault is arbitrary.
     """
     if isinstance(finding, Hazard):
         return (finding.severity, finding.cause, finding.about or finding.story), finding.about
-    struck = tuple((fault.kind, fault.what if fault.node else "") for fault in finding.struck)
-    return (finding.flaw.severity, finding.flaw.cause, struck), finding.flaw.about
+    injected = tuple((fault.kind, fault.target if fault.node else "") for fault in finding.injected)
+    return (finding.flaw.severity, finding.flaw.cause, injected), finding.flaw.about
 
 
 def _subjects(finding: Case | Hazard) -> tuple[str, list[Collection[str]]]:
-    """Return the cause of a finding, and what it is about: what was hit, and what is lost by it."""
+    """Return the cause of a finding and its subjects: the fault's target and the resources."""
     if isinstance(finding, Hazard):
         return finding.cause, [finding.about]
-    hit = {fault.what.partition(":")[0] for fault in finding.struck[-1:]}
-    return finding.flaw.cause, [hit, finding.flaw.about]
+    targets = {fault.target.partition(":")[0] for fault in finding.injected[-1:]}
+    return finding.flaw.cause, [targets, finding.flaw.about]

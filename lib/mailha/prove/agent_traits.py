@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What resource agents do that the configuration does not say: above all, whose data are at stake.
+"""Facts about resource agents that the configuration does not show, mainly which ones hold data.
 
-Patterns are those of fnmatch, for the agent's type, such as "IPaddr2". Fence agents are in
+The patterns are fnmatch patterns for the agent's type, such as "IPaddr2". Fence agents are in
 mailha.cluster.fence_agents.
 """
 
@@ -12,27 +12,27 @@ import re
 from typing import Mapping
 
 ADDRESSES = ("IPaddr*", "IPv6addr", "awsvip", "awseip", "aws-vpc*", "gcp-vpc*")
-"""Agents of what users reach a service by."""
+"""Agents of the addresses that clients connect to."""
 
 FRONT_ENDS = ("apache*", "httpd*", "nginx*", "haproxy*", "squid*", "varnish*", "pound")
-"""Agents of servers that only hand on what others hold."""
+"""Agents of servers that only pass on data from other servers."""
 
 FILE_SERVERS = ("nfsserver", "nfs-server*", "nfs-kernel-server*", "smb*", "iSCSITarget")
-"""Agents of servers that let others use their disks."""
+"""Agents of servers that export their disks."""
 
 STATELESS = (
-    # addresses, routes, what a cloud has in their place
+    # addresses, routes, and their equivalents in clouds
     *ADDRESSES, "IPsrcaddr", "SendArp", "Route", "VIPArip", "portblock", "iface-*",
     "azure-lb", "gcp-pd-move", "dnsupdate",
-    # what looks at the node or talks to people
+    # agents that monitor the node or send notifications
     "ping", "pingd", "ethmonitor", "ClusterMon", "MailTo", "SysInfo", "Health*", "NodeUtilization",
     "fencing-guard", "cyrus-storage", "config-sync",
     # servers without data of their own
     *FRONT_ENDS, "ldirectord", "keepalived*", "conntrackd*", "named*", "bind9*", "ntp*", "chrony*",
     # for tests
     "Dummy", "Stateful", "Delay", "anything")
-"""Agents of what may run on two nodes at once without a byte being lost. All others count as data:
-nobody can list whatever writes to a disk."""
+"""Agents that can run on two nodes at once without data loss. All other agents count as holding
+data, because a list of the agents that write to a disk can never be complete."""
 
 MACHINES = ("VirtualDomain", "Xen*", "lxc", "ManageVE", "vmware")
 
@@ -43,7 +43,7 @@ STORES = (
     # databases and directories
     "*sql*", "*maria*", "galera*", "oracle*", "db2", "informix", "SAPHana*", "SAPDatabase",
     "sybaseASE", "redis*", "mongo*", "slapd*", "etcd*", *MAIL, *MACHINES)
-"""Agents of what keeps data, also where the configuration names no disk."""
+"""Agents that store data, even if the configuration has no disk."""
 
 DISKS = ("Filesystem", "drbd", "LVM*", "lvm*", "ZFS*", "zfs*", "Raid1", "mdraid", "iSCSI*",
          "iscsi*", "SCST*", "nvmet*", "AoEtarget", "crypt", "vdo-vol", "gcp-pd-move")
@@ -51,78 +51,79 @@ DISKS = ("Filesystem", "drbd", "LVM*", "lvm*", "ZFS*", "zfs*", "Raid1", "mdraid"
 
 NETWORK_FILE_SYSTEMS = ("nfs*", "cifs", "smb*", "glusterfs", "ceph*", "fuse*", "davfs*", "9p",
                         "efs", "moosefs", "beegfs")
-"""File systems of a server that keeps its clients apart."""
+"""Network file systems, whose server coordinates the clients."""
 
 CLUSTER_FILE_SYSTEMS = ("gfs*", "ocfs*", "gpfs", "lustre", "vxfs")
-"""File systems whose nodes lock each other out of the disk that they share."""
+"""Cluster file systems, whose nodes use locks to share one disk."""
 
 SHARED_FILE_SYSTEMS = (*CLUSTER_FILE_SYSTEMS, *NETWORK_FILE_SYSTEMS)
 """File systems that several nodes may mount at once."""
 
-_OPENED_ONCE = {"ZFS": "pool", "Raid1": "raiddev", "mdraid": "md_dev"}
-"""Agents of disks that are destroyed where two nodes have them, and the parameter that names it."""
+_EXCLUSIVE_DISKS = {"ZFS": "pool", "Raid1": "raiddev", "mdraid": "md_dev"}
+"""Agents of disks that two active nodes would destroy, and the parameter that names the disk."""
 
-OF_THE_NODE = ("tmpfs", "ramfs", "none", "bind", "overlay", "proc", "sysfs")
-"""File systems that each node has for itself."""
+LOCAL_FILE_SYSTEMS = ("tmpfs", "ramfs", "none", "bind", "overlay", "proc", "sysfs")
+"""File systems that are local to each node."""
 
 GATEWAYS = {"kopano": {"gateway", "ical"}}
-"""Of agents that run several services, those that only hand on what others hold."""
+"""For agents that run several services: the services that hold no data."""
 
 OBSERVERS = ("SAPHanaTopology*", "SAPHanaFilesystem*")
-"""Agents that only note what they see. To restart them interrupts nobody."""
+"""Agents that only record a state. Their restart interrupts no service."""
 
-WATCHED_BY_OTHERS = ("SAPStartSrv",)
-"""Agents of what another resource's monitor restarts: SAPInstance does so with sapstartsrv."""
+MONITORED_BY_OTHERS = ("SAPStartSrv",)
+"""Agents that the monitor of another resource restarts. SAPInstance restarts sapstartsrv."""
 
 PROMOTION_SCORES = {"drbd": 10000, "pgsql": 1000, "pgsqlms": 1001, "Stateful": 10, "mysql": 3601,
                     "SAPHana": 150, "SAPHanaController": 150}
-"""The score that an agent gives itself for the promoted role.
+"""The promotion score that each agent sets.
 
-Without one nothing is ever promoted. With one that is smaller than the agent's own, what stands on
-the promoted instance is so sticky that the role never moves.
+Without a score nothing is promoted. With a lower score than the real one, the stickiness of the
+dependent resources wins, and the promoted role never moves.
 """
 
 REPLICA_SCORES = {"SAPHana": 100, "SAPHanaController": 100}
-"""The score of an instance that follows a promoted one, where its agent gives it another one."""
+"""The promotion score of a replica, for agents that give replicas a different score."""
 
 OTHER_SCORE = 100
 
 PING = ("ping", "pingd")
-"""Agents that count who answers, and note it in an attribute of the node."""
+"""Agents that count the reachable hosts and store the result in a node attribute."""
 
 PINGD = "pingd"
-"""The name of that attribute, unless the parameter "name" says another."""
+"""The default name of that attribute. The parameter "name" overrides it."""
 
 
 def matches(kind: str, patterns: tuple[str, ...]) -> bool:
-    """Tell whether an agent is among those."""
+    """Return True if an agent's type matches one of the patterns."""
     return any(fnmatch.fnmatchcase(kind, pattern) for pattern in patterns)
 
 
-def holds_data(kind: str, parameters: Mapping[str, str], *, others: bool) -> bool:
-    """Tell whether two active ones can destroy something.
+def holds_data(kind: str, parameters: Mapping[str, str], *, has_storage: bool) -> bool:
+    """Return True if two active instances can destroy data.
 
-    others: whether the cluster has a disk or a database, to which an unknown agent may write.
+    has_storage: True if the cluster has a disk or a database, which an unknown agent may write to.
     """
     services = set(parameters.get("services", "").split())
     if matches(kind, STATELESS) or services and services <= GATEWAYS.get(kind, set()):
         return False
     if kind == "Filesystem":
-        return not _is_among(parameters, (*NETWORK_FILE_SYSTEMS, *OF_THE_NODE))
-    return others or matches(kind, (*STORES, *DISKS))
+        return not _has_type(parameters, (*NETWORK_FILE_SYSTEMS, *LOCAL_FILE_SYSTEMS))
+    return has_storage or matches(kind, (*STORES, *DISKS))
 
 
 def exclusive(kind: str, parameters: Mapping[str, str]) -> str:
-    """Return what an agent may have on one node alone: a disk, an address, "" for neither.
+    """Return the disk or the address that only one node may use at a time, or "".
 
-    Two resources that have the same are as bad as one that is active twice.
+    Two resources with the same value are as dangerous as one resource that is active twice.
     """
     device = parameters.get("device", "")
-    if kind in _OPENED_ONCE:
-        return parameters.get(_OPENED_ONCE[kind], "")
+    if kind in _EXCLUSIVE_DISKS:
+        return parameters.get(_EXCLUSIVE_DISKS[kind], "")
     if kind == "Filesystem" and device:
-        return "" if _is_among(parameters, (*SHARED_FILE_SYSTEMS, *OF_THE_NODE)) else device
-    # Behind a load balancer every server has the address, on an interface that answers nobody.
+        return "" if _has_type(parameters, (*SHARED_FILE_SYSTEMS, *LOCAL_FILE_SYSTEMS)) else device
+    # Behind a load balancer, every server has the address, on an interface that does not announce
+    # it.
     if kind in ("IPaddr", "IPaddr2") and parameters.get("nic", "").partition(":")[0] != "lo" \
             and parameters.get("lvs_support", "") not in ("true", "yes", "1", "on"):
         return parameters.get("ip", "")
@@ -130,12 +131,12 @@ def exclusive(kind: str, parameters: Mapping[str, str]) -> str:
 
 
 def is_cluster_file_system(kind: str, parameters: Mapping[str, str]) -> bool:
-    """Tell whether an agent mounts a file system that is safe only while all nodes lock it."""
-    return kind == "Filesystem" and _is_among(parameters, CLUSTER_FILE_SYSTEMS)
+    """Return True if an agent mounts a file system that is safe only while all nodes use locks."""
+    return kind == "Filesystem" and _has_type(parameters, CLUSTER_FILE_SYSTEMS)
 
 
-def _is_among(parameters: Mapping[str, str], types: tuple[str, ...]) -> bool:
-    """Tell whether a mount is of one of these types; without one, its device says more."""
+def _has_type(parameters: Mapping[str, str], types: tuple[str, ...]) -> bool:
+    """Return True if a mount has one of these types. Without fstype, the device shows the type."""
     kind, options = parameters.get("fstype", ""), parameters.get("options", "").split(",")
     if not kind and re.match(r"[\w.\[\]:-]+:/|//", parameters.get("device", "")):
         kind = "nfs"
@@ -143,9 +144,9 @@ def _is_among(parameters: Mapping[str, str], types: tuple[str, ...]) -> bool:
 
 
 def promotion_score(kind: str, *, follows: bool) -> int:
-    """Return the score that a healthy instance gives itself for the promoted role.
+    """Return the promotion score of a healthy instance.
 
-    follows: whether another one is promoted.
+    follows: True if another instance is promoted.
     """
     if follows and kind in REPLICA_SCORES:
         return REPLICA_SCORES[kind]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Bundles: the containers that Pacemaker makes of one image, each with a service in it."""
+"""Convert Pacemaker's bundles (containers that each run one service) to clones."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ TECHNOLOGIES = ("docker", "podman", "rkt")
 
 
 def unpack(configuration: Element) -> list[str]:
-    """Turn each bundle into a clone of what runs in it, and return their names.
+    """Replace each bundle with a clone of its service, and return the names of the bundles.
 
-    Constraints mean a clone as they mean a bundle, and as many instances run on as many nodes.
+    Constraints treat both alike, and the same number of instances runs on the same nodes.
     """
     names = []
     for parent in list(configuration.iter()):
@@ -23,13 +23,13 @@ def unpack(configuration: Element) -> list[str]:
 
 
 def _clone(bundle: Element) -> Element:
-    """Return the clone that behaves as a bundle does."""
+    """Return a clone that behaves like the bundle."""
     name = str(bundle.get("id"))
-    container = next((each for each in bundle if each.tag in TECHNOLOGIES), Element("docker"))
+    container = next((child for child in bundle if child.tag in TECHNOLOGIES), Element("docker"))
     promoted = container.get("promoted-max", container.get("masters", "0"))
-    here = container.get("replicas-per-host", "1")
+    per_host = container.get("replicas-per-host", "1")
     values = {"clone-max": container.get("replicas", promoted if promoted != "0" else "1"),
-              "clone-node-max": here, "globally-unique": str(here != "1").lower()}
+              "clone-node-max": per_host, "globally-unique": str(per_host != "1").lower()}
     if promoted != "0":
         values.update({"promotable": "true", "promoted-max": promoted, "notify": "true"})
     clone = Element("clone", id=name)

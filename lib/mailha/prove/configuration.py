@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The configuration that is simulated: the model of mailha.cluster, and what only a proof needs."""
+"""The configuration to simulate: the model of mailha.cluster, plus the facts that a proof needs."""
 
 from __future__ import annotations
 
@@ -21,41 +21,42 @@ from mailha.cluster.stonith import fencing_disabled, fencing_option
 from mailha.common import errors
 from mailha.prove import agent_traits, bundles, remote
 
-MOST_NODES, MOST_RESOURCES = 16, 100
-"""Beyond that a proof would take hours, and is refused at once. Fence devices are resources."""
+MAX_NODES, MAX_RESOURCES = 16, 100
+"""The size limits. A larger proof would take hours. Fence devices count as resources."""
 
 _EQUAL = {"eq": True, "ne": False}
 
 _RENAMED = ("enabled", "action", "timeout", "watchdog-timeout")
-"""Options that Pacemaker 3.0.2 calls fencing-..., and older ones stonith-..."""
+"""Options that are named fencing-* since Pacemaker 3.0.2, and stonith-* in older versions."""
 
 
-class CannotBePlayed(errors.Failed):
-    """The configuration is too large, or none."""
+class UnsupportedConfiguration(errors.Failed):
+    """The configuration is too large, or the CIB contains none."""
 
 
 def require_size(nodes: int, resources: int) -> None:
-    """Raise CannotBePlayed for a configuration that is too large."""
-    for count, most, what in (nodes, MOST_NODES, "nodes"), (resources, MOST_RESOURCES, "resources"):
-        if count > most:
-            raise CannotBePlayed(f"{count} {what} are too many: the limit is {most}",
-                                 remedy="prove independent parts of the configuration separately")
+    """Raise UnsupportedConfiguration for a configuration that is too large."""
+    for count, limit, noun in ((nodes, MAX_NODES, "nodes"),
+                               (resources, MAX_RESOURCES, "resources")):
+        if count > limit:
+            raise UnsupportedConfiguration(
+                f"{count} {noun} are too many: the limit is {limit}",
+                remedy="prove independent parts of the configuration separately")
 
 
 @dataclass
 class SimulatedResource:
-    """A resource, with what the simulation asks again and again.
+    """A resource, with the precomputed facts that the simulation needs.
 
-    kind: the type of its agent. device: for a fence device, whom it is for. top: the outermost
-    group or clone that it is in, or itself. cloned: whether several may run. needs: what has to run
-    before it and with it. beside: which of them have to run on the same node. promoted_max: 0 if it
-    has no promoted role.
-    threshold: after how many failures it leaves a node, 0 for never. may_linger: whether a stop
-    that fails is to be ignored. on_failure: what is to follow a failed monitor, where that is no
-    recovery (on-fail), else "". critical: whether the others of its group go where it can run.
-    watched: whether a monitor recurs, be it for one role. notified: whether its clone sends
-    notifications. holds_data: whether two active ones can destroy something. exclusive: the disk or
-    the address that only one node may have, "" for neither.
+    kind: the type of its agent. device: the details of a fence device, otherwise None. top: its
+    outermost group or clone, or its own name. cloned: True if several instances may run. needs: the
+    resources that must run before it or with it. colocated: those that must run on the same node.
+    promoted_max: 0 if it has no promoted role. threshold: the number of failures that bans it from
+    a node, 0 for never. ignores_stop_failure: True if its stop has on-fail=ignore. on_failure: the
+    on-fail value of its monitor if that prevents a recovery, otherwise "". critical: True if its
+    group moves to a node where it can run. monitored: True if it has a recurring monitor for any
+    role. notified: True if its clone sends notifications. holds_data: True if two active instances
+    can destroy data. exclusive: the disk or the address that only one node may use, or "".
     """
 
     name: str
@@ -71,14 +72,14 @@ class SimulatedResource:
     critical: bool
     threshold: int
     has_priority: bool
-    may_linger: bool
+    ignores_stop_failure: bool
     on_failure: str
-    watched: bool
+    monitored: bool
     notified: bool
     holds_data: bool
     exclusive: str
     needs: set[str]
-    beside: set[str]
+    colocated: set[str]
 
     @property
     def fences(self) -> bool:
@@ -87,29 +88,29 @@ class SimulatedResource:
 
     @property
     def single(self) -> bool:
-        """Whether a second active one is one too many, in any role."""
+        """True if only one instance may be active, or only one may be promoted."""
         return not self.cloned or self.promoted_max == 1 or bool(self.exclusive)
 
     @property
     def internal(self) -> bool:
-        """Whether only the cluster needs it: a fence device, the connection to a remote node."""
+        """True if only the cluster needs it: a fence device, or the connection to a remote node."""
         return self.fences or (self.provider, self.kind) == ("pacemaker", "remote")
 
 
 class ProvedConfiguration:
-    """A cluster's configuration, ready to be simulated.
+    """A cluster's configuration, prepared for the simulation.
 
-    cib: the element <cib>; it is changed. quorum: how the nodes vote. assumed: what is taken for
-    granted, in sentences without an end. nodes: the number of each node by its name. remotes: the
-    nodes without a vote, and the virtual machine that each of them is, "" for a machine of its own.
-    fencing: whether Pacemaker fences at all. watched: the nodes that switch themselves off when
-    they are lost (SBD without a disk). levels: the fencing topology of each node, as lists.
-    ignores_quorum: whether a node without a quorum goes on. forgets: whether time changes
-    anything, as where a failure expires. tickets: of a geo cluster; they are taken for granted.
-    fencing_option: the property that switches fencing on. tie_breakers: see Quorum.
+    cib: the element <cib>; it is modified. quorum: the quorum settings. assumed: the assumptions,
+    as sentences without a full stop. nodes: the id of each node, by name. remotes: the remote and
+    guest nodes, each with its virtual machine resource, or "" for a remote node. fencing: True if
+    fencing is enabled. watchdog_nodes: the nodes that reset themselves when they are lost (diskless
+    SBD). levels: the fencing topology of each node, as lists. ignores_quorum: True if a node keeps
+    running without quorum. depends_on_time: True if time changes anything, for example through a
+    failure-timeout. tickets: the tickets of a geo cluster, assumed to be granted. fencing_option:
+    the property that enables fencing. tie_breakers: see Quorum.
 
-    limited: False for a configuration with a remedy in it, which may exceed the limits.
-    Raises CannotBePlayed.
+    limited: False skips the size limits, because a remedy may add resources. Raises
+    UnsupportedConfiguration.
     """
 
     def __init__(self, cib: Element, quorum: Quorum, *, limited: bool = True) -> None:
@@ -118,8 +119,8 @@ class ProvedConfiguration:
         self.assumed = list(quorum.notes)
         configuration = cib.find("configuration")
         if configuration is None:
-            raise CannotBePlayed(f"there is no configuration in <{cib.tag}>",
-                                 remedy="give what 'cibadmin --query' prints")
+            raise UnsupportedConfiguration(f"there is no configuration in <{cib.tag}>",
+                                           remedy="use the output of 'cibadmin --query'")
         for missing in ("crm_config", "nodes", "resources", "constraints"):
             if configuration.find(missing) is None:
                 ElementTree.SubElement(configuration, missing)
@@ -127,139 +128,143 @@ class ProvedConfiguration:
         self.assumed += [f"{name} is simulated as a clone, without its containers"
                          for name in bundles.unpack(configuration)]
         self.fencing_option = fencing_option(Cib(configuration))
-        self._thaw()
+        self._remove_temporary_settings()
         self._use_old_names()
         self._make_anonymous()
         self.model = Cib(configuration)
-        self._enable()
+        self._enable_resources()
         self._add_missing_nodes()
         self._add_missing_watchdogs()
         members = self.model.members()
         self.nodes = {node.name: node.identifier for node in members}
         self.remotes = remote.nodes(self.model)
         if limited:
-            require_size(len(self.places), len(every(self.model)))
+            require_size(len(self.all_nodes), len(every(self.model)))
         self.tie_breakers = quorum.tie_breakers(self.nodes)
         self.fencing = not fencing_disabled(self.model)[0]
-        self.watched = {name for name in self.machines if has_watchdog(self.model, name)}
-        self.levels = {name: levels(self.model, remote.described(self.model, name))
-                       for name in self.places}
+        self.watchdog_nodes = {name for name in self.machines if has_watchdog(self.model, name)}
+        self.levels = {name: levels(self.model, remote.describe(self.model, name))
+                       for name in self.all_nodes}
         self.resources = self._resources()
         self._add_missing_witness()
         self.ignores_quorum = property_values(self.model, "no-quorum-policy") == {"ignore"}
         self.start_failure_is_fatal = self._is_on("start-failure-is-fatal")
-        self.forgets = any(each.tag == "date_expression" or each.get("name") == "failure-timeout"
-                           and not is_zero(each.get("value", "0")) for each in cib.iter())
-        self.tickets = sorted({str(each.get("ticket"))
-                               for each in self.model.elements("rsc_ticket")})
+        self.depends_on_time = any(element.tag == "date_expression"
+                                   or element.get("name") == "failure-timeout"
+                                   and not is_zero(element.get("value", "0"))
+                                   for element in cib.iter())
+        self.tickets = sorted({str(constraint.get("ticket"))
+                               for constraint in self.model.elements("rsc_ticket")})
         self.assumed += [f"the ticket {name} is granted" for name in self.tickets]
         self.forbidden = self._forbidden()
         self.feature_set = cib.get("crm_feature_set", "3.1.0")
         self.head, self.body = self._texts()
 
     @property
-    def places(self) -> list[str]:
-        """All nodes, those without a vote last."""
+    def all_nodes(self) -> list[str]:
+        """All nodes, with the remote and guest nodes last."""
         return [*self.nodes, *self.remotes]
 
     @property
     def machines(self) -> list[str]:
-        """The nodes that a fence device switches off: all but the guests."""
-        return [name for name in self.places if not self.remotes.get(name)]
+        """The nodes that a fence device powers off: all except the guests."""
+        return [name for name in self.all_nodes if not self.remotes.get(name)]
 
     @property
-    def needs_both(self) -> bool:
-        """Whether one of two nodes switches itself off when it loses the other one.
+    def needs_both_nodes(self) -> bool:
+        """True if one of two nodes resets itself when it loses the other node.
 
-        So does SBD with neither a disk, a third vote nor a tie breaker, also next to BMCs.
+        SBD does this if it has no disk, no third vote and no tie breaker, even if there are BMCs.
         """
-        return bool(self.watched) and not self.sbd_disks and len(self.nodes) == 2 \
+        return bool(self.watchdog_nodes) and not self.sbd_disks and len(self.nodes) == 2 \
             and not self.quorum.device_votes and not self.tie_breakers
 
     @functools.cached_property
     def sbd_disks(self) -> set[str]:
-        """The fence devices that write their order to a disk of SBD."""
-        return {each.name for each in self.devices
-                if each.device and each.device.method.kind == WATCHDOG}
+        """The fence devices that write their requests to an SBD disk."""
+        return {resource.name for resource in self.devices
+                if resource.device and resource.device.method.kind == WATCHDOG}
 
     @property
     def can_start(self) -> bool:
-        """Whether Pacemaker starts anything: not while it is to fence and has nothing for it."""
-        return not self.fencing or bool(self.watched) \
-            or any(each.fences for each in self.resources.values())
+        """False if Pacemaker starts nothing, because fencing lacks a device or a watchdog."""
+        return not self.fencing or bool(self.watchdog_nodes) \
+            or any(resource.fences for resource in self.resources.values())
 
     @property
     def devices(self) -> list[SimulatedResource]:
-        """The fence devices that are not switched off."""
-        return [each for each in self.resources.values() if each.device and not each.stopped]
+        """The enabled fence devices."""
+        return [resource
+                for resource in self.resources.values() if resource.device and not resource.stopped]
 
     def resource(self, instance: str) -> SimulatedResource:
-        """Return the resource of an instance, which a unique clone names by number ("web:1")."""
+        """Return the resource of an instance. The instances of a unique clone are named "web:1"."""
         return self.resources[instance.partition(":")[0]]
 
     def may_run(self, resource: SimulatedResource, node: str) -> bool:
-        """Tell whether no constraint forbids it on a node."""
+        """Return True if no constraint bans the resource from the node."""
         if node in self.remotes and (resource.internal or resource.name in self.remotes.values()):
-            return False        # only members fence, connect, and run machines that are nodes
+            return False        # only full members run fence devices, connections and guest nodes
         return not {(resource.name, node), (resource.top, node)} & self.forbidden.keys()
 
     def allowed(self, name: str) -> set[str]:
-        """Return the nodes on which no constraint forbids a resource or what it has to be with."""
-        return {node for node in self.places
-                if all(self.may_run(self.resources[each], node)
-                       for each in (name, *self.resources[name].beside))}
+        """Return the nodes that may run a resource and all resources that it is colocated with."""
+        return {node for node in self.all_nodes
+                if all(self.may_run(self.resources[required], node)
+                       for required in (name, *self.resources[name].colocated))}
 
-    def levels_name(self, device: str) -> bool:
-        """Tell whether the fencing topology says for which node a device is."""
+    def is_in_topology(self, device: str) -> bool:
+        """Return True if the fencing topology assigns the device to a node."""
         return any(device in level for levels in self.levels.values() for level in levels)
 
     def _is_on(self, name: str) -> bool:
-        """Tell whether a cluster property that is on by default is on."""
+        """Return True if a cluster property that defaults to true is enabled."""
         return all(value is None or boolean(value) for value in property_values(self.model, name))
 
-    def _part(self, name: str) -> Element:
-        found = self._configuration.find(name)
-        assert found is not None
-        return found
+    def _section(self, name: str) -> Element:
+        section = self._configuration.find(name)
+        assert section is not None
+        return section
 
     def _add_missing_nodes(self) -> None:
-        """Put in the nodes that are meant, where the file names none."""
+        """Add nodes if the configuration defines none."""
         if self.model.members():
             return
         names = list(self.quorum.nodes) or self._named_nodes()
         if len(names) < 2:
             names = [*names, *(name for name in ("alice", "bob") if name not in names)][:2]
-            self.assumed.append(f"the nodes are {' and '.join(names)}, as the file names none")
+            self.assumed.append(f"the nodes are {' and '.join(names)}, because the file names none")
         for number, name in enumerate(names, start=1):
-            ElementTree.SubElement(self._part("nodes"), "node", id=str(number), uname=name)
+            ElementTree.SubElement(self._section("nodes"), "node", id=str(number), uname=name)
 
     def _named_nodes(self) -> list[str]:
         """Return the nodes that constraints and fence devices name."""
-        found = {str(each.get("node")) for each in self._configuration.iter("rsc_location")
-                 if each.get("node")}
-        for each in every(self.model):
-            found.update(re.split(r"[\s,;]+", each.value("pcmk_host_list")))
-            found.update(hosts_of_map(each.value("pcmk_host_map")))
-        return sorted(found - {""})
+        names = {str(constraint.get("node"))
+                 for constraint in self._configuration.iter("rsc_location")
+                 if constraint.get("node")}
+        for resource in every(self.model):
+            names.update(re.split(r"[\s,;]+", resource.value("pcmk_host_list")))
+            names.update(hosts_of_map(resource.value("pcmk_host_map")))
+        return sorted(names - {""})
 
     def _add_missing_watchdogs(self) -> None:
-        """Note that SBD runs, as a running cluster does by itself: else nothing ever starts."""
+        """Set have-watchdog, as a running cluster with SBD does. Without it, nothing starts."""
         if uses_watchdog(self.model) and property_values(self.model, "have-watchdog") == {None}:
-            options = ElementTree.SubElement(self._part("crm_config"), "cluster_property_set",
+            options = ElementTree.SubElement(self._section("crm_config"), "cluster_property_set",
                                              id="prove-watchdog")
             ElementTree.SubElement(options, "nvpair", id="prove-have-watchdog",
                                    name="have-watchdog", value="true")
             self.assumed.append("each node has a watchdog, and SBD runs")
 
     def _add_missing_witness(self) -> None:
-        """Assume a quorum device where corosync.conf is unknown, and the CIB is made for one."""
+        """Assume a quorum device if corosync.conf is unknown and the CIB is designed for one."""
         policy = property_values(self.model, "no-quorum-policy")
-        if not self.quorum.known and self.needs_both \
+        if not self.quorum.known and self.needs_both_nodes \
                 and (self.devices or policy <= {"suicide", "fence"}):
             self.quorum = Quorum(two_node=False, wait_for_all=False, device_votes=1)
 
-    def _thaw(self) -> None:
-        """Take off what somebody has stopped for a while, and say so: it is not what is proved."""
+    def _remove_temporary_settings(self) -> None:
+        """Remove temporary settings such as standby and maintenance, and note each removal."""
         for owner, attributes in _owned_sets(self._configuration):
             for pair in list(attributes):
                 name, value = pair.get("name", ""), pair.get("value", "").lower()
@@ -267,33 +272,35 @@ class ProvedConfiguration:
                                   "stop-all-resources") and value not in ("off", "false", "no", "0")
                 if frozen or name == "is-managed" and boolean(value) is not True:
                     attributes.remove(pair)
-                    whose = "" if owner.tag == "crm_config" else \
+                    suffix = "" if owner.tag == "crm_config" else \
                         f" of {owner.get('uname') or owner.get('id') or owner.tag}"
-                    self.assumed.append(f"{name}={value}{whose} is taken off again")
+                    self.assumed.append(f"{name}={value}{suffix} is removed")
                 elif name in ("batch-limit", "dc-deadtime"):
                     attributes.remove(pair)
 
     def _use_old_names(self) -> None:
-        """Give the options of fencing the names that all releases know.
+        """Rename the fencing options to the names that all Pacemaker versions know.
 
-        Which name counts depends on the release of the cluster. If that is unknown, both stay.
+        The cluster's version decides which name counts. If the version is unknown, both values
+        stay.
         """
-        pairs = [(attributes, pair) for attributes in self._part("crm_config")
+        pairs = [(attributes, pair) for attributes in self._section("crm_config")
                  for pair in attributes]
-        given = {pair.get("name") for _, pair in pairs}
-        is_known = knows_new_names(Cib(self._configuration))
+        names = {pair.get("name") for _, pair in pairs}
+        has_new_names = knows_new_names(Cib(self._configuration))
         for new, old in ((f"fencing-{name}", f"stonith-{name}") for name in _RENAMED):
-            ignored = new if is_known is False else old if is_known and new in given else ""
+            ignored = new if has_new_names is False else old if has_new_names and new in names \
+                else ""
             for attributes, pair in pairs:
                 if pair.get("name") == ignored:
                     attributes.remove(pair)
                 elif pair.get("name") == new:
                     pair.set("name", old)
 
-    def _enable(self) -> None:
-        """Enable everything, where all is disabled until the whole cluster has been built."""
-        services = [each for each in every(self.model) if each.standard != "stonith"]
-        if not services or not all(each.is_stopped for each in services):
+    def _enable_resources(self) -> None:
+        """Enable all resources if all are disabled, as they often are while a cluster is built."""
+        services = [resource for resource in every(self.model) if resource.standard != "stonith"]
+        if not services or not all(service.is_stopped for service in services):
             return
         for owner, attributes in _owned_sets(self._configuration):
             for pair in list(attributes):
@@ -301,77 +308,81 @@ class ProvedConfiguration:
                         and pair.get("value", "").lower() == "stopped":
                     attributes.remove(pair)
         self.model = Cib(self._configuration)
-        self.assumed.append("all resources are disabled, and are simulated as if they were not")
+        self.assumed.append("all resources are enabled (the configuration disables them all)")
 
     def _make_anonymous(self) -> None:
-        """Take globally-unique from clones in which Pacemaker allows it for no resource.
+        """Disable globally-unique in clones that contain a non-OCF resource.
 
-        Its scheduler says so, takes it from some of their resources, and can fail then.
+        Pacemaker does not allow this combination. Its scheduler warns, disables the option for only
+        some of the resources, and can then fail.
         """
         for clone in self._configuration.iter("clone"):
-            others = [each.get("id") for each in clone.iter("primitive")
-                      if each.get("class") not in ("ocf", None)]
+            non_ocf = [primitive.get("id") for primitive in clone.iter("primitive")
+                       if primitive.get("class") not in ("ocf", None)]
             for pair in clone.iterfind("meta_attributes/nvpair[@name='globally-unique']"):
-                if others and boolean(pair.get("value", "")):
+                if non_ocf and boolean(pair.get("value", "")):
                     pair.set("value", "false")
-                    self.assumed.append(f"{clone.get('id')} is not globally unique, as {others[0]} "
-                                        "has no OCF agent")
+                    self.assumed.append(f"{clone.get('id')} is not globally unique, because "
+                                        f"{non_ocf[0]} has no OCF agent")
 
     def _resources(self) -> dict[str, SimulatedResource]:
         """Return every resource by its name."""
         fencing = devices(self.model)
-        near = constraints.reverse(constraints.colocations(self.model))
-        before = [*near, *constraints.reverse(constraints.orders(self.model))]
+        colocations = constraints.reverse(constraints.colocations(self.model))
+        dependencies = [*colocations, *constraints.reverse(constraints.orders(self.model))]
         resources = every(self.model)
-        data = any(agent_traits.matches(each.type, (*agent_traits.DISKS, *agent_traits.STORES))
-                   for each in resources)
-        found = {each.identifier: _simulated(each, fencing.get(each.identifier), before, near,
-                                             data=data) for each in resources}
+        has_storage = any(agent_traits.matches(resource.type,
+                                               (*agent_traits.DISKS, *agent_traits.STORES))
+                          for resource in resources)
+        simulated = {resource.identifier: _simulated(
+            resource, fencing.get(resource.identifier), dependencies, colocations,
+            has_storage=has_storage) for resource in resources}
         for name, machine in self.remotes.items():
             if machine:
-                # Pacemaker makes the connection to a guest by itself.
-                found[name] = _simulated(remote.connection(self.model, name), None, [], [],
-                                         data=data)
-        return found
+                # Pacemaker creates the connection resource of a guest implicitly.
+                simulated[name] = _simulated(remote.connection(self.model, name), None, [], [],
+                                             has_storage=has_storage)
+        return simulated
 
     def _forbidden(self) -> dict[tuple[str, str], str]:
-        """Return the constraint that keeps a resource from a node, by the names of both.
+        """Return the id of the constraint that bans a resource from a node, by (resource, node).
 
-        Of rules those count that ask for a node's name or kind alone. In a cluster in which a
-        resource runs only where a constraint wants it, that is the id of the resource.
+        A rule counts only if it tests nothing but the node's name or kind. In an opt-in cluster
+        (symmetric-cluster=false), a missing constraint is a ban too; its value is the resource's
+        id.
         """
-        found: dict[tuple[str, str], str] = {}
-        wanted: set[tuple[str, str]] = set()
-        for constraint in self._part("constraints").iter("rsc_location"):
+        bans: dict[tuple[str, str], str] = {}
+        enabled: set[tuple[str, str]] = set()
+        for constraint in self._section("constraints").iter("rsc_location"):
             names = [str(constraint.get("rsc")),
-                     *(str(each.get("id")) for each in constraint.iter("resource_ref"))]
-            for node in self.places:
+                     *(str(reference.get("id")) for reference in constraint.iter("resource_ref"))]
+            for node in self.all_nodes:
                 scores = [rule.get("score", "0") for rule in constraint.findall("rule")
-                          if _is_for(rule, node, self._kind(node))]
+                          if _matches_node(rule, node, self._kind(node))]
                 if constraint.get("node", "").lower() == node.lower():
                     scores.append(constraint.get("score", "0"))
                 for place in [(name, node) for name in names] if scores else []:
-                    if any(score(each) == -INFINITY for each in scores):
-                        found[place] = str(constraint.get("id"))
+                    if any(score(value) == -INFINITY for value in scores):
+                        bans[place] = str(constraint.get("id"))
                     else:
-                        wanted.add(place)
+                        enabled.add(place)
         if not self._is_on("symmetric-cluster"):
-            found.update({(resource.name, node): resource.name for node in self.places
-                          for resource in self.resources.values()
-                          if not {(resource.name, node), (resource.top, node)} & wanted})
-        return found
+            bans.update({(resource.name, node): resource.name for node in self.all_nodes
+                         for resource in self.resources.values()
+                         if not {(resource.name, node), (resource.top, node)} & enabled})
+        return bans
 
     def _kind(self, node: str) -> str:
-        """Return what rules know as the node's #kind."""
+        """Return the node's attribute #kind."""
         return "cluster" if node in self.nodes else "container" if self.remotes[node] else "remote"
 
     def _texts(self) -> tuple[str, str]:
-        """Return the CIB without status as text: the attributes of its first tag, and the rest."""
+        """Return the CIB without its status as text: the attributes of <cib>, and the body."""
         status = self.cib.find("status")
         if status is not None:
             self.cib.remove(status)
-        # Whoever loads the configuration has it checked; with its schema a question costs ten times
-        # as much.
+        # The configuration is validated when it is loaded. Schema validation would make each
+        # scheduler run ten times slower.
         head = {name: value for name, value in self.cib.attrib.items()
                 if name not in ("execution-date", "have-quorum", "dc-uuid")}
         head["validate-with"] = "none"
@@ -381,12 +392,12 @@ class ProvedConfiguration:
                 ElementTree.tostring(self._configuration, encoding="unicode"))
 
 
-def _simulated(resource: Resource, device: Device | None, before: list[constraints.Pair],
-               near: list[constraints.Pair], *, data: bool) -> SimulatedResource:
-    """Return what the simulation needs to know of a resource.
+def _simulated(resource: Resource, device: Device | None, dependencies: list[constraints.Pair],
+               colocations: list[constraints.Pair], *, has_storage: bool) -> SimulatedResource:
+    """Return the facts that the simulation needs about a resource.
 
-    before, near: pairs of which the second resource is needed by the first one, and is needed on
-    the same node. data: whether the cluster has any disk or database.
+    dependencies: pairs in which the first resource needs the second. colocations: pairs in which it
+    needs the second on the same node. has_storage: True if the cluster has a disk or a database.
     """
     name, parameters = resource.identifier, resource.parameters()
     is_device = resource.standard == "stonith"
@@ -399,19 +410,21 @@ def _simulated(resource: Resource, device: Device | None, before: list[constrain
         critical=all(value is None or boolean(value) for value in resource.meta("critical")),
         threshold=resource.migration_threshold,
         has_priority=score(certain(resource.meta("priority"))) != 0,
-        may_linger=any(each.get("name") == "stop" and each.get("on-fail") == "ignore"
-                       for each in resource.operations()),
-        on_failure=next((each.get("on-fail", "") for each in resource.operations()
-                         if each.get("name") == "monitor"
-                         and each.get("on-fail") in ("ignore", "stop", "block")), ""),
-        watched=any(each.get("name") == "monitor" and not is_zero(each.get("interval", "0"))
-                    for each in resource.operations()),
+        ignores_stop_failure=any(operation.get("name") == "stop"
+                                 and operation.get("on-fail") == "ignore"
+                                 for operation in resource.operations()),
+        on_failure=next((operation.get("on-fail", "") for operation in resource.operations()
+                         if operation.get("name") == "monitor"
+                         and operation.get("on-fail") in ("ignore", "stop", "block")), ""),
+        monitored=any(operation.get("name") == "monitor"
+                      and not is_zero(operation.get("interval", "0"))
+                      for operation in resource.operations()),
         notified=boolean(certain(resource.meta("notify"))) is True,
         holds_data=not is_device
-        and agent_traits.holds_data(resource.type, parameters, others=data),
+        and agent_traits.holds_data(resource.type, parameters, has_storage=has_storage),
         exclusive="" if is_device or unique else agent_traits.exclusive(resource.type, parameters),
-        needs=constraints.closure({name}, before) - {name},
-        beside=constraints.closure({name}, near) - {name})
+        needs=constraints.closure({name}, dependencies) - {name},
+        colocated=constraints.closure({name}, colocations) - {name})
 
 
 def _owned_sets(element: Element) -> Iterator[tuple[Element, Element]]:
@@ -422,12 +435,13 @@ def _owned_sets(element: Element) -> Iterator[tuple[Element, Element]]:
                 yield owner, child
 
 
-def _is_for(rule: Element, node: str, kind: str) -> bool:
-    """Tell whether a rule asks for nothing but a node's name or kind, and holds for this one."""
-    known, holds = {"#uname": node, "#kind": kind}, []
+def _matches_node(rule: Element, node: str, kind: str) -> bool:
+    """Return True if a rule tests only the node's name or kind, and matches this node."""
+    attributes, holds = {"#uname": node, "#kind": kind}, []
     for expression in rule:
-        own, operation = known.get(expression.get("attribute", "")), expression.get("operation", "")
-        if own is None or operation not in _EQUAL:
+        actual, operation = attributes.get(expression.get("attribute",
+                                                          "")), expression.get("operation", "")
+        if actual is None or operation not in _EQUAL:
             return False
-        holds.append((expression.get("value") == own) == _EQUAL[operation])
+        holds.append((expression.get("value") == actual) == _EQUAL[operation])
     return bool(holds) and (any if rule.get("boolean-op") == "or" else all)(holds)

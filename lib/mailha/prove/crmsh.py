@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What people give to crmsh, as "crm configure load" takes it."""
+"""Convert input for crmsh to the form that "crm configure load" accepts."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from typing import Sequence
 from mailha.common import errors
 from mailha.prove.shell import Command
 
-_WORDS_OF_A_SESSION = ("commit", "end", "exit", "quit", "bye", "up", "verify", "configure", "show")
-"""Lines for "crm configure < FILE" that describe nothing."""
+_SESSION_COMMANDS = ("commit", "end", "exit", "quit", "bye", "up", "verify", "configure", "show")
+"""Commands in the input of "crm configure < FILE" that configure nothing."""
 
 _SETS = ("property", "rsc_defaults", "op_defaults")
-"""What a file may have once, and a session as often as one likes."""
+"""Statements that a file may contain once, but a session any number of times."""
 
 _DROPPED = ("default-resource-stickiness", "default-resource-failure-stickiness",
             "default-migration-threshold", "default-action-timeout", "is-managed-default",
@@ -26,11 +26,11 @@ _ELEMENTS = re.compile(
     r"^\s*(node|primitive|group|clone|ms|master|bundle|rsc_template|(co|col)?location|order|"
     r"rsc_ticket|property|(rsc|op)_defaults|fencing_topology|tag|alert|user|role|acl_\w+|monitor|"
     r"configure)\b", re.MULTILINE)
-"""Begins what "crm configure show" prints."""
+"""Matches the beginning of a statement that "crm configure show" prints."""
 
 _COMMENT = re.compile(r"""^[ \t]*#.*|"(?:\\.|[^"\\])*"|'[^']*'|(?P<comment>(?<=[ \t])#(?!\S).*)""",
                       re.MULTILINE)
-"""A comment after a command, and what may hold a "#" that begins none. "#uname" is an attribute."""
+"""Matches a trailing comment, and text whose "#" starts none. "#uname" is an attribute."""
 
 
 def is_configuration(text: str) -> bool:
@@ -43,8 +43,8 @@ def without_comments(text: str) -> str:
     return _COMMENT.sub(lambda match: "" if match["comment"] else match[0], text)
 
 
-def tidied(text: str) -> tuple[str, list[str]]:
-    """Return a file for crmsh as "load" takes it, and what is left out of it.
+def normalize(text: str) -> tuple[str, list[str]]:
+    """Return the text in the form that "load" accepts, and notes on the omitted options.
 
     Raises errors.Failed.
     """
@@ -57,34 +57,34 @@ def tidied(text: str) -> tuple[str, list[str]]:
         try:
             words = shlex.split(rest, comments=True) if first in _SETS else []
         except ValueError:
-            raise errors.Failed(f"a quotation mark has no end in a line with '{first}'") from None
+            raise errors.Failed(f"unterminated quote in a '{first}' line") from None
         if words and "rule" not in words:
-            found = sets.setdefault(first, {})
+            settings = sets.setdefault(first, {})
             for word in words:
                 name = word.partition("=")[0]
                 if name.endswith(":") or name == "$id":
-                    continue        # the set's own name
+                    continue        # the id of the set
                 if name in _DROPPED and first == "property":
                     dropped.add(name)
                 else:
-                    found[name] = word
-        elif first not in _WORDS_OF_A_SESSION or rest:
+                    settings[name] = word
+        elif first not in _SESSION_COMMANDS or rest:
             lines.append(line)
     lines += [f"{name} {shlex.join(words.values())}" for name, words in sets.items() if words]
-    return "\n".join(lines) + "\n", [f"{name} is left out, as Pacemaker 2 refuses it"
+    return "\n".join(lines) + "\n", [f"{name} is omitted, because Pacemaker 2 rejects it"
                                      for name in sorted(dropped)]
 
 
-def of_script(commands: Sequence[Command]) -> str:
-    """Return what the commands of a script give to crmsh. Raises errors.Failed."""
+def from_script(commands: Sequence[Command]) -> str:
+    """Return the input that the commands of a script pass to crmsh. Raises errors.Failed."""
     lines = []
     for command in commands:
-        words = [word for word in command.known()[1:] if not word.startswith("-")]
+        words = [word for word in command.resolved_words()[1:] if not word.startswith("-")]
         if command.body:
             lines += [line for line in command.body.splitlines() if line.strip() != "configure"]
         elif words[:1] == ["configure"] and words[1:2] == ["load"]:
-            raise errors.Failed(f"line {command.line}: another file is loaded",
-                                remedy="name that one")
+            raise errors.Failed(f"line {command.line}: the script loads another file",
+                                remedy="specify that file instead")
         elif words[:1] == ["configure"] and words[1:]:
             lines.append(words[1] if len(words) == 2 else shlex.join(words[1:]))
     return "\n".join(lines)

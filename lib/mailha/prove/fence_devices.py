@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What is wrong with fence devices, before any of them is used."""
+"""Static checks of the fence devices."""
 
 from __future__ import annotations
 
@@ -15,83 +15,84 @@ from mailha.prove.configuration import ProvedConfiguration, SimulatedResource
 from mailha.prove.verdict import DATA, MINORITY, MUTUAL, NO_DEVICE, SERVICE, WRONG_NODE, Hazard
 
 _UNITS = {"": 1, "s": 1, "sec": 1, "m": 60, "min": 60, "h": 3600, "hr": 3600}
-"""Seconds in the units of a duration; what is shorter does not matter here."""
+"""The seconds of each duration unit. Smaller units count as zero."""
 
 _DELAYS = ("pcmk_delay_base", "pcmk_delay_max", "delay", "race_delay")
 
 
 def check(configuration: ProvedConfiguration) -> Iterator[Hazard]:
-    """Return all that is found."""
+    """Yield all problems of the fence devices."""
     yield from _without_device(configuration)
     yield from _for_the_wrong_node(configuration)
     yield from _with_one_address(configuration)
-    if _shoots_the_majority(configuration):
-        yield Hazard(SERVICE, MINORITY, "A node that loses sight of all others switches them off "
+    if _can_fence_majority(configuration):
+        yield Hazard(SERVICE, MINORITY, "A node that is cut off from all other nodes fences them "
                      "and takes over, because no-quorum-policy=ignore lets one node act against "
-                     f"{len(configuration.nodes) - 1}", "no-quorum-policy=stop, as is the default")
-    if _both_may_die(configuration):
-        yield _mutual(configuration)
+                     f"{len(configuration.nodes) - 1}", "no-quorum-policy=stop (the default)")
+    if _has_fence_race(configuration):
+        yield _fence_race(configuration)
 
 
 def _without_device(configuration: ProvedConfiguration) -> Iterator[Hazard]:
-    """Find nodes that nothing can switch off, whatever runs on them now."""
-    helpless = [node for node in configuration.machines if not _killers(configuration, node)
-                and node not in configuration.watched and not configuration.levels[node]]
-    if not helpless:
+    """Find the nodes that cannot be fenced, whether or not they run resources."""
+    unfenceable = [node for node in configuration.machines if not _devices_for(configuration, node)
+                   and node not in configuration.watchdog_nodes and not configuration.levels[node]]
+    if not unfenceable:
         return
-    all_devices = [each for each in configuration.resources.values() if each.device]
+    all_devices = [resource for resource in configuration.resources.values() if resource.device]
     if not all_devices:
-        yield Hazard(SERVICE, NO_DEVICE, "Fencing is on, and there is no fence device: nothing "
-                     "ever starts", "a fence device for each node")
+        yield Hazard(SERVICE, NO_DEVICE, "Fencing is enabled, but there is no fence device, so "
+                     "no resource ever starts", "a fence device for each node")
         return
-    disabled = [each.name for each in all_devices if each.stopped]
-    named = {name for each in all_devices if each.device for name in each.device.nodes or ()}
-    strangers = sorted(named - {node.lower() for node in configuration.places})
+    disabled = [device.name for device in all_devices if device.stopped]
+    named = {name for device in all_devices if device.device for name in device.device.nodes or ()}
+    unknown = sorted(named - {node.lower() for node in configuration.all_nodes})
     if disabled and len(disabled) == len(all_devices):
-        why, remedy = f"{listed(disabled)} {'are' if len(disabled) > 1 else 'is'} disabled " \
+        reason, remedy = f"{listed(disabled)} {'are' if len(disabled) > 1 else 'is'} disabled " \
             "(target-role=Stopped)", f"enable {listed(disabled)}"
     else:
-        why = "no fence device is for it" if len(helpless) == 1 else "no fence device is for them"
-        if strangers:
-            why += f"; {listed(strangers)} {'are' if len(strangers) > 1 else 'is'} no node"
-        remedy = "a fence device for each node, whose pcmk_host_list names it"
-    yield Hazard(SERVICE, NO_DEVICE, f"Nothing can switch off {listed(helpless)}: {why}. What a "
-                 "lost node had starts nowhere else", remedy)
+        reason = "it has no fence device" if len(unfenceable) == 1 else "they have no fence device"
+        if unknown:
+            reason += f"; {listed(unknown)} " \
+                + ("are not nodes" if len(unknown) > 1 else "is not a node")
+        remedy = "a fence device for each node, with the node's name in pcmk_host_list"
+    yield Hazard(SERVICE, NO_DEVICE, f"{listed(unfenceable)} cannot be fenced: {reason}. The "
+                 "resources of a lost node do not fail over", remedy)
 
 
 def _for_the_wrong_node(configuration: ProvedConfiguration) -> Iterator[Hazard]:
-    """Find devices that switch off one machine, and that Pacemaker uses for others, too."""
+    """Find devices that can power off only one machine, but that Pacemaker uses for several."""
     wrong = {}
     for device in configuration.devices:
-        # Where one node alone may use it, it is for the other one.
+        # If only one node may use a device, the device is for the other node.
         targets = [node for node in configuration.machines
-                   if device in _killers(configuration, node)]
+                   if device in _devices_for(configuration, node)]
         fixed = _fixed_machine(device)
-        if fixed and len(targets) > 1 and not configuration.levels_name(device.name):
-            wrong[device.name] = f"{device.name} always switches off the same machine ({fixed}), " \
-                f"and is used for {listed(targets)}"
+        if fixed and len(targets) > 1 and not configuration.is_in_topology(device.name):
+            wrong[device.name] = f"{device.name} always powers off the same machine ({fixed}), " \
+                f"but is used for {listed(targets)}"
     if wrong:
-        more = f". The same holds for {listed(list(wrong)[1:])}" if len(wrong) > 1 else ""
-        yield Hazard(DATA, WRONG_NODE, f"{next(iter(wrong.values()))}: a node then counts as off "
-                     f"while it lives on{more}", f"pcmk_host_list=NODE for {listed(list(wrong))}, "
-                     "with the one node that it switches off", about=frozenset(wrong))
+        more = f". The same applies to {listed(list(wrong)[1:])}" if len(wrong) > 1 else ""
+        yield Hazard(DATA, WRONG_NODE, f"{next(iter(wrong.values()))}, so a running node can count "
+                     f"as fenced{more}", f"pcmk_host_list=NODE for {listed(list(wrong))}, "
+                     "with the one node that it powers off", about=frozenset(wrong))
 
 
 def _with_one_address(configuration: ProvedConfiguration) -> Iterator[Hazard]:
-    """Find devices for different nodes that ask the same BMC."""
+    """Find devices for different nodes that connect to the same BMC."""
     enabled = {device.name for device in configuration.devices}
     for first, second, address in shared_addresses(configuration.model):
         if {first, second} <= enabled:
-            yield Hazard(DATA, WRONG_NODE, f"{first} and {second} are for different nodes, and "
-                         f"both switch off the machine with the BMC at {address}: a node then "
-                         "counts as off while it lives on", "give each device the address of its "
-                         "own node's BMC", about=frozenset((first, second)))
+            yield Hazard(DATA, WRONG_NODE, f"{first} and {second} are for different nodes, but "
+                         f"both power off the machine with the BMC at {address}, so a running "
+                         "node can count as fenced", "give each device the address of its "
+                         "node's BMC", about=frozenset((first, second)))
 
 
 def _fixed_machine(device: SimulatedResource) -> str:
-    """Return why a device switches off one machine only, whichever node Pacemaker asks for.
+    """Return the setting that ties a device to one machine regardless of the target, or "".
 
-    Pacemaker puts the node's name into the parameter for the plug, unless that is given.
+    Pacemaker passes the node's name in the plug parameter, unless that parameter is set.
     """
     if device.device is None:
         return ""
@@ -105,75 +106,77 @@ def _fixed_machine(device: SimulatedResource) -> str:
     return ""
 
 
-def _shoots_the_majority(configuration: ProvedConfiguration) -> bool:
+def _can_fence_majority(configuration: ProvedConfiguration) -> bool:
     """Tell whether one of three or more nodes may fence all others."""
     return configuration.ignores_quorum and len(configuration.nodes) > 2 \
-        and any(_killers(configuration, node) for node in configuration.nodes)
+        and any(_devices_for(configuration, node) for node in configuration.nodes)
 
 
-def _mutual(configuration: ProvedConfiguration) -> Hazard:
-    """Return the finding that two nodes may switch each other off."""
+def _fence_race(configuration: ProvedConfiguration) -> Hazard:
+    """Return the finding that two nodes may fence each other."""
     node = min(configuration.nodes)
-    killers = {target: [each.name for each in _killers(configuration, target)]
+    devices = {target: [device.name for device in _devices_for(configuration, target)]
                for target in configuration.nodes}
-    apart = set(killers[node]).isdisjoint(*(killers[each] for each in killers if each != node))
-    # A hypervisor or a cloud takes longer than a BMC until the other node is truly off.
-    slow = any(each.device and each.device.method.kind == MANAGER for each in configuration.devices)
+    is_separate = set(devices[node]).isdisjoint(*(devices[name]
+                                                  for name in devices if name != node))
+    # A hypervisor or a cloud needs more time than a BMC to power a node off.
+    slow = any(device.device and device.device.method.kind == MANAGER
+               for device in configuration.devices)
     seconds = (15 if slow else 5) + max(
-        _seconds(_base_delay(each, node)) for each in _killers(configuration, node))
-    return Hazard(SERVICE, MUTUAL, "The nodes lose sight of each other, each switches the "
-                  "other one off, and both are down",
-                  f"pcmk_delay_base={seconds}s for {listed(killers[node])}, so that {node} survives"
-                  if apart else f"pcmk_delay_max={seconds}s for {listed(killers[node])}",
-                  "both fire within the same moment")
+        _seconds(_base_delay(device, node)) for device in _devices_for(configuration, node))
+    return Hazard(SERVICE, MUTUAL, "The nodes lose contact and fence each other, so both are down",
+                  f"pcmk_delay_base={seconds}s for {listed(devices[node])}, so that {node} survives"
+                  if is_separate else f"pcmk_delay_max={seconds}s for {listed(devices[node])}",
+                  "both fence at the same time")
 
 
-def _both_may_die(configuration: ProvedConfiguration) -> bool:
-    """Tell whether nothing makes one of two nodes the slower one."""
+def _has_fence_race(configuration: ProvedConfiguration) -> bool:
+    """Return True if two nodes can fence each other at once, because neither has a delay."""
     if len(configuration.nodes) != 2 or configuration.quorum.device_votes \
             or configuration.tie_breakers and not configuration.ignores_quorum:
         return False
     delay = property_values(configuration.model, "priority-fencing-delay")
     if any(value and not is_zero(value) for value in delay) \
-            and any(each.has_priority for each in configuration.resources.values()):
+            and any(resource.has_priority for resource in configuration.resources.values()):
         return False
-    killers = [_killers(configuration, node) for node in configuration.nodes]
-    # Only one of two nodes can take the disks from the other one.
-    if any(each.device and each.device.method.kind == STORAGE for each in sum(killers, [])):
+    devices = [_devices_for(configuration, node) for node in configuration.nodes]
+    # With storage fencing, only one of the two nodes can win.
+    if any(device.device and device.device.method.kind == STORAGE for device in sum(devices, [])):
         return False
-    delays = [[_delay(each, node) for each in used]
-              for node, used in zip(configuration.nodes, killers)]
-    if not all(delays) or any("max" in each for device in delays for each in device):
+    delays = [[_delay(device, node) for device in used]
+              for node, used in zip(configuration.nodes, devices)]
+    if not all(delays) or any("max" in value for values in delays for value in values):
         return False
-    return len({tuple(sorted(each)) for each in delays}) == 1
+    return len({tuple(sorted(values)) for values in delays}) == 1
 
 
-def _killers(configuration: ProvedConfiguration, target: str) -> list[SimulatedResource]:
-    """Return the devices with which another node switches this one off."""
+def _devices_for(configuration: ProvedConfiguration, target: str) -> list[SimulatedResource]:
+    """Return the devices that another node can use to fence the target."""
     return [device for device in configuration.devices if fencing.claims(device, target)
             and any(node != target and configuration.may_run(device, node)
                     for node in configuration.nodes)]
 
 
 def _delay(device: SimulatedResource, node: str) -> str:
-    """Return how long a device waits before it switches a node off; "max" if that differs."""
-    given = {name: device.parameters.get(name, "0") for name in _DELAYS}
-    if any(given[name].rstrip("smin") not in ("", "0")
+    """Return the delay of a device before it fences a node, or "max" if the delay is random."""
+    delays = {name: device.parameters.get(name, "0") for name in _DELAYS}
+    if any(delays[name].rstrip("smin") not in ("", "0")
            for name in ("pcmk_delay_max", "race_delay")):
         return "max"
-    return str(_seconds(_base_delay(device, node)) + _seconds(given["delay"]))
+    return str(_seconds(_base_delay(device, node)) + _seconds(delays["delay"]))
 
 
 def _base_delay(device: SimulatedResource, node: str) -> str:
     """Return pcmk_delay_base, which may differ for each node ("alice:5s;bob:0")."""
     base = device.parameters.get("pcmk_delay_base", "0")
     if ":" in base:
-        pairs = dict(each.split(":", 1) for each in base.replace(";", " ").split() if ":" in each)
+        pairs = dict(entry.split(":", 1)
+                     for entry in base.replace(";", " ").split() if ":" in entry)
         return pairs.get(node, "0")
     return base
 
 
 def _seconds(duration: str) -> int:
-    """Return how long a duration of Pacemaker ("10", "10s", "2min") is."""
-    found = re.match(r"\s*(\d+)\s*([a-z]*)", duration.lower())
-    return int(found[1]) * _UNITS.get(found[2], 0) if found else 0
+    """Return a Pacemaker duration ("10", "10s", "2min") in seconds."""
+    match = re.match(r"\s*(\d+)\s*([a-z]*)", duration.lower())
+    return int(match[1]) * _UNITS.get(match[2], 0) if match else 0

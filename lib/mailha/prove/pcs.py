@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What pcs makes of its commands, as a CIB. Neither pcs nor an agent has to be installed.
+"""Translate pcs commands into a CIB. Neither pcs nor the agents need to be installed.
 
-With its own option -f pcs takes a second for each command, and wants every agent on the machine.
+"pcs -f" could do this, but it takes a second for each command and needs every agent installed.
 """
 
 from __future__ import annotations
@@ -14,18 +14,19 @@ from xml.etree.ElementTree import Element
 from mailha.common import errors
 from mailha.prove.shell import Command
 
-_ELSEWHERE = ("status", "config", "host", "auth", "acl", "alert", "client", "dr", "pcsd", "quorum",
-              "booth", "tag", "qdevice")
-"""Subjects that do not change how the cluster reacts to a fault, or that Corosync is to know."""
+_IGNORED_SUBJECTS = ("status", "config", "host", "auth", "acl", "alert", "client", "dr", "pcsd",
+                     "quorum",
+                     "booth", "tag", "qdevice")
+"""Subcommands that do not change how the cluster reacts to a fault, or that configure Corosync."""
 
-_ASKS = ("cleanup", "refresh", "show", "config", "status", "list", "describe", "standards",
-         "agents", "providers", "debug-start", "debug-stop", "debug-monitor", "failcount",
-         "restart", "relocate", "relations", "history", "sbd", "fence", "confirm")
+_IGNORED_VERBS = ("cleanup", "refresh", "show", "config", "status", "list", "describe", "standards",
+                  "agents", "providers", "debug-start", "debug-stop", "debug-monitor", "failcount",
+                  "restart", "relocate", "relations", "history", "sbd", "fence", "confirm")
 """Verbs that change no configuration."""
 
 _PROVIDERS = {"drbd": "linbit", "ping": "pacemaker", "controld": "pacemaker", "remote": "pacemaker",
               "ClusterMon": "pacemaker", "attribute": "pacemaker", "Stateful": "pacemaker"}
-"""Of agents that are named by their type alone, those that are not heartbeat's."""
+"""The providers of agents that are given without one. The default is heartbeat."""
 
 _ROLES = {"master": "Master", "promoted": "Master", "slave": "Slave", "unpromoted": "Slave",
           "started": "Started", "stopped": "Stopped"}
@@ -36,33 +37,33 @@ _WITH_VALUE = ("-f", "-u", "-p", "--name", "--corosync_conf", "--request-timeout
                "--before", "--after")
 
 
-class _Missing(Exception):
+class _UnknownResource(Exception):
     """There is no resource, group or clone of that name."""
 
 
-class Drafted:
-    """A CIB to which commands of pcs are added.
+class CibBuilder:
+    """Applies pcs commands to a CIB.
 
-    notes: what was passed over, as a sentence without its end.
+    notes: what was skipped, as sentences without a full stop.
     """
 
     def __init__(self, cib: Element) -> None:
-        self._configuration = _below(cib, "configuration")
-        self._ids = {each.get("id") for each in cib.iter()}
+        self._configuration = _child(cib, "configuration")
+        self._ids = {element.get("id") for element in cib.iter()}
         self.notes: list[str] = []
-        self._unwatched: set[str] = set()
+        self._unmonitored: set[str] = set()
         for section in ("crm_config", "nodes", "resources", "constraints"):
-            _below(self._configuration, section)
+            _child(self._configuration, section)
 
     def run(self, command: Command) -> None:
-        """Add what one command of pcs says. Raises errors.Failed with its line."""
+        """Apply one pcs command. Raises errors.Failed with its line number."""
         options, words = _options(command.words[1:])
-        if len(words) < 2 or words[0] in _ELSEWHERE or words[1] in _ASKS \
+        if len(words) < 2 or words[0] in _IGNORED_SUBJECTS or words[1] in _IGNORED_VERBS \
                 or words[0] == "cluster" and words[1] != "setup" and words[1:3] not in _REMOTE:
             if words[:2] == ["quorum", "device"]:
-                self.notes.append("no quorum device votes (--corosync FILE reads it)")
+                self.notes.append("there is no quorum device (--corosync FILE reads it)")
             return
-        subject, verb, *rest = command._replace(words=words).known()
+        subject, verb, *rest = command._replace(words=words).resolved_words()
         try:
             if subject == "property":
                 self._property(words[1:])
@@ -80,50 +81,50 @@ class Drafted:
                 self._setup(rest, named="--name" in options)
             else:
                 raise LookupError
-        except _Missing as error:
-            raise errors.Failed(f"line {command.line}: there is no {error} here",
-                                remedy="if it belongs to another configuration, name that before "
-                                "this one") from None
+        except _UnknownResource as error:
+            raise errors.Failed(f"line {command.line}: the resource {error} does not exist",
+                                remedy="if another configuration defines it, specify that file "
+                                "first") from None
         except (LookupError, ValueError):
             raise errors.Failed(
-                f"line {command.line}: 'pcs {' '.join(words)[:80]}' is not understood",
-                remedy="write 'pcs cluster cib new.xml', let each pcs command in a copy of the "
-                "script begin with 'pcs -f new.xml', run the copy, and name new.xml") from None
+                f"line {command.line}: cannot interpret 'pcs {' '.join(words)[:80]}'",
+                remedy="run 'pcs cluster cib new.xml', replace 'pcs' with 'pcs -f new.xml' in a "
+                "copy of the script, run the copy, and specify new.xml") from None
 
     def finish(self) -> None:
-        """Add the monitors that pcs takes from the agents where a command names none."""
-        promotable = {each for clone in self._configuration.iter("clone")
-                      for each in clone.iter("primitive")
+        """Add the default monitors, which pcs takes from the agent if a command defines none."""
+        promotable = {primitive for clone in self._configuration.iter("clone")
+                      for primitive in clone.iter("primitive")
                       if clone.find("meta_attributes/nvpair[@name='promotable'][@value='true']")
                       is not None}
         for primitive in self._configuration.iter("primitive"):
             if primitive.find("operations/op[@name='monitor']") is None \
-                    and primitive.get("id") not in self._unwatched:
+                    and primitive.get("id") not in self._unmonitored:
                 self._operation(primitive, "monitor", {"interval": "10s"})
                 if primitive in promotable:
                     self._operation(primitive, "monitor", {"interval": "11s", "role": "Master"})
 
     def add_nodes(self, names: Sequence[str]) -> None:
-        """Add nodes, unless they are there."""
-        nodes = _below(self._configuration, "nodes")
+        """Add the nodes that are not in the CIB yet."""
+        nodes = _child(self._configuration, "nodes")
         for name in names:
             if nodes.find(f"node[@uname='{name}']") is None:
                 ElementTree.SubElement(nodes, "node", id=str(len(nodes) + 1), uname=name)
 
-    # What commands say
+    # The subcommands of pcs
 
     def _property(self, words: list[str]) -> None:
         if words[0] in ("set", "unset"):
             names = [word for word in words[1:] if "=" not in word] if words[0] == "unset" else []
             words = words[1:]
             for name in names:
-                self._set(_below(self._configuration, "crm_config"), "cluster_property_set",
+                self._set(_child(self._configuration, "crm_config"), "cluster_property_set",
                           "cib-bootstrap-options", {name: ""})
-        self._set(_below(self._configuration, "crm_config"), "cluster_property_set",
+        self._set(_child(self._configuration, "crm_config"), "cluster_property_set",
                   "cib-bootstrap-options", _values(words))
 
     def _setup(self, words: list[str], *, named: bool) -> None:
-        """Note the nodes of a new cluster; the first word is its name, but for old releases."""
+        """Add the nodes of a new cluster. The first word is its name, unless old pcs has --name."""
         names = []
         for word in words if named else words[1:]:
             if word in ("transport", "totem", "quorum"):
@@ -133,7 +134,7 @@ class Drafted:
         self.add_nodes(names)
 
     def _remote(self, verb: str, words: list[str]) -> None:
-        """Add a node without a vote: a machine of its own, or what a resource is."""
+        """Add a remote node or a guest node."""
         name, *rest = words
         if verb == "add-guest":
             self._set(self._find(rest[0]), "meta_attributes", f"{rest[0]}-meta_attributes",
@@ -144,7 +145,7 @@ class Drafted:
         self._create("resource", [name, "ocf:pacemaker:remote", *address, *rest], {})
 
     def _bundle(self, name: str, words: list[str]) -> None:
-        """Add a bundle, of which only its containers and its attributes matter here."""
+        """Add a bundle. Only its containers and meta attributes matter here."""
         parts: dict[str, list[str]] = {}
         for word in words:
             if word in ("container", "network", "port-map", "storage-map", "meta"):
@@ -152,7 +153,7 @@ class Drafted:
             else:
                 part.append(word)
         kind, *options = parts["container"]
-        bundle = ElementTree.SubElement(_below(self._configuration, "resources"), "bundle",
+        bundle = ElementTree.SubElement(_child(self._configuration, "resources"), "bundle",
                                         id=self._id(name))
         ElementTree.SubElement(bundle, kind, _values(options))
         self._set(bundle, "meta_attributes", f"{name}-meta_attributes",
@@ -160,11 +161,11 @@ class Drafted:
 
     def _node(self, verb: str, words: list[str]) -> None:
         if verb in ("standby", "unstandby", "maintenance", "unmaintenance"):
-            return      # nothing of that is proved
+            return      # temporary states are not simulated
         kind = {"attribute": "instance_attributes", "utilization": "utilization"}[verb]
         self.add_nodes(words[:1])
-        node = next(each for each in self._configuration.iterfind("nodes/node")
-                    if each.get("uname") == words[0])
+        node = next(element for element in self._configuration.iterfind("nodes/node")
+                    if element.get("uname") == words[0])
         self._set(node, kind, f"nodes-{node.get('id')}-{kind}", _values(words[1:]))
 
     def _resource(self, subject: str, verb: str, words: list[str], options: dict[str, str]) -> None:
@@ -182,12 +183,12 @@ class Drafted:
             self._bundle(words[1], words[2:])
         elif verb in ("clone", "promotable", "master"):
             if verb == "master" and len(words) > 1 and "=" not in words[1]:
-                words = [words[1], words[0], *words[2:]]        # its own name comes first
+                words = [words[1], words[0], *words[2:]]        # the clone's name is given first
             self._clone(words[0], words[1:], promotable=verb != "clone")
         elif verb in ("meta", "update", "utilization"):
             element = self._find(words[0])
             default = {"meta": "meta", "update": "", "utilization": "utilization"}[verb]
-            self._describe(element, _sections([default, *words[1:]] if default else words[1:]))
+            self._configure(element, _sections([default, *words[1:]] if default else words[1:]))
         elif verb in ("disable", "enable"):
             for name in words:
                 self._set(self._find(name), "meta_attributes", f"{name}-meta_attributes",
@@ -195,7 +196,7 @@ class Drafted:
         elif verb in ("delete", "remove"):
             for name in words:
                 self._remove(name)
-        elif verb not in ("manage", "unmanage"):        # nothing of that is proved
+        elif verb not in ("manage", "unmanage"):        # temporary states are not simulated
             raise LookupError
 
     def _create(self, subject: str, words: list[str], options: dict[str, str]) -> None:
@@ -212,10 +213,10 @@ class Drafted:
             if attributes["class"] == "ocf":
                 attributes["provider"] = provider
         self._ids.add(name)
-        primitive = ElementTree.SubElement(_below(self._configuration, "resources"), "primitive",
+        primitive = ElementTree.SubElement(_child(self._configuration, "resources"), "primitive",
                                            attributes)
         sections = _sections(rest)
-        self._describe(primitive, sections)
+        self._configure(primitive, sections)
         if "--disabled" in options:
             self._set(primitive, "meta_attributes", f"{name}-meta_attributes",
                       {"target-role": "Stopped"})
@@ -229,7 +230,7 @@ class Drafted:
             if section in sections or f"--{section}" in options:
                 self._clone(name, sections.get(section, []), promotable=section != "clone")
 
-    def _describe(self, element: Element, sections: dict[str, list[str]]) -> None:
+    def _configure(self, element: Element, sections: dict[str, list[str]]) -> None:
         """Set the parameters, operations and attributes of a resource, group or clone."""
         name = element.get("id")
         inner = element.find(".//primitive") if element.tag == "clone" else element
@@ -251,16 +252,16 @@ class Drafted:
         if values.get("role", "").lower() in _ROLES:
             values["role"] = _ROLES[values["role"].lower()]
         values.setdefault("interval", "60s" if name == "monitor" else "0s")
-        ElementTree.SubElement(_below(element, "operations"), "op", {
+        ElementTree.SubElement(_child(element, "operations"), "op", {
             "id": self._id(f"{element.get('id')}-{name}-interval-{values['interval']}"),
             "name": name, **values})
 
     def _clone(self, name: str, words: list[str], *, promotable: bool) -> None:
         """Put a resource or group into a clone."""
         element = self._find(name)
-        own = [word for word in words if "=" not in word and word != "meta"]
+        ids = [word for word in words if "=" not in word and word != "meta"]
         place = self._parent(element)
-        clone = Element("clone", id=self._id(own[0] if own else f"{name}-clone"))
+        clone = Element("clone", id=self._id(ids[0] if ids else f"{name}-clone"))
         place.insert(list(place).index(element), clone)
         place.remove(element)
         clone.append(element)
@@ -268,64 +269,64 @@ class Drafted:
                   {**({"promotable": "true"} if promotable else {}), **_values(words)})
 
     def _group(self, name: str, members: list[str], options: dict[str, str]) -> None:
-        """Put resources into a group, which is made if there is none."""
+        """Put resources into a group, and create the group if necessary."""
         group = self._configuration.find(f"resources//group[@id='{name}']")
         if group is None:
-            group = ElementTree.SubElement(_below(self._configuration, "resources"), "group",
+            group = ElementTree.SubElement(_child(self._configuration, "resources"), "group",
                                            id=self._id(name))
         for member in members:
             element = self._find(member)
             self._parent(element).remove(element)
-            beside = self._find(options["--before"]) if "--before" in options \
+            anchor = self._find(options["--before"]) if "--before" in options \
                 else self._find(options["--after"]) if "--after" in options else None
-            place = len(group) if beside is None else \
-                list(group).index(beside) + int("--after" in options)
+            place = len(group) if anchor is None else \
+                list(group).index(anchor) + int("--after" in options)
             group.insert(place, element)
 
     def _defaults(self, verb: str, words: list[str]) -> None:
-        section, own = "rsc_defaults", "rsc_defaults-meta_attributes"
+        section, set_id = "rsc_defaults", "rsc_defaults-meta_attributes"
         if verb == "op":
             if words[0] == "add":           # RESOURCE OPERATION ...
-                self._describe(self._find(words[1]), {"op": words[2:]})
+                self._configure(self._find(words[1]), {"op": words[2:]})
                 return
             if words[0] in ("remove", "delete"):
-                self._unwatch(words[1], words[2])
+                self._remove_operation(words[1], words[2])
                 return
-            section, own, words = "op_defaults", "op_defaults-meta_attributes", words[1:]
+            section, set_id, words = "op_defaults", "op_defaults-meta_attributes", words[1:]
         if words and words[0] == "update":
             words = words[1:]
         elif words and "=" not in words[0]:
             raise LookupError
-        self._set(_below(self._configuration, section), "meta_attributes", own, _values(words))
+        self._set(_child(self._configuration, section), "meta_attributes", set_id, _values(words))
 
-    def _unwatch(self, name: str, operation: str) -> None:
-        """Take out the operations of that name, or the one with that id."""
+    def _remove_operation(self, name: str, operation: str) -> None:
+        """Remove the operations with that name or id."""
         for parent in self._find(name).iter("operations"):
-            for each in list(parent):
-                if operation in (each.get("name"), each.get("id")):
-                    parent.remove(each)
-        self._unwatched.add(name)
+            for element in list(parent):
+                if operation in (element.get("name"), element.get("id")):
+                    parent.remove(element)
+        self._unmonitored.add(name)
 
     def _level(self, words: list[str]) -> None:
         if words[0] != "add":
             raise LookupError
         index, target, *devices = words[1:]
         names = ",".join(word for word in devices if "=" not in word)
-        ElementTree.SubElement(_below(self._configuration, "fencing-topology"), "fencing-level", {
+        ElementTree.SubElement(_child(self._configuration, "fencing-topology"), "fencing-level", {
             "id": self._id(f"fl-{target}-{index}"), "target": target, "index": index,
             "devices": names})
 
     def _constraint(self, verb: str, words: list[str]) -> None:
-        make: dict[str, Callable[[list[str]], None]] = {
+        handlers: dict[str, Callable[[list[str]], None]] = {
             "location": self._location, "colocation": self._colocation, "order": self._order,
             "ticket": self._ticket}
-        make[verb](words)
+        handlers[verb](words)
 
     def _location(self, words: list[str]) -> None:
         if words[0] == "add":       # NAME RESOURCE NODE SCORE
-            name, resource, node, given, *rest = words[1:]
-            self._add("rsc_location", name, {**_named(resource), "node": node, "score": given,
-                                             **_values(rest)})
+            name, resource, node, score, *rest = words[1:]
+            self._add("rsc_location", name, {**_resource_attribute(resource), "node": node,
+                                             "score": score, **_values(rest)})
             return
         resource, verb, *rest = words
         if verb == "rule":
@@ -333,28 +334,28 @@ class Drafted:
             return
         sign = {"prefers": "", "avoids": "-"}[verb]
         for word in rest:
-            node, _, given = word.partition("=")
-            given = (given or "INFINITY").lstrip("+")
-            self._add("rsc_location", f"location-{resource}-{node}-{given}", {
-                **_named(resource), "node": node,
-                "score": given[1:] if sign and given.startswith("-") else sign + given})
+            node, _, score = word.partition("=")
+            score = (score or "INFINITY").lstrip("+")
+            self._add("rsc_location", f"location-{resource}-{node}-{score}", {
+                **_resource_attribute(resource), "node": node,
+                "score": score[1:] if sign and score.startswith("-") else sign + score})
 
     def _rule(self, resource: str, words: list[str]) -> None:
-        """Add a rule, whose expression is a list of conditions with the same word between them."""
+        """Add a rule. Its conditions must be joined either all by "and" or all by "or"."""
         words = " ".join(words).split()
-        given = _values([word for word in words if re.match(
+        options = _values([word for word in words if re.match(
             r"(id|constraint-id|role|score|score-attribute|resource-discovery)=", word)])
-        words = [word for word in words if word.partition("=")[0] not in given]
+        words = [word for word in words if word.partition("=")[0] not in options]
         joined = {word for word in words if word in ("and", "or")}
         if len(joined) > 1 or {"date", "date-spec", "duration", "(", ")"} & set(words):
             raise ValueError
-        location = self._add("rsc_location", given.pop("constraint-id", f"location-{resource}"), {
-            **_named(resource), **{name: given.pop(name) for name in ("resource-discovery",)
-                                   if name in given}})
-        if "score-attribute" not in given:
-            given.setdefault("score", "INFINITY")
+        location = self._add("rsc_location", options.pop("constraint-id", f"location-{resource}"), {
+            **_resource_attribute(resource),
+            **{name: options.pop(name) for name in ("resource-discovery",) if name in options}})
+        if "score-attribute" not in options:
+            options.setdefault("score", "INFINITY")
         rule = ElementTree.SubElement(location, "rule", {
-            "id": self._id(f"{location.get('id')}-rule"), **given,
+            "id": self._id(f"{location.get('id')}-rule"), **options,
             "boolean-op": next(iter(joined), "and")})
         for part in re.split(" (?:and|or) ", " ".join(words)):
             match = part.split()
@@ -376,7 +377,7 @@ class Drafted:
         if words[0] != "add":
             raise ValueError
         words = words[1:]
-        if "with" not in words:         # old releases could do without it
+        if "with" not in words:         # optional in old versions of pcs
             words.insert(1 + (words[0].lower() in _ROLES), "with")
         split = words.index("with")
         attributes = {"score": "INFINITY"}
@@ -424,11 +425,11 @@ class Drafted:
         constraint = self._add(tag, f"{tag}-set", {**attributes, **_values(options.split("\n"))})
         for part in text.split("\nset\n"):
             members = part.removeprefix("set\n").split("\n")
-            known = _values(members)
-            if "role" in known:
-                known["role"] = _ROLES[known["role"].lower()]
+            set_options = _values(members)
+            if "role" in set_options:
+                set_options["role"] = _ROLES[set_options["role"].lower()]
             resource_set = ElementTree.SubElement(constraint, "resource_set", {
-                "id": self._id(f"{constraint.get('id')}-set"), **known})
+                "id": self._id(f"{constraint.get('id')}-set"), **set_options})
             for member in members:
                 if "=" not in member:
                     ElementTree.SubElement(resource_set, "resource_ref", id=member)
@@ -437,35 +438,35 @@ class Drafted:
 
     def _add(self, tag: str, name: str, attributes: dict[str, str]) -> Element:
         name = attributes.pop("id", "") or name
-        return ElementTree.SubElement(_below(self._configuration, "constraints"), tag, {
+        return ElementTree.SubElement(_child(self._configuration, "constraints"), tag, {
             "id": self._id(re.sub(r"[^\w.-]", "-", name)), **attributes})
 
-    def _id(self, wanted: str) -> str:
-        """Return an id that nothing has yet."""
-        name, number = wanted, 1
+    def _id(self, preferred: str) -> str:
+        """Return an unused id."""
+        name, number = preferred, 1
         while name in self._ids:
-            name, number = f"{wanted}-{number}", number + 1
+            name, number = f"{preferred}-{number}", number + 1
         self._ids.add(name)
         return name
 
     def _find(self, name: str) -> Element:
-        """Return a resource, group or clone. Raises _Missing."""
-        for element in _below(self._configuration, "resources").iter():
+        """Return a resource, group or clone. Raises _UnknownResource."""
+        for element in _child(self._configuration, "resources").iter():
             if element.get("id") == name and element.tag in (
                     "primitive", "group", "clone", "bundle"):
                 return element
-        raise _Missing(name)
+        raise _UnknownResource(name)
 
     def _parent(self, element: Element) -> Element:
-        return next(each for each in self._configuration.iter() if element in list(each))
+        return next(parent for parent in self._configuration.iter() if element in list(parent))
 
     def _remove(self, name: str) -> None:
-        """Take a resource out, with the constraints on it and with what is then empty."""
+        """Remove a resource, its constraints, and any group or clone that becomes empty."""
         element = self._find(name)
         parent = self._parent(element)
         parent.remove(element)
-        self._ids -= {each.get("id") for each in element.iter()}
-        constraints = _below(self._configuration, "constraints")
+        self._ids -= {descendant.get("id") for descendant in element.iter()}
+        constraints = _child(self._configuration, "constraints")
         for constraint in list(constraints):
             if name in constraint.attrib.values():
                 constraints.remove(constraint)
@@ -474,22 +475,22 @@ class Drafted:
             self._remove(str(parent.get("id")))
 
     def _set(self, owner: Element, tag: str, name: str, values: dict[str, str]) -> None:
-        """Set values in a set of attributes; an empty one is taken out, as pcs does."""
+        """Set values in an attribute set. An empty value removes the attribute, as in pcs."""
         attributes = owner.find(tag)
         if attributes is None:
             attributes = ElementTree.SubElement(owner, tag, id=self._id(name))
         for key, value in values.items():
-            for pair in [each for each in attributes if each.get("name") == key]:
+            for pair in [nvpair for nvpair in attributes if nvpair.get("name") == key]:
                 attributes.remove(pair)
             if value:
                 ElementTree.SubElement(attributes, "nvpair", name=key, value=value,
                                        id=self._id(f"{attributes.get('id')}-{key}"))
 
 
-def _below(element: Element, tag: str) -> Element:
-    """Return the first child of that name, made if there is none."""
-    found = element.find(tag)
-    return ElementTree.SubElement(element, tag) if found is None else found
+def _child(element: Element, tag: str) -> Element:
+    """Return the first child with that tag, and create it if necessary."""
+    child = element.find(tag)
+    return ElementTree.SubElement(element, tag) if child is None else child
 
 
 def _options(words: Sequence[str]) -> tuple[dict[str, str], list[str]]:
@@ -510,15 +511,15 @@ def _options(words: Sequence[str]) -> tuple[dict[str, str], list[str]]:
 
 def _sections(words: Sequence[str]) -> dict[str, list[str]]:
     """Return the words after each keyword of "create"; "" has those before the first one."""
-    found: dict[str, list[str]] = {"": []}
-    current = found[""]
+    sections: dict[str, list[str]] = {"": []}
+    current = sections[""]
     for word in words:
         if word in ("op", "meta", "clone", "promotable", "master", "group", "utilization",
                     "bundle"):
-            current = found.setdefault(word, [])
+            current = sections.setdefault(word, [])
         else:
             current.append(word)
-    return found
+    return sections
 
 
 def _values(words: Sequence[str]) -> dict[str, str]:
@@ -527,7 +528,7 @@ def _values(words: Sequence[str]) -> dict[str, str]:
             for name, _, value in [word.partition("=")]}
 
 
-def _named(resource: str) -> dict[str, str]:
-    """Return how a location constraint names a resource, or those that fit an expression."""
+def _resource_attribute(resource: str) -> dict[str, str]:
+    """Return the attribute of a location constraint that names a resource or a pattern."""
     kind, percent, name = resource.partition("%")
     return {"rsc-pattern": name} if percent and kind == "regexp" else {"rsc": name or resource}

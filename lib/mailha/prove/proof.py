@@ -17,9 +17,9 @@ from mailha.common import errors
 from mailha.common.errors import listed
 from mailha.node.commands import Children
 from mailha.prove import faults, rules, verdict
-from mailha.prove.accepted import Accepted, FindingSelection, KnownFlaws
+from mailha.prove.accepted import Accepted, BaselineFlaws, FindingSelection
 from mailha.prove.configuration import ProvedConfiguration
-from mailha.prove.fault_runner import Advice, After, Case, Player
+from mailha.prove.fault_runner import Advice, Case, FaultResult, FaultRunner
 from mailha.prove.faults import Fault
 from mailha.prove.scheduler import OutOfTime, Scheduler, SchedulerFailed
 from mailha.prove.world import World
@@ -106,7 +106,7 @@ def prove(cib: Element, quorum: Quorum | None = None, *, double: bool = False, b
     "own" if a BMC keeps its power when its node loses power, "shared" if not, "" if unknown. limit:
     seconds for the faults; the search for remedies may take the same time again. accepted: the
     findings to omit. baseline: another configuration, whose findings are also omitted. Raises
-    CannotBePlayed, SchedulerFailed, and Invalid for an accepted name that does not exist.
+    UnsupportedConfiguration, SchedulerFailed, and Invalid for an accepted name that does not exist.
     """
     began = time.monotonic()
     quorum = quorum or Quorum()
@@ -118,12 +118,12 @@ def prove(cib: Element, quorum: Quorum | None = None, *, double: bool = False, b
         old_configuration = ProvedConfiguration(baseline, quorum)
         with _Workers(old_configuration, int(time.time()), progress) as workers:
             _, cases, hazards = simulate(workers, old_configuration)
-        selection.known = KnownFlaws(old_configuration, [*cases, *hazards])
+        selection.baseline = BaselineFlaws(old_configuration, [*cases, *hazards])
     with _Workers(configuration, int(time.time()), progress) as workers:
         report, cases, hazards = simulate(workers, configuration)
         report.findings = _findings(workers, time.monotonic() + limit,
-                                    list(filter(selection.tells, cases)),
-                                    list(filter(selection.tells, hazards)))
+                                    list(filter(selection.should_report, cases)),
+                                    list(filter(selection.should_report, hazards)))
     report.accepted = sorted(map(str, selection.used))
     report.unused = sorted(map(str, {*accepted} - selection.used))
     report.in_baseline = selection.dropped
@@ -135,26 +135,26 @@ def _simulate(workers: _Workers, configuration: ProvedConfiguration, *, limit: f
               bmc_power: str) -> tuple[Proof, list[Case], list[verdict.Hazard]]:
     """Simulate the faults. Return a report without findings, the cases and the hazards."""
     deadline = time.monotonic() + limit
-    start = workers.run("starting the cluster", deadline, workers.player.begin, [()])[0]
+    start = workers.run("starting the cluster", deadline, workers.runner.begin, [()])[0]
     if start is None:
         raise SchedulerFailed(f"timed out after {limit:g} s while simulating the cluster's start",
                               remedy="allow more time")
     singles = list(faults.singles(configuration, start.world, bmc_power))
-    results = workers.run("single failures", deadline, workers.player.single,
+    results = workers.run("single failures", deadline, workers.runner.single,
                           [(fault,) for fault in singles])
-    by_fault: dict[Fault, After] = {fault: result
-                                    for fault, result in zip(singles, results) if result}
+    by_fault: dict[Fault, FaultResult] = {fault: result
+                                          for fault, result in zip(singles, results) if result}
     report = Proof(len(by_fault), starts=bool(start.world.serving(configuration)),
                    simulated=list(map(str, by_fault)))
     cases = [case for result in by_fault.values() for case in result.cases]
-    report.hurt = len({case.struck for case in cases if case.flaw.hurts})
+    report.hurt = len({case.injected for case in cases if case.flaw.causes_outage})
     if double:
         report.double, double_cases = _doubles(workers, deadline, start, singles, by_fault)
         cases += double_cases
     if workers.late:
         report.missed = f"the time limit of {limit:.0f} s ended the simulation early"
     report.assumed = [*configuration.assumed, *_assumed(configuration, start.world)]
-    hazards = list(rules.check(configuration, start.world, workers.player.ignored()))
+    hazards = list(rules.check(configuration, start.world, workers.runner.ignored()))
     # A missing fence device already explains why a node cannot be fenced.
     if any(hazard.cause == verdict.NO_DEVICE for hazard in hazards):
         cases = [case for case in cases
@@ -165,26 +165,27 @@ def _simulate(workers: _Workers, configuration: ProvedConfiguration, *, limit: f
     return report, cases, hazards
 
 
-def trace(cib: Element, quorum: Quorum, struck: Sequence[Fault],
+def trace(cib: Element, quorum: Quorum, injected: Sequence[Fault],
           progress: Progress = lambda text: None) -> list[tuple[str, list[str]]]:
     """Return the description of each fault, and the steps that follow it.
 
-    Raises CannotBePlayed, SchedulerFailed, and errors.Failed for an unknown node or resource.
+    Raises UnsupportedConfiguration, SchedulerFailed, and errors.Failed for an unknown node or
+    resource.
     """
     configuration = ProvedConfiguration(cib, quorum)
-    for fault in struck:
-        names = configuration.places if fault.kind in faults.NODES \
+    for fault in injected:
+        names = configuration.all_nodes if fault.kind in faults.NODES \
             else [*configuration.resources]
-        if fault.what and fault.what.partition(":")[0] not in names \
-                or fault.node and fault.node not in configuration.places:
+        if fault.target and fault.target.partition(":")[0] not in names \
+                or fault.node and fault.node not in configuration.all_nodes:
             raise errors.Failed(f"{fault}: there is no such node or resource",
                                 remedy=f"valid names: {', '.join(names)}")
     with _Workers(configuration, int(time.time()), progress) as workers:
-        return workers.run("tracing", math.inf, workers.player.trace, [(struck,)])[0] or []
+        return workers.run("tracing", math.inf, workers.runner.trace, [(injected,)])[0] or []
 
 
-def _doubles(workers: _Workers, deadline: float, start: After, singles: Sequence[Fault],
-             by_fault: dict[Fault, After]) -> tuple[int, list[Case]]:
+def _doubles(workers: _Workers, deadline: float, start: FaultResult, singles: Sequence[Fault],
+             by_fault: dict[Fault, FaultResult]) -> tuple[int, list[Case]]:
     """Return the number of proved double faults, and the cases that neither fault causes alone.
 
     If several first faults lead to the same state, only one of them is simulated.
@@ -193,19 +194,20 @@ def _doubles(workers: _Workers, deadline: float, start: After, singles: Sequence
     # A blackout supersedes every other fault.
     singles = [fault for fault in singles if fault.kind != "blackout"]
     for fault, result in by_fault.items():
-        if fault in singles and result.mark != start.mark and not result.world.doubled:
+        if fault in singles and result.fingerprint != start.fingerprint \
+                and not result.world.doubled:
             # In a group the last member wins, because most resources start before it.
-            firsts[result.mark] = fault
-    results = workers.run("double failures", deadline, workers.player.doubles, [
+            firsts[result.fingerprint] = fault
+    results = workers.run("double failures", deadline, workers.runner.doubles, [
         (fault, by_fault[fault].world, singles) for fault in firsts.values()])
-    simulated = {mark: result for mark, result in zip(firsts, results) if result}
-    simulated[start.mark] = len(singles), []
+    simulated = {fingerprint: result for fingerprint, result in zip(firsts, results) if result}
+    simulated[start.fingerprint] = len(singles), []
     causes = {fault: {_kind(case.flaw.cause) for case in result.cases}
               for fault, result in by_fault.items()}
     new = [case for _, cases in simulated.values() for case in cases if _kind(case.flaw.cause)
-           not in causes[case.struck[0]] | causes[case.struck[1]._replace(midway=False)]]
-    return sum(simulated[result.mark][0]
-               for result in by_fault.values() if result.mark in simulated), new
+           not in causes[case.injected[0]] | causes[case.injected[1]._replace(midway=False)]]
+    return sum(simulated[result.fingerprint][0]
+               for result in by_fault.values() if result.fingerprint in simulated), new
 
 
 def _kind(cause: str) -> str:
@@ -218,39 +220,37 @@ def _findings(workers: _Workers, deadline: float, cases: Sequence[Case],
     groups: dict[tuple[str, str, str], list[Case]] = {}
     for case in cases:
         groups.setdefault((case.flaw.severity, case.flaw.cause, case.flaw.only), []).append(case)
-    all_advice = workers.run("remedies", deadline, workers.player.advise,
+    all_advice = workers.run("remedies", deadline, workers.runner.advise,
                              [(group[0],) for group in groups.values()])
     findings = [ProofFinding(hazard.severity, hazard.cause, [], hazard.story, hazard.remedy,
-                             hazard.depends_on)
-                for hazard in hazards]
+                             hazard.depends_on) for hazard in hazards]
     for (severity, cause, _), group, case_advice in zip(groups, groups.values(), all_advice):
-        case, help_ = group[0], case_advice or Advice("", "")
-        findings.append(ProofFinding(severity, cause, [str(fault) for fault in case.struck],
-                                     _opening(case) + case.flaw.text
-                                     + (f" {help_.until}" if help_.until else ""), help_.remedy,
-                                     _depends_on(case), [[str(fault) for fault in other.struck]
-                                                         for other in group[1:]]))
+        case, advice = group[0], case_advice or Advice("", "")
+        story = _opening(case) + case.flaw.text + (f" {advice.until}" if advice.until else "")
+        first, *alike = [[str(fault) for fault in member.injected] for member in group]
+        findings.append(ProofFinding(severity, cause, first, story, advice.remedy,
+                                     _depends_on(case), alike))
     return sorted(findings,
                   key=lambda finding: (_SEVERITIES.index(finding.severity), len(finding.fault)))
 
 
 def _opening(case: Case) -> str:
     """Return the first sentence of a finding, which describes the faults."""
-    if not case.struck:
+    if not case.injected:
         return ""
-    first, name = case.struck[0].story, case.struck[0].what
+    first, name = case.injected[0].story, case.injected[0].target
     if not name or not first.startswith(name):      # do not capitalize a name
         first = first[0].upper() + first[1:]
-    if len(case.struck) == 1:
+    if len(case.injected) == 1:
         return f"{first}. "
-    return f"{first}; {'during the failover' if case.struck[1].midway else 'later'} " \
-        f"{case.struck[1].story}. "
+    return f"{first}; {'during the failover' if case.injected[1].midway else 'later'} " \
+        f"{case.injected[1].story}. "
 
 
 def _depends_on(case: Case) -> str:
     """Return the condition outside the configuration that a case depends on, or ""."""
     return "the BMCs have no separate power supply" \
-        if any(fault.kind == "power+bmc" for fault in case.struck) else case.flaw.depends_on
+        if any(fault.kind == "power+bmc" for fault in case.injected) else case.flaw.depends_on
 
 
 def _assumed(configuration: ProvedConfiguration, start: World) -> list[str]:
@@ -265,7 +265,7 @@ def _assumed(configuration: ProvedConfiguration, start: World) -> list[str]:
     if not configuration.quorum.known and len(configuration.nodes) == 2:
         votes = "has a quorum device" if configuration.quorum.device_votes else "sets two_node: 1"
         assumptions.append(f"corosync.conf {votes} (--corosync FILE reads it)")
-    if configuration.watched or configuration.sbd_disks:
+    if configuration.watchdog_nodes or configuration.sbd_disks:
         assumptions.append("each watchdog resets its node in time (the watchdog of a paused "
                            "virtual machine does not)")
     if configuration.devices:
@@ -275,8 +275,8 @@ def _assumed(configuration: ProvedConfiguration, start: World) -> list[str]:
                if device.parameters.get("method") == "cycle"]
     if cycling:
         assumptions.append(f"a node is off as soon as {listed(cycling)} "
-                           f"{'report' if len(cycling) > 1 else 'reports'} success, which method=cycle "
-                           "does not check, unlike method=onoff")
+                           f"{'report' if len(cycling) > 1 else 'reports'} success, which "
+                           "method=cycle does not check, unlike method=onoff")
     if any(resource.holds_data for resource in configuration.resources.values()):
         assumptions.append("all nodes reach the same data, and each replica is up to date")
     return assumptions
@@ -290,7 +290,7 @@ class _Workers:
 
     def __init__(self, configuration: ProvedConfiguration, now: int, progress: Progress) -> None:
         self._scheduler = Scheduler(Children())
-        self.player = Player(configuration, self._scheduler, now)
+        self.runner = FaultRunner(configuration, self._scheduler, now)
         self._progress = progress
         self._pool = ThreadPoolExecutor(len(os.sched_getaffinity(0)))
         self.late = False

@@ -25,7 +25,7 @@ from mailha.node.commands import ENVIRONMENT, ChildFailed, ChildMissing, Childre
 from mailha.prove import crmsh, pcs, shell
 from mailha.prove.configuration import require_size
 
-LARGEST = 8 << 20
+MAX_SIZE = 8 << 20
 """The maximum size of a file in bytes, also after decompression."""
 
 TIMEOUT = 60.0
@@ -145,7 +145,7 @@ def read(children: Children, *paths: str) -> Draft:
             raise errors.Failed(f"{path} is not a configuration: expected a CIB in XML, a file for "
                                 "crmsh, or a script with pcs or crm commands")
         if text.strip() or not is_script:
-            text, dropped = crmsh.tidied(text)
+            text, dropped = crmsh.normalize(text)
             require_size(*(len(re.findall(rf"^[ \t]*{word}\s", text, re.MULTILINE))
                            for word in ("node", "primitive")))
             notes += dropped
@@ -180,7 +180,7 @@ def _apply_script(path: str, text: str, cib: Element, notes: list[str]) -> str:
         by_program.get(os.path.basename(command.words[0]), []).append(command)
     if not any(by_program.values()):
         raise errors.Failed(f"{path} contains no pcs or crm command")
-    draft = pcs.Drafted(cib)
+    draft = pcs.CibBuilder(cib)
     nodes_comment = re.search(r"^# *nodes: *([\w. -]+)", text, re.MULTILINE)
     if nodes_comment:
         draft.add_nodes(nodes_comment[1].split())
@@ -195,18 +195,18 @@ def _apply_script(path: str, text: str, cib: Element, notes: list[str]) -> str:
                      "values")
     if re.search(r"^\s*(if|while|until)\b", text, re.MULTILINE):
         notes.append(f"every branch of {path} is taken")
-    return crmsh.of_script(by_program["crm"])
+    return crmsh.from_script(by_program["crm"])
 
 
 def _load(path: str) -> bytes:
     """Return the content of a file, decompressed if necessary. Raises errors.Failed."""
-    data = text_files.load(path, LARGEST)
+    data = text_files.load(path, MAX_SIZE)
     if data.startswith(b"BZh"):     # Pacemaker saves the scheduler inputs with bzip2
         try:
-            data = bz2.BZ2File(io.BytesIO(data)).read(LARGEST + 1)
+            data = bz2.BZ2File(io.BytesIO(data)).read(MAX_SIZE + 1)
         except (OSError, EOFError) as error:
             raise errors.Failed(f"cannot unpack {path}: {error}") from None
-    return text_files.require_size(path, data, LARGEST)
+    return text_files.require_size(path, data, MAX_SIZE)
 
 
 def _with_known_schema(children: Children, data: bytes) -> tuple[bytes, list[str]]:

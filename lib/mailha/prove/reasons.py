@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Why something does not run although a node is free: the constraints that cannot all hold."""
+"""Find the constraints that keep a resource down although a node is available."""
 
 from __future__ import annotations
 
@@ -11,66 +11,68 @@ from mailha.prove.configuration import ProvedConfiguration
 from mailha.prove.world import PROMOTED, World
 
 
-PROMOTED_ONE = "the promoted "
-"""Stands before the name of a clone whose promoted instance is meant."""
+PROMOTED_PREFIX = "the promoted "
+"""The prefix of a clone's name that refers to its promoted instance."""
 
 
-class Torn(NamedTuple):
-    """A resource has to be with two others, which run on different nodes.
+class Conflict(NamedTuple):
+    """A resource must be colocated with two others, which run on different nodes.
 
-    one, other: the names by which constraints know them, with PROMOTED_ONE where that is meant.
+    first, second: their names in constraints, with PROMOTED_PREFIX for a promoted instance.
     """
 
     text: str
-    one: str
-    other: str
+    first: str
+    second: str
 
 
-def torn(configuration: ProvedConfiguration, world: World, names: Collection[str]) -> Torn | None:
-    """Return why one of these resources finds no node that has all it needs."""
-    places = _places(configuration, world)
+def find_conflict(configuration: ProvedConfiguration, world: World,
+                  names: Collection[str]) -> Conflict | None:
+    """Return the colocation conflict that keeps one of these resources down, or None."""
+    places = _serving_nodes(configuration, world)
     resources = configuration.resources
     for name in sorted(names):
-        needed = sorted((each for each in resources[name].beside if each in places),
+        needed = sorted((required for required in resources[name].colocated if required in places),
                         key=list(resources).index)
-        for one, other in combinations(needed, 2):
-            free = one not in resources[other].beside and other not in resources[one].beside
-            if free and not places[one] & places[other]:
-                called = [(PROMOTED_ONE if resources[each].promoted_max else "")
-                          + resources[each].top for each in (one, other)]
-                where = [" and ".join(sorted(places[each])) for each in (one, other)]
-                return Torn(f"{name} has to be with {called[0]}, which runs on {where[0]}, and "
-                            f"with {called[1]}, which runs on {where[1]}", *called)
+        for first, second in combinations(needed, 2):
+            independent = first not in resources[second].colocated \
+                and second not in resources[first].colocated
+            if independent and not places[first] & places[second]:
+                labels = [(PROMOTED_PREFIX if resources[required].promoted_max else "")
+                          + resources[required].top for required in (first, second)]
+                hosts = [" and ".join(sorted(places[required])) for required in (first, second)]
+                return Conflict(f"{name} must run with {labels[0]}, which runs on {hosts[0]}, and "
+                                f"with {labels[1]}, which runs on {hosts[1]}", *labels)
     return None
 
 
-def gives_way(configuration: ProvedConfiguration, world: World, names: Collection[str]) -> str:
-    """Return for which resource all these stay away on purpose, "" if there is none.
+def yields_to(configuration: ProvedConfiguration, world: World, names: Collection[str]) -> str:
+    """Return the resource that keeps all these resources down by design, or "".
 
-    That is one which they may never be with, and which has every node that they could run on.
+    They must never share a node with that resource, and it occupies every node that they can use.
     """
-    places = _places(configuration, world)
+    places = _serving_nodes(configuration, world)
     broken = {(configuration.resource(name).top, node) for name, node in world.no_start}
     reasons = set()
     for name in names:
         resource = configuration.resources[name]
-        open_to = {node for node in world.reached() if configuration.may_run(resource, node)
+        allowed = {node for node in world.reached() if configuration.may_run(resource, node)
                    and (resource.top, node) not in broken}
-        avoided = [each.get("with-rsc", "") for each in configuration.model.elements(
-            "rsc_colocation") if each.get("rsc") in (name, resource.top)
-            and score(each.get("score", "")) == -INFINITY]
-        reasons.add(next((other for other in avoided if open_to <= set().union(*(
-            places.get(each.name, set()) for each in configuration.resources.values()
-            if other in (each.name, each.top)))), ""))
+        avoided = [constraint.get("with-rsc", "") for constraint in configuration.model.elements(
+            "rsc_colocation") if constraint.get("rsc") in (name, resource.top)
+            and score(constraint.get("score", "")) == -INFINITY]
+        reasons.add(next((other for other in avoided if allowed <= set().union(*(
+            places.get(candidate.name, set()) for candidate in configuration.resources.values()
+            if other in (candidate.name, candidate.top)))), ""))
     return reasons.pop() if len(reasons) == 1 else ""
 
 
-def _places(configuration: ProvedConfiguration, world: World) -> dict[str, set[str]]:
-    """Return the nodes on which each resource serves: where it is promoted, if it has that role."""
-    found: dict[str, set[str]] = {}
+def _serving_nodes(configuration: ProvedConfiguration, world: World) -> dict[str, set[str]]:
+    """Return the nodes on which each resource runs; for a promotable one, where it is promoted."""
+    nodes: dict[str, set[str]] = {}
     reached = world.reached()
     for (instance, node), role in world.active.items():
         resource = configuration.resource(instance)
         if node in reached and (role == PROMOTED or not resource.promoted_max):
-            found.setdefault(resource.name, set()).add(node)
-    return found
+            nodes.setdefault(resource.name, set()).add(node)
+    return nodes

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Changes of a configuration that may prevent harm. Each is simulated before it is told."""
+"""Configuration changes that may prevent a flaw. Each is simulated before it is recommended."""
 
 from __future__ import annotations
 
@@ -13,164 +13,175 @@ from mailha.cluster.mail_pair import is_mail_pair
 from mailha.prove import agent_traits, verdict
 from mailha.prove.configuration import ProvedConfiguration
 from mailha.prove.faults import Fault
-from mailha.prove.reasons import PROMOTED_ONE
+from mailha.prove.reasons import PROMOTED_PREFIX
 
 IDEAL = "fence_apc"
-"""Stands for the missing device: a power strip, which has power when the nodes have none."""
+"""The agent of a simulated extra device: a power strip, which has power when the nodes have
+none."""
 
 
 class Remedy(NamedTuple):
-    """words: what to do. apply: does it to a CIB, and returns whether there was anything to do."""
+    """A configuration change.
 
-    words: str
+    text: the advice. apply: applies the change to a CIB, and returns True if it changed anything.
+    """
+
+    text: str
     apply: Callable[[Element, Sequence[Fault]], bool]
 
 
-def candidates(configuration: ProvedConfiguration, cause: str, torn: tuple[str, str] | None
+def candidates(configuration: ProvedConfiguration, cause: str, conflict: tuple[str, str] | None
                ) -> Sequence[Remedy]:
-    """Return what may help against a cause, the cheapest first. torn: what had to be together."""
-    tied = [_together(*torn), _together(*reversed(torn))] if torn else []
+    """Return the possible remedies for a cause, the cheapest first.
+
+    conflict: two resources that need to run on the same node.
+    """
+    tied = [_colocate(*conflict), _colocate(*reversed(conflict))] if conflict else []
     fencing = _FENCING if configuration.fencing else _FENCING._replace(
-        words=f"fencing that works: {configuration.fencing_option}=true and a device for each node")
+        text=f"working fencing: {configuration.fencing_option}=true and a device for each node")
     return [*tied, *(fencing if change is _FENCING else change
                      for change in _CHANGES.get(cause.partition(":")[0], ()))]
 
 
-def otherwise(configuration: ProvedConfiguration, cause: str) -> str:
-    """Return what is to be said where no change of the configuration helps, "" for nothing."""
+def fallback(configuration: ProvedConfiguration, cause: str) -> str:
+    """Return the advice for a cause that no simulated change prevents, or ""."""
     if cause == verdict.QUORUM and configuration.tie_breakers:
-        return "a quorum device in place of auto_tie_breaker, which lets only the half with " \
-            f"{configuration.tie_breakers[0]} go on"
+        return "a quorum device instead of auto_tie_breaker, which lets only the partition with " \
+            f"{configuration.tie_breakers[0]} continue"
     if cause == verdict.WATCHDOG and configuration.sbd_disks:
         return "three disks for SBD, on separate storage"
     if cause == verdict.COLD and is_mail_pair(configuration.model):
-        return 'if the other one is dead, "mailha takeover"'
-    return _OTHERWISE.get(cause, "")
+        return 'if the other node is dead, run "mailha takeover"'
+    return _FALLBACKS.get(cause, "")
 
 
-def _together(one: str, other: str) -> Remedy:
-    """Return the change that keeps a resource where another one is."""
-    def apply(cib: Element, struck: Sequence[Fault]) -> bool:
+def _colocate(first: str, second: str) -> Remedy:
+    """Return the change that colocates two resources."""
+    def apply(cib: Element, injected: Sequence[Fault]) -> bool:
         constraint = ElementTree.SubElement(
-            _below(_below(cib, "configuration"), "constraints"), "rsc_colocation",
+            _child(_child(cib, "configuration"), "constraints"), "rsc_colocation",
             {"id": "prove-together", "score": "INFINITY"})
-        for side, name in (("rsc", one), ("with-rsc", other)):
-            constraint.set(side, name.removeprefix(PROMOTED_ONE))
-            if name.startswith(PROMOTED_ONE):
+        for side, name in (("rsc", first), ("with-rsc", second)):
+            constraint.set(side, name.removeprefix(PROMOTED_PREFIX))
+            if name.startswith(PROMOTED_PREFIX):
                 constraint.set(f"{side}-role", "Master")
         return True
-    return Remedy(f"a colocation of {one} with {other}", apply)
+    return Remedy(f"a colocation of {first} with {second}", apply)
 
 
-def _default(name: str, value: str) -> Callable[[Element, Sequence[Fault]], bool]:
-    """Return the change that gives a meta attribute to every resource that has none."""
-    def apply(cib: Element, struck: Sequence[Fault]) -> bool:
-        configuration = _below(cib, "configuration")
-        attributes = _below(_below(configuration, "rsc_defaults"), "meta_attributes")
+def _set_default(name: str, value: str) -> Callable[[Element, Sequence[Fault]], bool]:
+    """Return the change that sets a meta attribute in rsc_defaults."""
+    def apply(cib: Element, injected: Sequence[Fault]) -> bool:
+        configuration = _child(cib, "configuration")
+        attributes = _child(_child(configuration, "rsc_defaults"), "meta_attributes")
         attributes.set("id", attributes.get("id", "prove-defaults"))
-        for pair in [each for each in attributes if each.get("name") == name]:
+        for pair in [nvpair for nvpair in attributes if nvpair.get("name") == name]:
             attributes.remove(pair)
         _pair(attributes, name, value)
         return True
     return apply
 
 
-def _stick(stickiness: str) -> Callable[[Element, Sequence[Fault]], bool]:
-    """Return the change that keeps resources where they are, but with what they have to follow."""
-    def apply(cib: Element, struck: Sequence[Fault]) -> bool:
-        groups = {each.get("id"): len(each.findall("primitive")) for each in cib.iter("group")}
-        for tie in cib.iter("rsc_colocation"):
+def _set_stickiness(stickiness: str) -> Callable[[Element, Sequence[Fault]], bool]:
+    """Return the change that sets the stickiness, unless that would override a colocation."""
+    def apply(cib: Element, injected: Sequence[Fault]) -> bool:
+        groups = {group.get("id"): len(group.findall("primitive")) for group in cib.iter("group")}
+        for colocation in cib.iter("rsc_colocation"):
             # The stickiness of all members of a group adds up.
-            held = score(stickiness) * groups.get(tie.get("rsc"), 1)
-            pull = score(tie.get("score", "INFINITY"))
+            held = score(stickiness) * groups.get(colocation.get("rsc"), 1)
+            pull = score(colocation.get("score", "INFINITY"))
             if pull < INFINITY and 0 < pull <= held:
                 return False
-        return _default("resource-stickiness", stickiness)(cib, struck)
+        return _set_default("resource-stickiness", stickiness)(cib, injected)
     return apply
 
 
-def _want_less(cib: Element, struck: Sequence[Fault]) -> bool:
-    """Let constraints prefer a node only until something runs elsewhere."""
-    wishes = [each for each in cib.iter("rsc_location") if score(each.get("score", "0")) > 1]
-    for wish in wishes:
-        wish.set("score", "1")
-    return bool(wishes)
+def _lower_preferences(cib: Element, injected: Sequence[Fault]) -> bool:
+    """Lower the location scores, so that a running resource does not return to a preferred node."""
+    preferences = [location for location in cib.iter("rsc_location")
+                   if score(location.get("score", "0")) > 1]
+    for preference in preferences:
+        preference.set("score", "1")
+    return bool(preferences)
 
 
-def _fence(cib: Element, struck: Sequence[Fault]) -> bool:
-    """Switch fencing on, with one more device that always works."""
-    configuration = _below(cib, "configuration")
-    properties = _below(_below(configuration, "crm_config"), "cluster_property_set")
+def _fence(cib: Element, injected: Sequence[Fault]) -> bool:
+    """Enable fencing, with an extra device that always works."""
+    configuration = _child(cib, "configuration")
+    properties = _child(_child(configuration, "crm_config"), "cluster_property_set")
     properties.set("id", properties.get("id", "prove-options"))
-    for pair in [each for group in configuration.findall("crm_config/*") for each in group
-                 if each.get("name") == "stonith-enabled"]:
+    for pair in [nvpair for group in configuration.findall("crm_config/*") for nvpair in group
+                 if nvpair.get("name") == "stonith-enabled"]:
         pair.set("value", "true")
-    for pretender in cib.iter("primitive"):
-        method = method_of(pretender.get("type", ""))
-        if pretender.get("class") == "stonith" and (method.unproven or method.kind == STORAGE):
-            pretender.set("type", IDEAL)
-    device = ElementTree.SubElement(_below(configuration, "resources"), "primitive",
+    for primitive in cib.iter("primitive"):
+        method = method_of(primitive.get("type", ""))
+        if primitive.get("class") == "stonith" and (method.unproven or method.kind == STORAGE):
+            primitive.set("type", IDEAL)
+    device = ElementTree.SubElement(_child(configuration, "resources"), "primitive",
                                     {"id": "prove-device", "class": "stonith", "type": IDEAL})
     ElementTree.SubElement(device, "meta_attributes", id="prove-device-meta")
-    for node in configuration.findall("nodes/node"):       # where nothing runs without a wish
-        ElementTree.SubElement(_below(configuration, "constraints"), "rsc_location", {
+    for node in configuration.findall("nodes/node"):       # needed in an opt-in cluster
+        ElementTree.SubElement(_child(configuration, "constraints"), "rsc_location", {
             "id": f"prove-device-{node.get('id')}", "rsc": "prove-device",
             "node": str(node.get("uname")), "score": "0"})
     for level in configuration.iter("fencing-topology"):
-        for target in {each.get("target") for each in level if each.get("target")}:
+        for target in {entry.get("target") for entry in level if entry.get("target")}:
             ElementTree.SubElement(level, "fencing-level", {
                 "id": f"prove-{target}", "target": str(target), "index": "9",
                 "devices": "prove-device"})
     return True
 
 
-def _cut_power(cib: Element, struck: Sequence[Fault]) -> bool:
-    """Add a device that cuts the power, where there is one that takes away the disks alone."""
-    return any(each.get("class") == "stonith" and method_of(each.get("type", "")).kind == STORAGE
-               for each in cib.iter("primitive")) and _fence(cib, struck)
+def _cut_power(cib: Element, injected: Sequence[Fault]) -> bool:
+    """Add a device that cuts the power, if an existing device only cuts off the disks."""
+    return any(primitive.get("class") == "stonith"
+               and method_of(primitive.get("type", "")).kind == STORAGE
+               for primitive in cib.iter("primitive")) and _fence(cib, injected)
 
 
-def _follow_promoted(cib: Element, struck: Sequence[Fault]) -> bool:
-    """Let what is with a promotable clone, and starts after it, mean the promoted instance."""
-    clones = {each.get("id") for tag in ("clone", "master") for each in cib.iter(tag)
+def _follow_promoted(cib: Element, injected: Sequence[Fault]) -> bool:
+    """Make the colocations and orders on a promotable clone refer to its promoted instance."""
+    clones = {clone.get("id") for tag in ("clone", "master") for clone in cib.iter(tag)
               if tag == "master" or any(pair.get("name") == "promotable"
                                         and boolean(pair.get("value", ""))
-                                        for pair in each.iterfind("meta_attributes/nvpair"))}
+                                        for pair in clone.iterfind("meta_attributes/nvpair"))}
     changed = False
-    for tag, first, then, wanted in (
+    for tag, first, then, required in (
             ("rsc_colocation", "with-rsc", "rsc", {"with-rsc-role": "Master"}),
             ("rsc_order", "first", "then", {"first-action": "promote", "then-action": "start"})):
-        for each in cib.iter(tag):
-            if each.get(first) in clones and each.get(then) not in clones \
-                    and not wanted.items() <= each.attrib.items():
-                each.attrib.update(wanted)
+        for constraint in cib.iter(tag):
+            if constraint.get(first) in clones and constraint.get(then) not in clones \
+                    and not required.items() <= constraint.attrib.items():
+                constraint.attrib.update(required)
                 changed = True
-    return _stand_on_mirror(cib, clones) or changed
+    return _follow_drbd(cib, clones) or changed
 
 
-def _stand_on_mirror(cib: Element, clones: Collection[str | None]) -> bool:
-    """Let what is mounted from DRBD be where that is promoted, and start after it."""
-    mirrors = [str(each.get("id")) for tag in ("clone", "master") for each in cib.iter(tag)
-               if each.get("id") in clones and each.find("primitive[@type='drbd']") is not None]
+def _follow_drbd(cib: Element, clones: Collection[str | None]) -> bool:
+    """Colocate each DRBD mount with the promoted instance, and start it after the promotion."""
+    mirrors = [str(clone.get("id")) for tag in ("clone", "master") for clone in cib.iter(tag)
+               if clone.get("id") in clones and clone.find("primitive[@type='drbd']") is not None]
     if len(mirrors) != 1:
-        return False        # nothing says which one a disk is on
+        return False        # the configuration does not show which DRBD a mount uses
     groups = {member.get("id"): group.get("id") for group in cib.iter("group") for member in group}
-    mounted = {str(groups.get(each.get("id"), each.get("id"))) for each in cib.iter("primitive")
-               for pair in each.iterfind("instance_attributes/nvpair[@name='device']")
+    mounted = {str(groups.get(primitive.get("id"), primitive.get("id")))
+               for primitive in cib.iter("primitive")
+               for pair in primitive.iterfind("instance_attributes/nvpair[@name='device']")
                if pair.get("value", "").startswith("/dev/drbd")}
-    constraints = _below(_below(cib, "configuration"), "constraints")
-    missing = [(tag, wanted) for top in mounted for tag, wanted in (
+    constraints = _child(_child(cib, "configuration"), "constraints")
+    missing = [(tag, required) for top in mounted for tag, required in (
         ("rsc_colocation", {"rsc": top, "with-rsc": mirrors[0], "with-rsc-role": "Master"}),
         ("rsc_order", {"first": mirrors[0], "first-action": "promote", "then": top,
                        "then-action": "start"}))
-               if not any(wanted.items() <= each.attrib.items() for each in constraints.iter(tag))]
-    for number, (tag, wanted) in enumerate(missing):
-        ElementTree.SubElement(constraints, tag, {"id": f"prove-mirror-{number}", **wanted})
+               if not any(required.items() <= constraint.attrib.items()
+                          for constraint in constraints.iter(tag))]
+    for number, (tag, required) in enumerate(missing):
+        ElementTree.SubElement(constraints, tag, {"id": f"prove-mirror-{number}", **required})
     return bool(missing)
 
 
-def _require(cib: Element, struck: Sequence[Fault]) -> bool:
-    """Let every resource wait until a lost node has been fenced, as is the default."""
+def _require_fencing(cib: Element, injected: Sequence[Fault]) -> bool:
+    """Make every resource wait until a lost node is fenced, which is the default."""
     pairs = [(attributes, pair) for attributes in cib.iter("meta_attributes") for pair in attributes
              if pair.get("name") == "requires" and pair.get("value") in ("nothing", "quorum")]
     for attributes, pair in pairs:
@@ -178,11 +189,11 @@ def _require(cib: Element, struck: Sequence[Fault]) -> bool:
     return bool(pairs)
 
 
-def _watch(cib: Element, struck: Sequence[Fault]) -> bool:
-    """Give the resource that was hit a monitor for each role."""
+def _add_monitor(cib: Element, injected: Sequence[Fault]) -> bool:
+    """Add a monitor for each role to the target of the fault."""
     for primitive in cib.iter("primitive"):
-        if primitive.get("id") == struck[-1].what.partition(":")[0]:
-            operations = _below(primitive, "operations")
+        if primitive.get("id") == injected[-1].target.partition(":")[0]:
+            operations = _child(primitive, "operations")
             for number, role in enumerate(("Started", "Master", "Slave"), start=17):
                 ElementTree.SubElement(operations, "op", {
                     "id": f"prove-monitor-{role}", "name": "monitor", "interval": f"{number}s",
@@ -191,12 +202,12 @@ def _watch(cib: Element, struck: Sequence[Fault]) -> bool:
     return False
 
 
-def _let_linger(cib: Element, struck: Sequence[Fault]) -> bool:
-    """Let a stop that fails be ignored, for the resource that was hit."""
+def _ignore_failed_stop(cib: Element, injected: Sequence[Fault]) -> bool:
+    """Set on-fail=ignore for the stop of the fault's target."""
     for primitive in cib.iter("primitive"):
-        if primitive.get("id") == struck[-1].what.partition(":")[0]:
-            operations = _below(primitive, "operations")
-            for stop in [each for each in operations if each.get("name") == "stop"]:
+        if primitive.get("id") == injected[-1].target.partition(":")[0]:
+            operations = _child(primitive, "operations")
+            for stop in [operation for operation in operations if operation.get("name") == "stop"]:
                 operations.remove(stop)
             ElementTree.SubElement(operations, "op", {
                 "id": "prove-stop", "name": "stop", "interval": "0", "on-fail": "ignore"})
@@ -204,14 +215,14 @@ def _let_linger(cib: Element, struck: Sequence[Fault]) -> bool:
     return False
 
 
-def _of_clones(name: str) -> Callable[[Element, Sequence[Fault]], bool]:
-    """Return the change that switches a meta attribute of every clone on."""
-    def apply(cib: Element, struck: Sequence[Fault]) -> bool:
-        clones = [each for tag in ("clone", "master") for each in cib.iter(tag)]
+def _enable_in_clones(name: str) -> Callable[[Element, Sequence[Fault]], bool]:
+    """Return the change that enables a meta attribute in every clone."""
+    def apply(cib: Element, injected: Sequence[Fault]) -> bool:
+        clones = [element for tag in ("clone", "master") for element in cib.iter(tag)]
         for number, clone in enumerate(clones):
-            attributes = _below(clone, "meta_attributes")
+            attributes = _child(clone, "meta_attributes")
             attributes.set("id", attributes.get("id", f"prove-clone-{number}"))
-            for pair in [each for each in attributes if each.get("name") == name]:
+            for pair in [nvpair for nvpair in attributes if nvpair.get("name") == name]:
                 attributes.remove(pair)
             ElementTree.SubElement(attributes, "nvpair", id=f"prove-{name}-{number}", name=name,
                                    value="true")
@@ -219,14 +230,14 @@ def _of_clones(name: str) -> Callable[[Element, Sequence[Fault]], bool]:
     return apply
 
 
-def _prefer(cib: Element, struck: Sequence[Fault]) -> bool:
-    """Turn rules that ban from a node whose ping fails into ones that prefer a node where it works.
+def _prefer_ping(cib: Element, injected: Sequence[Fault]) -> bool:
+    """Replace each ban of nodes whose ping fails with a preference for nodes whose ping works.
 
-    A lower score would not do: below zero, nothing runs.
+    A weaker ban would not help, because no resource runs on a node with a negative score.
     """
-    found = False
+    changed = False
     for rule in cib.iter("rule"):
-        names = {each.get("attribute", "") for each in rule.iter("expression")}
+        names = {expression.get("attribute", "") for expression in rule.iter("expression")}
         if rule.get("score", "").lower() in ("-infinity", "-inf") and names & _pings(cib):
             for condition in list(rule):
                 rule.remove(condition)
@@ -237,72 +248,74 @@ def _prefer(cib: Element, struck: Sequence[Fault]) -> bool:
                                    attribute=name, operation="gt", value="0")
             rule.set("score", "10000")
             rule.set("boolean-op", "or")
-            found = True
-    return found
+            changed = True
+    return changed
 
 
 def _pings(cib: Element) -> set[str]:
-    """Return the attributes in which agents of ping note who answers."""
-    return {next((pair.get("value", "") for pair in each.iter("nvpair")
+    """Return the node attributes that ping agents set."""
+    return {next((pair.get("value", "") for pair in primitive.iter("nvpair")
                   if pair.get("name") == "name"), agent_traits.PINGD)
-            for each in cib.iter("primitive") if each.get("type") in agent_traits.PING}
+            for primitive in cib.iter("primitive") if primitive.get("type") in agent_traits.PING}
 
 
-def _below(element: Element, tag: str) -> Element:
-    """Return the first child of that name, made if there is none."""
-    found = element.find(tag)
-    return ElementTree.SubElement(element, tag) if found is None else found
+def _child(element: Element, tag: str) -> Element:
+    """Return the first child with that tag, and create it if necessary."""
+    child = element.find(tag)
+    return ElementTree.SubElement(element, tag) if child is None else child
 
 
 def _pair(attributes: Element, name: str, value: str) -> None:
     ElementTree.SubElement(attributes, "nvpair", id=f"prove-{name}", name=name, value=value)
 
 
-_FENCING = Remedy("a fence device for each node that really switches it off", _fence)
-_POWER = Remedy("a fence device that cuts the power, such as a BMC or a power strip: the present "
-                "one takes only the disks away, and the node runs on", _cut_power)
+_FENCING = Remedy("a fence device for each node that really powers it off", _fence)
+_POWER = Remedy("a fence device that cuts the power, such as a BMC or a power strip: the current "
+                "device only cuts off the disks, and the node keeps running", _cut_power)
 _PRIMARY = Remedy("a colocation with the promoted instance, and an order that first promotes it: "
                   "'with Promoted CLONE' and 'promote CLONE then start' in pcs, 'CLONE:Promoted' "
                   "and 'CLONE:promote RESOURCE:start' in crmsh", _follow_promoted)
-_REQUIRED = Remedy("take out requires=nothing or requires=quorum: then it waits until the other "
-                   "node is off", _require)
-_SECOND = Remedy("a second way to switch each node off, such as its power strip or a watchdog "
-                 "(SBD with a shared disk or a quorum device)", _fence)
-_MONITOR = Remedy("a monitor operation, as in 'op monitor interval=30s'; what can be promoted "
-                  "needs a second one with role=Promoted and another interval", _watch)
-_FORGIVEN = Remedy("failure-timeout=10min in rsc_defaults", _default("failure-timeout", "10min"))
-_PREFERRED = Remedy("a score for nodes whose ping works in place of a ban of the others: "
-                    "'rule 10000: not_defined pingd or pingd gt 0'", _prefer)
+_REQUIRED = Remedy("remove requires=nothing or requires=quorum, so that the resource waits until "
+                   "the other node is fenced", _require_fencing)
+_SECOND_DEVICE = Remedy("a second way to fence each node, such as a power strip or a watchdog "
+                        "(SBD with a shared disk or a quorum device)", _fence)
+_MONITOR = Remedy("a monitor operation, such as 'op monitor interval=30s'; a promotable resource "
+                  "needs a second one with role=Promoted and another interval", _add_monitor)
+_FAILURE_TIMEOUT = Remedy("failure-timeout=10min in rsc_defaults",
+                          _set_default("failure-timeout", "10min"))
+_PREFERRED = Remedy("prefer the nodes whose ping works instead of banning the others: "
+                    "'rule 10000: not_defined pingd or pingd gt 0'", _prefer_ping)
 
-_INTERLEAVED = Remedy("interleave=true for its clones", _of_clones("interleave"))
-_NOTIFIED = Remedy("notify=true for its clone", _of_clones("notify"))
+_INTERLEAVED = Remedy("interleave=true for its clones", _enable_in_clones("interleave"))
+_NOTIFIED = Remedy("notify=true for its clone", _enable_in_clones("notify"))
 
-_LINGERS = Remedy("on-fail=ignore for its operation 'stop'", _let_linger)
+_IGNORE_STOP = Remedy("on-fail=ignore for its operation 'stop'", _ignore_failed_stop)
 
-*_STICKY, _STUCK = [Remedy(f"resource-stickiness={value} in rsc_defaults", _stick(value))
-                    for value in ("200", "1000", "INFINITY")]
-_LESS_WANTED = Remedy("a score below the resource-stickiness in the location constraint that "
-                      "prefers a node", _want_less)
+*_STICKY, _INFINITELY_STICKY = [Remedy(f"resource-stickiness={value} in rsc_defaults",
+                                       _set_stickiness(value))
+                                for value in ("200", "1000", "INFINITY")]
+_LOWER_PREFERENCE = Remedy("a score below the resource-stickiness in the location constraint that "
+                           "prefers a node", _lower_preferences)
 
 _CHANGES: dict[str, Sequence[Remedy]] = {
     verdict.DOUBLED: (_REQUIRED, _POWER, _FENCING),
-    verdict.UNFENCED: (_SECOND,),
-    verdict.HOSTAGE: (_SECOND,),
+    verdict.UNFENCED: (_SECOND_DEVICE,),
+    verdict.HOSTAGE: (_SECOND_DEVICE,),
     verdict.UNWATCHED: (_MONITOR,),
-    verdict.COLLATERAL: (_LINGERS,),
+    verdict.COLLATERAL: (_IGNORE_STOP,),
     verdict.RESTARTS: (_INTERLEAVED,),
     verdict.NEVER: (_NOTIFIED, _PRIMARY, _FENCING),
-    verdict.AWAY: (_FORGIVEN, _PREFERRED, _PRIMARY, _FENCING),
-    verdict.FAILBACK: (*_STICKY, _LESS_WANTED, _STUCK)}
+    verdict.AWAY: (_FAILURE_TIMEOUT, _PREFERRED, _PRIMARY, _FENCING),
+    verdict.FAILBACK: (*_STICKY, _LOWER_PREFERENCE, _INFINITELY_STICKY)}
 
-_OTHERWISE = {
+_FALLBACKS = {
     verdict.QUORUM: "two_node: 1 in corosync.conf for a pair, else a third vote (a quorum device)",
     verdict.WATCHDOG: "a quorum device, or SBD with a shared disk",
-    verdict.WITNESS: "watch the quorum device, and repair it before the next fault: "
-                     "'corosync-qdevice-tool -s' shows it",
-    verdict.ONE_NODE: "allow a second node in the location constraints, unless it is meant to run "
-                      "there only",
-    verdict.MANUAL: "none: the configuration leaves the changeover to an administrator",
-    verdict.NEVER: "'crm_simulate -s -x FILE' shows the scores that keep it from each node",
-    verdict.COLD: 'if you are certain that the other one is off, "pcs quorum unblock", or '
+    verdict.WITNESS: "monitor the quorum device, and repair it before the next fault; "
+                     "'corosync-qdevice-tool -s' shows its state",
+    verdict.ONE_NODE: "allow a second node in the location constraints, unless the resource must "
+                      "run only on this node",
+    verdict.MANUAL: "none: the configuration leaves the failover to an administrator",
+    verdict.NEVER: "'crm_simulate -s -x FILE' shows the scores that ban it from each node",
+    verdict.COLD: 'if you are certain that the other node is off, run "pcs quorum unblock" or '
                   '"corosync-cmapctl -s quorum.cancel_wait_for_all u8 1"'}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Nodes without a vote: machines with pacemaker_remote, and guests, which are resources as well."""
+"""Nodes without a vote: remote nodes (pacemaker_remote) and guest nodes."""
 
 from __future__ import annotations
 
@@ -9,25 +9,25 @@ from mailha.cluster.cib import Cib, Node, Resource, certain, every
 
 
 def nodes(model: Cib) -> dict[str, str]:
-    """Return the virtual machine that each of them is, "" for a machine of its own."""
-    found = {}
+    """Return these nodes, each with its virtual machine resource, or "" for a remote node."""
+    machines = {}
     for resource in every(model):
         guest = certain(resource.meta("remote-node"))
         if guest:
-            found[guest] = resource.identifier
+            machines[guest] = resource.identifier
         elif resource.agent == "ocf:pacemaker:remote":
-            found[resource.identifier] = ""
-    return found
+            machines[resource.identifier] = ""
+    return machines
 
 
-def described(model: Cib, name: str) -> Node:
-    """Return a node as the CIB describes it; a remote one need not stand there."""
+def describe(model: Cib, name: str) -> Node:
+    """Return a node from the CIB, or a default entry for a remote node that is not listed."""
     return next((node for node in model.nodes() if node.name == name),
                 Node(model, Element("node", id=name, uname=name, type="remote")))
 
 
 def connection(model: Cib, name: str) -> Resource:
-    """Return the resource that Pacemaker makes for a guest, as if the CIB had it."""
-    connects = Element("primitive", {"id": name, "class": "ocf", "provider": "pacemaker",
-                                     "type": "remote"})
-    return Resource(model, connects, [])
+    """Return the connection resource that Pacemaker creates implicitly for a guest."""
+    primitive = Element("primitive", {"id": name, "class": "ocf", "provider": "pacemaker",
+                                      "type": "remote"})
+    return Resource(model, primitive, [])

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Pacemaker's own scheduler, asked what it would do with a CIB.
+"""Run Pacemaker's scheduler on a CIB, and return the actions that it plans.
 
-Its answer is the transition graph, the one output whose form is the same from Pacemaker 2.0 to 3.0.
-The scheduler is never let simulate: it believes that every fencing succeeds.
+The result is the transition graph, the only output whose format is the same from Pacemaker 2.0 to
+3.0. The simulation of crm_simulate is not used, because it assumes that every fencing succeeds.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ from mailha.node.commands import ENVIRONMENT, ChildFailed, ChildMissing, Childre
 from mailha.prove.reading import MEMORY, ToolsMissing
 
 TIMEOUT = 60.0
-"""Seconds for one question; the slowest that was seen took one."""
+"""The timeout in seconds for one scheduler run. The slowest observed run took 1 s."""
 
 FENCING, LEAVING = "stonith", "do_shutdown"
-"""The graph's operations that switch a node off, and that let it leave the cluster."""
+"""The operations in a graph that fence a node, and that shut its cluster services down."""
 
 _NOT_DIGESTED = frozenset(("id", "crm_feature_set", "op-digest", "on_node", "on_node_uuid",
                            "pcmk_external_ip"))
@@ -38,19 +38,19 @@ _SPECIAL = re.compile(r"[&<>\"\t\n\r]")
 
 
 class SchedulerFailed(errors.Failed):
-    """The scheduler gave no answer."""
+    """The scheduler returned no result."""
 
 
 class OutOfTime(Exception):
-    """The time for questions is over."""
+    """The deadline for scheduler runs has passed."""
 
 
 class PlannedAction(NamedTuple):
     """One action of a graph.
 
-    resource: its id in the history, "" if it is about a node. interval: milliseconds. expected: the
-    exit code that a monitor has if all is as Pacemaker believes. digest: of the parameters; without
-    it in the history, Pacemaker takes the resource for changed and restarts it.
+    resource: its id in the history, or "" for an action on a node. interval: in milliseconds.
+    expected: the exit code that Pacemaker expects from a monitor. digest: the digest of the
+    parameters; if the history lacks it, Pacemaker treats the resource as changed and restarts it.
     """
 
     operation: str
@@ -64,9 +64,10 @@ class PlannedAction(NamedTuple):
 
 
 class Graph(NamedTuple):
-    """Actions by their place in the graph.
+    """A transition graph. Actions are identified by their index.
 
-    followers: for each, what waits for it. waiting: for each, for how many others it waits.
+    followers: for each action, the actions that wait for it. waiting: for each action, the number
+    of actions that it waits for.
     """
 
     actions: list[PlannedAction]
@@ -74,21 +75,21 @@ class Graph(NamedTuple):
     waiting: list[int]
 
     @property
-    def at_rest(self) -> bool:
+    def is_idle(self) -> bool:
         """Whether there is nothing to do."""
         return all(action.pseudo for action in self.actions)
 
 
 class Scheduler:
-    """Asks the scheduler and remembers its answers. Threads may share it.
+    """Runs the scheduler and caches the results. Threads may share it.
 
-    deadline: on the monotonic clock, after which nothing is asked any more.
+    deadline: the time on the monotonic clock after which no run starts.
     """
 
     def __init__(self, children: Children) -> None:
         self.deadline = math.inf
         self._children = children
-        self._known: dict[str, Future[Graph]] = {}
+        self._cache: dict[str, Future[Graph]] = {}
         self._lock = threading.Lock()
 
     def graph(self, cib: str) -> Graph:
@@ -96,57 +97,57 @@ class Scheduler:
         if time.monotonic() > self.deadline:
             raise OutOfTime
         with self._lock:
-            answer = self._known.get(cib)
-            if answer is None:
-                mine = self._known[cib] = Future()
-        if answer is None:      # other threads that ask the same wait for this one
+            cached = self._cache.get(cib)
+            if cached is None:
+                future = self._cache[cib] = Future()
+        if cached is None:      # other threads with the same CIB wait for this result
             try:
-                mine.set_result(parse(self._ask(cib.encode())))
+                future.set_result(parse(self._run_crm_simulate(cib.encode())))
             except BaseException as error:
-                mine.set_exception(error)
-            answer = mine
-        return answer.result()
+                future.set_exception(error)
+            cached = future
+        return cached.result()
 
     def ignored(self, cib: str) -> list[str]:
-        """Return what Pacemaker passes over in a CIB, in its own words."""
+        """Return Pacemaker's messages about the parts of a CIB that it ignores."""
         try:
-            with _in_memory(cib.encode()) as question:
-                said = self._children.run(["crm_verify", "--verbose", "--xml-file", question],
-                                          timeout=TIMEOUT, accept=range(256)).stderr
+            with _in_memory(cib.encode()) as path:
+                output = self._children.run(["crm_verify", "--verbose", "--xml-file", path],
+                                            timeout=TIMEOUT, accept=range(256)).stderr
         except ChildFailed:
             return []
-        return re.findall(r"error:\s+Ignoring (.+)", said.decode("utf-8", "replace"))
+        return re.findall(r"error:\s+Ignoring (.+)", output.decode("utf-8", "replace"))
 
-    def _ask(self, cib: bytes) -> bytes:
+    def _run_crm_simulate(self, cib: bytes) -> bytes:
         """Return the graph that crm_simulate writes. Raises SchedulerFailed."""
-        # The copy that crm_simulate makes for itself would else be synced to a disk, each time.
-        with _in_memory(cib) as question, \
-                open(os.memfd_create("graph"), "w+b") as answer, \
+        # Keep the shadow CIB of crm_simulate in memory, or each run would sync it to a disk.
+        with _in_memory(cib) as path, \
+                open(os.memfd_create("graph"), "w+b") as graph_file, \
                 tempfile.TemporaryDirectory(dir=MEMORY, prefix="mailha-prove-") as copy:
             try:
                 code = self._children.run(
-                    ["crm_simulate", "--quiet", "--run", "--xml-file", question,
-                     "--save-graph", _path(answer.fileno())], timeout=TIMEOUT,
+                    ["crm_simulate", "--quiet", "--run", "--xml-file", path,
+                     "--save-graph", _path(graph_file.fileno())], timeout=TIMEOUT,
                     accept=range(256),
                     environment={**ENVIRONMENT, "CIB_shadow_dir": copy}).code
             except ChildMissing as error:
                 raise ToolsMissing(error) from None
             except ChildFailed as error:
-                said = error.stderr.decode("utf-8", "replace").strip().splitlines()
+                lines = error.stderr.decode("utf-8", "replace").strip().splitlines()
                 raise SchedulerFailed(
                     "Pacemaker's scheduler fails with this configuration: "
-                    f"{said[-1] if said else error.reason}",
-                    remedy="try a copy with less in it, and report it to Pacemaker") from None
-            graph = answer.read()
+                    f"{lines[-1] if lines else error.reason}",
+                    remedy="try a smaller configuration, and report the bug to Pacemaker") from None
+            graph = graph_file.read()
         if not graph:
-            raise SchedulerFailed(f"Pacemaker's scheduler gave no answer (code {code})",
-                                  remedy="'crm_verify -V -x FILE' says what is wrong")
+            raise SchedulerFailed(f"Pacemaker's scheduler returned no result (exit code {code})",
+                                  remedy="'crm_verify -V -x FILE' shows the errors")
         return graph
 
 
 @contextmanager
 def _in_memory(cib: bytes) -> Iterator[str]:
-    """Return the path of a file with a CIB, which may hold passwords: it ends with the process."""
+    """Yield the path of an in-memory file with the CIB. Its passwords vanish with the process."""
     with open(os.memfd_create("cib"), "w+b") as file:
         file.write(cib)
         file.flush()
@@ -154,24 +155,24 @@ def _in_memory(cib: bytes) -> Iterator[str]:
 
 
 def _path(descriptor: int) -> str:
-    """Return the path under which our children can open an open file again."""
+    """Return the path that a child process can use to open one of our open files."""
     return f"/proc/{os.getpid()}/fd/{descriptor}"
 
 
-def parse(answer: bytes) -> Graph:
+def parse(xml: bytes) -> Graph:
     """Return a transition graph."""
     actions: list[PlannedAction] = []
-    places: dict[str, int] = {}
+    indexes: dict[str, int] = {}
     inputs: list[list[str]] = []
-    for synapse in ElementTree.fromstring(answer).iter("synapse"):
-        before = [str(each.get("id")) for each in synapse.iterfind("inputs/trigger/*")]
+    for synapse in ElementTree.fromstring(xml).iter("synapse"):
+        triggers = [str(trigger.get("id")) for trigger in synapse.iterfind("inputs/trigger/*")]
         for event in synapse.iterfind("action_set/*"):
             attributes = event.find("attributes")
             values = {} if attributes is None else dict(attributes.attrib)
             primitive = event.find("primitive")
             resource = "" if primitive is None else str(primitive.get("id"))
-            places[str(event.get("id"))] = len(actions)
-            inputs.append(before)
+            indexes[str(event.get("id"))] = len(actions)
+            inputs.append(triggers)
             actions.append(PlannedAction(
                 event.get("operation") or "", resource, event.get("on_node") or "",
                 int(values.get("CRM_meta_interval", 0)),
@@ -179,11 +180,11 @@ def parse(answer: bytes) -> Graph:
                 digest(values) if resource else ""))
     followers: list[list[int]] = [[] for _ in actions]
     waiting = [0] * len(actions)
-    for place, names in enumerate(inputs):
+    for index, names in enumerate(inputs):
         for name in names:
-            if name in places:
-                followers[places[name]].append(place)
-                waiting[place] += 1
+            if name in indexes:
+                followers[indexes[name]].append(index)
+                waiting[index] += 1
     return Graph(actions, followers, waiting)
 
 

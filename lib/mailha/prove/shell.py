@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The commands in a shell script, read and never run.
+"""Extract the commands from a shell script without running it.
 
-A script that builds a cluster would build it. So variables and loops are followed here, every
-branch is taken once, and what only a running shell could know is refused where it matters.
+Running the script would build the cluster. This module expands variables and loops, and takes every
+branch once. It rejects a relevant value that only a running shell could compute.
 """
 
 from __future__ import annotations
@@ -33,46 +33,47 @@ _ASSIGNMENT = re.compile(r"([A-Za-z_]\w*)=(.*)", re.DOTALL)
 _LOOPS = ("for", "while", "until", "select")
 _STRUCTURE = ("if", "then", "else", "elif", "fi", "do", "done", "{", "}", "!", "while", "until",
               "time", "function", "export", "local", "readonly", "sudo", "env", "exec", "command")
-"""Words before a command that do not change what is read of it."""
+"""Words in front of a command that the parser skips."""
 
-_MOST, _DEEPEST, _LONGEST = 10000, 50, 1 << 16
-"""Commands that a script may lead to, levels of functions and loops, characters in a word."""
+_MAX_COMMANDS, _MAX_DEPTH, _MAX_LENGTH = 10000, 50, 1 << 16
+"""Limits: commands in a script, nesting levels of functions and loops, characters in a word."""
 
-_MOST_WORDS = 20 * _MOST
+_MAX_WORDS = 20 * _MAX_COMMANDS
 
 UNKNOWN = "\0"
-"""Begins and ends the name of what only a running shell could know."""
+"""The marker before and after the name of a value that only a running shell could compute."""
 
 
 _VARIABLES = re.compile(rf"(?:[^{UNKNOWN}]|{UNKNOWN}\$[A-Za-z_]\w*{UNKNOWN})*")
-"""A word in which nothing but variables is unknown."""
+"""Matches a word whose only unknown parts are variables."""
 
 
 class Command(NamedTuple):
-    """A command with its arguments, and the line that leads to it. body: its here document."""
+    """A command with its arguments and its line number. body: its here document."""
 
     words: list[str]
     line: int
     body: str = ""
 
-    def known(self) -> list[str]:
-        """Return the words; the name of a variable stands for a value that is not in the script.
+    def resolved_words(self) -> list[str]:
+        """Return the words. A variable that the script does not set is replaced by its name.
 
-        Raises errors.Failed for one that another command prints.
+        Raises errors.Failed for a word that depends on the output of another command.
         """
         for word in self.words:
             if UNKNOWN in word and not _VARIABLES.fullmatch(word):
                 raise errors.Failed(f"line {self.line}: the value of {word.split(UNKNOWN)[1]} is "
-                                    "not in the script", remedy="write it into a copy")
+                                    "not in the script",
+                                    remedy="put the value into a copy of the script")
         return [word.replace(f"{UNKNOWN}$", "").replace(UNKNOWN, "") for word in self.words]
 
     def unknown(self) -> set[str]:
-        """Return the variables whose names stand for their values."""
+        """Return the variables that the script does not set."""
         return {name for word in self.words for name in word.split(UNKNOWN)[1::2]}
 
 
 class _Token(NamedTuple):
-    """A word as it is written, or an operator. body: of a here document, after its delimiter."""
+    """An unexpanded word, or an operator. body: the text of a here document."""
 
     text: str
     line: int
@@ -81,30 +82,30 @@ class _Token(NamedTuple):
 
 
 def commands(script: str) -> list[Command]:
-    """Return every command that a script leads to, in this order. Raises errors.Failed."""
-    tokens = list(itertools.islice(_tokens(script), _MOST_WORDS + 1))
-    if len(tokens) > _MOST_WORDS:
-        raise errors.Failed(f"line {tokens[-1].line}: the script has more than {_MOST_WORDS} words")
+    """Return the commands that a script would run, in order. Raises errors.Failed."""
+    tokens = list(itertools.islice(_tokens(script), _MAX_WORDS + 1))
+    if len(tokens) > _MAX_WORDS:
+        raise errors.Failed(f"line {tokens[-1].line}: the script has more than {_MAX_WORDS} words")
     reader = _Reader()
     reader.follow(tokens)
-    return reader.found
+    return reader.commands
 
 
 def _tokens(script: str) -> Iterator[_Token]:
-    """Return the words and operators of a script; a redirection is left out with its target."""
-    place, line, document = 0, 1, ""
+    """Yield the words and operators of a script, without redirections and their targets."""
+    position, line, document = 0, 1, ""
     redirected = False
     pending: list[tuple[str, int]] = []
-    while place < len(script):
-        rest = re.compile(r"(?:[ \t\r]|\\\n)*(?:\#[^\n]*)?").match(script, place)
+    while position < len(script):
+        rest = re.compile(r"(?:[ \t\r]|\\\n)*(?:\#[^\n]*)?").match(script, position)
         assert rest is not None
         line += rest[0].count("\n")
-        place = rest.end()
-        operator = _REDIRECTION.match(script, place) or _SEPARATOR.match(script, place)
-        if place >= len(script):
+        position = rest.end()
+        operator = _REDIRECTION.match(script, position) or _SEPARATOR.match(script, position)
+        if position >= len(script):
             return
         if operator:
-            place = operator.end()
+            position = operator.end()
             redirected = operator.re is _REDIRECTION
             document = operator[1] or "" if redirected else ""
             if redirected:
@@ -112,127 +113,129 @@ def _tokens(script: str) -> Iterator[_Token]:
             yield _Token(operator[0], line, operator=True)
             if operator[0] == "\n":
                 line += 1
-                for delimiter, at in pending:
+                for delimiter, first_line in pending:
                     end = re.compile(rf"^\t*{re.escape(delimiter)}$", re.MULTILINE).search(
-                        script, place)
-                    body = script[place:end.start() if end else len(script)]
-                    place = end.end() if end else len(script)
+                        script, position)
+                    body = script[position:end.start() if end else len(script)]
+                    position = end.end() if end else len(script)
                     line += body.count("\n")
-                    yield _Token("", at, body=body)
+                    yield _Token("", first_line, body=body)
                 pending = []
             continue
-        start = place
-        while piece := _PIECE.match(script, place):
-            place = piece.end()
-        if place == start and not script[place].isprintable():
-            raise errors.Failed(f"line {line}: there is the invisible character "
-                                f"U+{ord(script[place]):04X}", remedy="type the line again")
-        if place == start:
-            raise errors.Failed(f"line {line}: a quotation mark has no end")
-        if script[start:place] in ("\\ ", "\\\t") and _LINE_END.match(script, place):
-            raise errors.Failed(f"line {line}: a blank follows the backslash, so the command does "
+        start = position
+        while piece := _PIECE.match(script, position):
+            position = piece.end()
+        if position == start and not script[position].isprintable():
+            raise errors.Failed(f"line {line}: unexpected invisible character "
+                                f"U+{ord(script[position]):04X}", remedy="type the line again")
+        if position == start:
+            raise errors.Failed(f"line {line}: unterminated quote")
+        if script[start:position] in ("\\ ", "\\\t") and _LINE_END.match(script, position):
+            raise errors.Failed(f"line {line}: a space follows the backslash, so the command does "
                                 "not continue on the next line", remedy="end the line with the "
                                 "backslash")
         if not redirected:
-            yield _Token(script[start:place], line)
+            yield _Token(script[start:position], line)
         elif document in ("<<", "<<-"):
-            pending.append((script[start:place].strip("'\"\\"), line))
+            pending.append((script[start:position].strip("'\"\\"), line))
         redirected = False
-        line += script.count("\n", start, place)
+        line += script.count("\n", start, position)
 
 
 class _Reader:
-    """Follows a script. found: its commands."""
+    """Interprets a script. commands: the commands that it has collected."""
 
     def __init__(self) -> None:
-        self.found: list[Command] = []
-        self._known: dict[str, str] = {}
+        self.commands: list[Command] = []
+        self._variables: dict[str, str] = {}
         self._functions: dict[str, list[_Token]] = {}
         self._arguments: list[str] = []
         self._depth = self._nesting = self._steps = self._line = 0
 
     def follow(self, tokens: list[_Token]) -> None:
-        """Note the commands of these tokens."""
-        if self._nesting > _DEEPEST and tokens:
+        """Collect the commands in these tokens."""
+        if self._nesting > _MAX_DEPTH and tokens:
             raise errors.Failed(f"line {tokens[0].line}: the script never ends, or has more than "
-                                f"{_DEEPEST} levels of functions and loops")
+                                f"{_MAX_DEPTH} levels of functions and loops")
         self._nesting += 1
-        place = 0
-        while place < len(tokens):
-            end = next((number for number in range(place, len(tokens)) if tokens[number].operator),
+        position = 0
+        while position < len(tokens):
+            end = next((number
+                        for number in range(position, len(tokens)) if tokens[number].operator),
                        len(tokens))
-            words = tokens[place:end]
+            words = tokens[position:end]
             while words and words[0].text in _STRUCTURE:
                 words = words[1:]
             if words and words[0].text == "for" and len(words) > 1:
-                place = self._loop(words, tokens, end)
+                position = self._loop(words, tokens, end)
             elif words and words[0].text == "case" and len(words) > 1:
-                place = self._choose(words[1].text, tokens, end)
-            elif [each.text for each in tokens[end:end + 2]] == ["(", ")"] and len(words) == 1:
+                position = self._case(words[1].text, tokens, end)
+            elif [token.text for token in tokens[end:end + 2]] == ["(", ")"] and len(words) == 1:
                 first = next(number for number in range(end + 2, len(tokens))
                              if tokens[number].text == "{")
-                place = _end(tokens, first + 1, ("{",), "}")
-                self._functions[words[0].text] = tokens[first + 1:place]
+                position = _find_end(tokens, first + 1, ("{",), "}")
+                self._functions[words[0].text] = tokens[first + 1:position]
             elif words and not words[0].text and words[0].body:
-                if self.found:
-                    self.found[-1] = self.found[-1]._replace(body=words[0].body)
-                place = end
+                if self.commands:
+                    self.commands[-1] = self.commands[-1]._replace(body=words[0].body)
+                position = end
             else:
-                self._do(words)
-                place = end
-            place += 1
+                self._command(words)
+                position = end
+            position += 1
         self._nesting -= 1
 
-    def _loop(self, words: list[_Token], tokens: list[_Token], place: int) -> int:
-        """Follow a loop once for each value, and return where it ends. place: after its head."""
-        done = _end(tokens, place, _LOOPS, "done")
-        values = [value for word in words[3:] for value in self._expanded(word.text)]
+    def _loop(self, words: list[_Token], tokens: list[_Token], position: int) -> int:
+        """Follow a loop once for each value, and return its end. position: after its header."""
+        done = _find_end(tokens, position, _LOOPS, "done")
+        values = [value for word in words[3:] for value in self._expand(word.text)]
         for value in values or [f"{UNKNOWN}${words[1].text}{UNKNOWN}"]:
-            self._known[words[1].text] = value
-            self.follow(tokens[place:done])
+            self._variables[words[1].text] = value
+            self.follow(tokens[position:done])
         return done
 
-    def _choose(self, word: str, tokens: list[_Token], place: int) -> int:
-        """Follow the branch of a "case" that fits, and return where it ends.
+    def _case(self, word: str, tokens: list[_Token], position: int) -> int:
+        """Follow the matching branch of a "case", and return the position of its end.
 
-        Where the value is not known, every branch is followed.
+        If the value is unknown, follow every branch.
         """
-        done = _end(tokens, place, ("case",), "esac")
-        value = "".join(self._expanded(word))
-        while place < done:
-            bracket = next((number for number in range(place, done) if tokens[number].text == ")"),
+        done = _find_end(tokens, position, ("case",), "esac")
+        value = "".join(self._expand(word))
+        while position < done:
+            bracket = next((number
+                            for number in range(position, done) if tokens[number].text == ")"),
                            done)
             last = next((number for number in range(bracket, done)
                          if tokens[number].text == ";;"), done)
-            patterns = ["".join(self._expanded(each.text)) for each in tokens[place:bracket]
-                        if not each.operator]
-            fits = any(fnmatch.fnmatchcase(value, pattern) for pattern in patterns)
-            if fits or UNKNOWN in value:
+            patterns = ["".join(self._expand(token.text)) for token in tokens[position:bracket]
+                        if not token.operator]
+            matches = any(fnmatch.fnmatchcase(value, pattern) for pattern in patterns)
+            if matches or UNKNOWN in value:
                 self.follow(tokens[bracket + 1:last])
-            if fits:
+            if matches:
                 break
-            place = last + 1
+            position = last + 1
         return done
 
-    def _do(self, words: list[_Token]) -> None:
-        """Note one command, follow a function, or note the variables that are set."""
+    def _command(self, words: list[_Token]) -> None:
+        """Record a command, follow a function call, or assign variables."""
         assigned = {}
         self._steps += bool(words)
-        if self._steps > _MOST:
-            raise errors.Failed(f"line {words[0].line}: the script never ends, or leads to more "
-                                f"than {_MOST} commands")
+        if self._steps > _MAX_COMMANDS:
+            raise errors.Failed(f"line {words[0].line}: the script never ends, or runs more "
+                                f"than {_MAX_COMMANDS} commands")
         while words and (assignment := _ASSIGNMENT.fullmatch(words[0].text)):
-            assigned[assignment[1]] = " ".join(self._expanded(assignment[2]))
+            assigned[assignment[1]] = " ".join(self._expand(assignment[2]))
             words = words[1:]
         if not words:
-            # What another command prints is known by the name of the variable.
-            self._known.update({name: value if UNKNOWN not in value
-                                else f"{UNKNOWN}${name}{UNKNOWN}"
-                                for name, value in assigned.items()})
+            # If the value is the output of a command, the variable's name represents it.
+            self._variables.update({name: value if UNKNOWN not in value
+                                    else f"{UNKNOWN}${name}{UNKNOWN}"
+                                    for name, value in assigned.items()})
             return
         if not self._depth:
             self._line = words[0].line
-        values = [value for word in words for value in self._expanded(word.text)]
+        values = [value for word in words for value in self._expand(word.text)]
         if values and values[0] in self._functions:
             outer, self._arguments = self._arguments, values[1:]
             self._depth += 1
@@ -240,24 +243,25 @@ class _Reader:
             self._depth -= 1
             self._arguments = outer
         elif values:
-            self.found.append(Command(values, self._line))
+            self.commands.append(Command(values, self._line))
 
-    def _expanded(self, word: str) -> list[str]:
-        """Return what a shell makes of a word: several ones, where a variable has blanks."""
+    def _expand(self, word: str) -> list[str]:
+        """Expand a word as a shell does. A variable that contains spaces gives several words."""
         if word.strip('"') in ("$@", "$*"):
             return self._arguments
-        made, split = "", False
+        result, split = "", False
         for piece in _PIECE.finditer(word):
             if piece["double"] is not None:
-                made += "".join(map(self._value, _INSIDE.finditer(piece["double"])))
+                result += "".join(map(self._value, _INSIDE.finditer(piece["double"])))
             elif piece["single"] is not None:
-                made += piece["single"]
+                result += piece["single"]
             else:
-                made += self._value(piece)
+                result += self._value(piece)
                 split = split or bool(piece["braced"] or piece["name"])
-            if len(made) > _LONGEST:
-                raise errors.Failed(f"the value of {word[:40]} has more than {_LONGEST} characters")
-        return made.split() if split else [made]
+            if len(result) > _MAX_LENGTH:
+                raise errors.Failed(
+                    f"the value of {word[:40]} has more than {_MAX_LENGTH} characters")
+        return result.split() if split else [result]
 
     def _value(self, piece: re.Match[str]) -> str:
         """Return the value of a piece of a word."""
@@ -266,28 +270,28 @@ class _Reader:
         if piece["escaped"] is not None:
             return "" if piece["escaped"] == "\n" else piece["escaped"]
         if piece["sign"]:
-            numbers = [self._known.get(piece[side], piece[side]) for side in ("left", "right")]
+            numbers = [self._variables.get(piece[side], piece[side]) for side in ("left", "right")]
             if all(re.fullmatch(r"-?\d+", number) for number in numbers):
-                one, other = map(int, numbers)
-                return str({"+": one + other, "-": one - other, "*": one * other}[piece["sign"]])
+                left, right = map(int, numbers)
+                return str({"+": left + right, "-": left - right, "*": left * right}[piece["sign"]])
         name = piece["braced"] or piece["name"] or ""
         if name == "#":
             return str(len(self._arguments))
         if name.isdigit() and 0 < int(name) <= len(self._arguments):
             return self._arguments[int(name) - 1]
-        if name in self._known:
-            return self._known[name]
+        if name in self._variables:
+            return self._variables[name]
         if piece["default"] is not None:
             return piece["default"]
         return f"{UNKNOWN}${name}{UNKNOWN}" if name else f"{UNKNOWN}{piece[0]}{UNKNOWN}"
 
 
-def _end(tokens: list[_Token], place: int, begin: tuple[str, ...], end: str) -> int:
-    """Return where the word stands that ends what has begun before this place."""
+def _find_end(tokens: list[_Token], position: int, begin: tuple[str, ...], end: str) -> int:
+    """Return the position of the keyword that closes the block that is open at this position."""
     depth = 1
-    for number in range(place, len(tokens)):
+    for number in range(position, len(tokens)):
         if tokens[number - 1].operator or tokens[number - 1].text in _STRUCTURE:
             depth += (tokens[number].text in begin) - (tokens[number].text == end)
         if not depth:
             return number
-    raise errors.Failed(f"line {tokens[place - 1].line}: there is no '{end}' for what begins here")
+    raise errors.Failed(f"line {tokens[position - 1].line}: the matching '{end}' is missing")

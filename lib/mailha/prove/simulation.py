@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Let a cluster react until it is at rest: Pacemaker decides, here its actions are simulated."""
+"""Simulate a cluster until it is idle. Pacemaker plans the actions, and this module executes
+them."""
 
 from __future__ import annotations
 
@@ -11,131 +12,133 @@ from mailha.prove import agent_traits, fencing
 from mailha.prove.configuration import ProvedConfiguration, SimulatedResource
 from mailha.prove.scheduler import FENCING, LEAVING, Graph, PlannedAction, Scheduler
 from mailha.prove.world import (COUNT, DONE, DOWN, MEMBER, PROMOTED, REMOTE, STARTED, TIMED_OUT,
-                                Double, History, Operation, Place, World, cib, has_quorum,
-                                reset_without_quorum, without_failures)
+                                DoubleStart, Operation, OperationHistory, Place, World, cib,
+                                has_quorum, reset_without_quorum, without_failures)
 
-REPEATED = 3
-"""So often a cluster may come back to the same state before it counts as one that never rests."""
+MAX_REPEATS = 3
+"""How often a cluster may return to the same state before it counts as looping."""
 
 _ORDER = {"start": 0, "promote": 0, "migrate_from": 0, "demote": 2, "stop": 3, FENCING: 4}
-"""What is done first of that which may be done now: starts, so that the worst order that the graph
-allows is the one that is simulated."""
+"""The priority among the actions that are ready. Starts come first, so the simulation takes the
+worst order that the graph allows."""
 
 _NOTHING_TO_DO = ("notify", "lrm_delete", "delete", "maintenance_nodes", "lrm_refresh")
 
 NOT_RUNNING, RUNNING_PROMOTED, FAILED = 7, 8, 1
 
-GOES_ROUND = "Pacemaker tries the same again and again"
+LOOPING = "Pacemaker repeats the same actions endlessly"
 
 
 class Simulation:
     """Simulates one configuration.
 
-    configuration: what is simulated. scheduler: who is asked; its answers may serve several
-    simulations. forgives: whether a failure is forgotten once the resource runs again, which makes
-    no difference to the next fault, but may to a third one.
+    scheduler: plans the actions; several simulations may share its cache. clears_failures: True if
+    a failure is cleared when the resource runs again. This does not change the result of the next
+    fault, but may change that of a third.
     """
 
     def __init__(self, configuration: ProvedConfiguration, scheduler: Scheduler) -> None:
         self.configuration = configuration
         self._scheduler = scheduler
-        self.forgives = True
-        self._mirrors = {each.name for each in configuration.resources.values()
-                         if each.kind == "drbd" and each.promoted_max}
+        self.clears_failures = True
+        self._mirrors = {resource.name for resource in configuration.resources.values()
+                         if resource.kind == "drbd" and resource.promoted_max}
 
-    def settle(self, world: World, *, interrupted: bool = False) -> bool:
-        """Let Pacemaker do all that it wants, and return whether it was interrupted.
+    def run_until_idle(self, world: World, *, interrupted: bool = False) -> bool:
+        """Execute Pacemaker's actions until the cluster is idle. Return True if interrupted.
 
-        world: is changed; its `reason` says why it is not at rest, where it is not. interrupted:
-        stop in the middle of a changeover, when the first resource has started. Raises
+        world: is modified; if the cluster does not become idle, its `reason` explains why.
+        interrupted: stop during a failover, after the first resource has started. Raises
         SchedulerFailed.
         """
-        known: dict[object, dict[Place, int]] = {}
-        marks: Counter[object] = Counter()
+        visited: dict[object, dict[Place, int]] = {}
+        visits: Counter[object] = Counter()
         while True:
-            world.change_sides()
+            world.switch_partition()
             reset_without_quorum(self.configuration, world)
-            text, mark = cib(self.configuration, world), world.mark(every_count=False)
-            state = COUNT.sub(r"\1", text), self._banning(world)
-            if marks[mark] > REPEATED or state in known and not self._hurry(world, known[state]):
-                world.reason = world.reason or GOES_ROUND
+            text, fingerprint = cib(self.configuration, world), world.fingerprint(every_count=False)
+            state = COUNT.sub(r"\1", text), self._banning_failures(world)
+            if visits[fingerprint] > MAX_REPEATS or state in visited \
+                    and not self._skip_repeated_failures(world, visited[state]):
+                world.reason = world.reason or LOOPING
                 return False
-            if state in known:
+            if state in visited:
                 text = cib(self.configuration, world)
-            marks[mark] += 1
-            known[state] = world.failures()
+            visits[fingerprint] += 1
+            visited[state] = world.failures()
             graph = self._scheduler.graph(text)
-            if graph.at_rest:
+            if graph.is_idle:
                 return False
             before = {node: dict(attributes) for node, attributes in world.attributes.items()}
-            done = self._carry_out(graph, world, interrupted=interrupted)
+            done = self._execute_graph(graph, world, interrupted=interrupted)
             if done is None:
                 return True
-            # When the last member has left, what follows is the sight of those that it had lost.
-            if done and self._rests(graph, world, before) and not self._has_lost_quorum(world) \
+            # When the last member has left, continue from the view of the nodes that were cut off.
+            if done and self._is_final(graph, world, before) and not self._has_lost_quorum(world) \
                     and (world.members() or not any(world.powered.values())):
                 return False
 
     def _has_lost_quorum(self, world: World) -> bool:
-        """Return whether a node has taken the quorum along, where a witness or SBD makes it so."""
+        """Return True if a cluster with a witness or SBD has just lost its quorum."""
         configuration = self.configuration
-        return bool(configuration.quorum.device_votes or configuration.watched
+        return bool(configuration.quorum.device_votes or configuration.watchdog_nodes
                     or configuration.sbd_disks) \
             and world.had_quorum and not has_quorum(configuration, world)
 
     def _threshold(self, failure: str) -> int:
-        """Return after how many of these failures the resource leaves the node, 0 for never."""
+        """Return how many of these failures ban the resource from the node, 0 for never."""
         return self.configuration.resource(failure.partition("#")[0]).threshold
 
-    def _banning(self, world: World) -> frozenset[Place]:
-        """Return the failures that were so many that the resource leaves the node."""
+    def _banning_failures(self, world: World) -> frozenset[Place]:
+        """Return the failures whose count has reached the migration-threshold."""
         return frozenset(place for place, count in world.failures().items()
                          if 0 < self._threshold(place[0]) <= count)
 
-    def _hurry(self, world: World, before: dict[Place, int]) -> bool:
-        """Tell whether a cluster that is where it was gets any further, and spare it the way.
+    def _skip_repeated_failures(self, world: World, before: dict[Place, int]) -> bool:
+        """Return True if a loop will end at the migration-threshold, and skip to its last round.
 
-        It does where so many failures move the resource. All but the last one have happened then:
-        each would be a question with the same answer. before: the failures when it was there.
+        Each skipped round would be a scheduler run with the same result. before: the fail counts in
+        the previous round.
         """
-        more = [place for place, count in world.failures().items()
-                if before.get(place, 0) < count < self._threshold(place[0])]
-        for name, node in more:
+        growing = [place for place, count in world.failures().items()
+                   if before.get(place, 0) < count < self._threshold(place[0])]
+        for name, node in growing:
             world.set_failures(name, node, self._threshold(name) - 1)
-        return bool(more)
+        return bool(growing)
 
-    def _rests(self, graph: Graph, world: World, before: dict[str, dict[str, str]]) -> bool:
-        """Tell whether Pacemaker leaves it at that, after it has done all that it wanted.
+    def _is_final(self, graph: Graph, world: World, before: dict[str, dict[str, str]]) -> bool:
+        """Return True if Pacemaker would not run the scheduler again after this complete graph.
 
-        Its controller asks the scheduler again when an attribute has changed, which whatever can be
-        promoted may do each time, and when a remote node is back. Monitors that an earlier failure
-        has prevented wait for that, too. before: the attributes at the last question.
+        Pacemaker's controller runs it again when a node attribute has changed, which a promotable
+        resource may cause with every action, and when a remote node is back. Monitors that an
+        earlier failure prevented also need another run. before: the attributes at the last run.
         """
         resource = self.configuration.resource
         return not any(action.resource and (resource(action.resource).promoted_max
                                             or action.resource in world.remotes)
                        for action in graph.actions) \
             and all(world.monitors.get(place) or place in world.no_stop
-                    or not resource(place[0]).watched for place in world.active) \
+                    or not resource(place[0]).monitored for place in world.active) \
             and all(seen == DOWN or without_failures(world.attributes[node])
                     == without_failures(before[node]) for node, seen in world.seen.items())
 
-    def _carry_out(self, graph: Graph, world: World, *, interrupted: bool) -> bool | None:
-        """Do what a graph says, and return whether all of it was done; None if interrupted.
+    def _execute_graph(self, graph: Graph, world: World, *, interrupted: bool) -> bool | None:
+        """Execute a graph. Return True if all its actions were executed, None if interrupted.
 
-        A failure ends it, as the controller then asks anew. A fencing that fails ends only what
-        waits for it: the rest is done before the next attempt.
+        A failed action aborts the graph, because Pacemaker then runs the scheduler again. A failed
+        fencing blocks only the actions that wait for it; the others run before the next attempt.
         """
         waiting, undone = list(graph.waiting), len(graph.actions)
-        ready = [(self._rank(graph.actions[place]), place)
-                 for place, count in enumerate(waiting) if not count]
+        ready = [(self._rank(graph.actions[index]), index)
+                 for index, count in enumerate(waiting) if not count]
         heapq.heapify(ready)
         while ready:
-            place = heapq.heappop(ready)[1]
-            action = graph.actions[place]
-            if action.pseudo and action.operation == FENCING:   # of a guest, whose machine ended
-                world.forget(action.node, DOWN)
-            if not action.pseudo and not self._act(world, action):
+            index = heapq.heappop(ready)[1]
+            action = graph.actions[index]
+            # A guest counts as fenced when its virtual machine has stopped.
+            if action.pseudo and action.operation == FENCING:
+                world.reset_view(action.node, DOWN)
+            if not action.pseudo and not self._execute(world, action):
                 if action.operation != FENCING:
                     return False
                 continue
@@ -143,7 +146,7 @@ class Simulation:
             if interrupted and action.operation == "start" and action.resource \
                     and not self._resource(action).internal and not self._resource(action).cloned:
                 return None
-            for follower in graph.followers[place]:
+            for follower in graph.followers[index]:
                 waiting[follower] -= 1
                 if not waiting[follower]:
                     heapq.heappush(ready, (self._rank(graph.actions[follower]), follower))
@@ -153,23 +156,23 @@ class Simulation:
         return self.configuration.resource(action.resource)
 
     def _rank(self, action: PlannedAction) -> int:
-        """Return when an action comes among those that may come now."""
+        """Return the priority of an action among those that are ready; the lowest runs first."""
         if action.pseudo:
             return -1
         if action.operation == "start" and action.resource in self._mirrors \
-                and self._resource(action).beside & self._mirrors:
+                and self._resource(action).colocated & self._mirrors:
             return len(_ORDER)      # waits for the DRBD below it
         return _ORDER.get(action.operation, 1)
 
-    def _act(self, world: World, action: PlannedAction) -> bool:
-        """Carry an action out, and return whether it succeeded."""
+    def _execute(self, world: World, action: PlannedAction) -> bool:
+        """Execute an action. Return True if it succeeded."""
         node = action.node
         if action.operation == FENCING:
             return self._fence(world, action)
         if action.operation == LEAVING:
             world.log.append(f"{node} leaves the cluster")
             world.power_off(node)
-            world.forget(node, DOWN)
+            world.reset_view(node, DOWN)
             return True
         if action.operation == "clear_failcount":
             world.clean_up(action.resource, node)
@@ -182,55 +185,55 @@ class Simulation:
         place = action.resource, node
         if action.operation == "cancel":
             world.monitors[place] = world.monitors.get(place, frozenset()) - {action.interval}
-            history = world.history.get(place, History())
+            history = world.history.get(place, OperationHistory())
             world.history[place] = history._replace(monitors=tuple(
-                each for each in history.monitors if each.interval != action.interval))
+                monitor for monitor in history.monitors if monitor.interval != action.interval))
             return True
-        code, status = self._run(world, action)
+        code, status = self._run_agent(world, action)
         return self._record(world, action, code, status)
 
     def _fence(self, world: World, action: PlannedAction) -> bool:
-        """Switch a node off, if that is truly possible."""
+        """Simulate the fencing or unfencing of a node. Return True if it reports success."""
         node = action.node
         if action.details.get("CRM_meta_stonith_action") == "on":
-            # Storage that was taken from a node is given back to it.
+            # Unfencing gives the node access to its storage again.
             world.attributes[node]["#node-unfenced"] = str(world.now)
             return True
-        tried = fencing.attempt(self.configuration, world, node)
-        if tried.obstacle:
-            world.reason = f"{node} cannot be fenced ({tried.obstacle})"
+        result = fencing.attempt(self.configuration, world, node)
+        if result.obstacle:
+            world.reason = f"{node} cannot be fenced ({result.obstacle})"
             world.log.append(world.reason)
             return False
-        if tried.off:
-            world.log.append(f"{node} counts as off when the time of its watchdog is over"
-                             if tried.by_watchdog
-                             else f"{node} is switched off by its fence device")
+        if result.off:
+            world.log.append(f"{node} counts as fenced after its watchdog timeout"
+                             if result.by_watchdog
+                             else f"{node} is powered off by its fence device")
             world.power_off(node)
-        elif tried.diskless and world.powered[node]:
-            world.log.append(f"{node} loses its disks, and runs on")
-            for place in [each for each in world.active if each[1] == node]:
+        elif result.diskless and world.powered[node]:
+            world.log.append(f"{node} loses its disks, but keeps running")
+            for place in [active for active in world.active if active[1] == node]:
                 if self.configuration.resource(place[0]).holds_data:
                     del world.active[place]
         elif world.powered[node]:
-            world.log.append(f"the fence device says that {node} is off, and it lives")
-        world.forget(node, DOWN)
+            world.log.append(f"the fence device reports that {node} is off, but it keeps running")
+        world.reset_view(node, DOWN)
         return True
 
     def _record(self, world: World, action: PlannedAction, code: int, status: int) -> bool:
-        """Write into the history how an operation ended, and return whether as expected."""
+        """Add the result of an operation to the history. Return True if it was the expected one."""
         place = action.resource, action.node
         operation = Operation(action.operation, action.interval, code, status, action.expected,
                               action.digest, world.now)
-        world.history[place] = world.history.get(place, History()).add(operation)
+        world.history[place] = world.history.get(place, OperationHistory()).add(operation)
         if action.interval:
             world.monitors[place] = world.monitors.get(place, frozenset()) | {action.interval}
         elif action.operation != "monitor":
             world.monitors.pop(place, None)
         if code == action.expected:
-            if self.forgives and action.operation in ("start", "promote"):
-                world.forgive(place, self._resource(action))
+            if self.clears_failures and action.operation in ("start", "promote"):
+                world.clear_recovered(place, self._resource(action))
             return True
-        # A probe that finds what it did not expect is no failure, but it ends the transition.
+        # An unexpected probe result is not a failure, but it aborts the transition.
         if action.operation != "monitor":
             fatal = action.operation == "stop" or \
                 action.operation == "start" and self.configuration.start_failure_is_fatal
@@ -239,16 +242,16 @@ class Simulation:
             world.log.append(f"{action.resource} fails to {action.operation} on {action.node}")
         return False
 
-    # What an agent does
+    # The behaviour of the resource agents
 
-    def _run(self, world: World, action: PlannedAction) -> tuple[int, int]:
-        """Let the agent do it, and return its exit code and the status of the operation."""
+    def _run_agent(self, world: World, action: PlannedAction) -> tuple[int, int]:
+        """Simulate an agent's action. Return its exit code and the status of the operation."""
         resource, place = self._resource(action), (action.resource, action.node)
         role = world.active.get(place)
         if action.operation == "monitor":
             return {STARTED: 0, PROMOTED: RUNNING_PROMOTED}.get(role or "", NOT_RUNNING), DONE
         if action.operation == "migrate_to":
-            world.active.pop(place, None)       # on its way
+            world.active.pop(place, None)       # active on no node during the migration
         elif action.operation in ("start", "migrate_from"):
             if place in world.no_start or self._refuses(world, resource, action.node):
                 world.end_guests(resource.name)
@@ -258,16 +261,16 @@ class Simulation:
             if resource.kind == "drbd" and self._sees_other_primary(world, resource, place):
                 return FAILED, DONE
             world.active[place] = PROMOTED
-            self._score(world, resource, place)
+            self._set_promotion_scores(world, resource, place)
             world.log.append(f"{action.resource} is promoted on {action.node}")
-            self._notice_doubles(world, resource, place)
+            self._record_doubles(world, resource, place)
         elif action.operation in ("stop", "demote"):
             if place in world.no_stop or self._is_held(world, resource, action.node):
                 return FAILED, TIMED_OUT
             if action.operation == "demote" and role:
                 world.active[place] = STARTED
             elif action.operation == "stop":
-                # Without its score Pacemaker promotes another one.
+                # Without this score, Pacemaker promotes another instance.
                 world.attributes[action.node].pop(f"master-{action.resource}", None)
                 stopped = world.active.pop(place, None)
                 world.end_guests(resource.name)
@@ -277,11 +280,11 @@ class Simulation:
         return 0, DONE
 
     def _start(self, world: World, resource: SimulatedResource, place: Place) -> None:
-        """Let a resource run, and set the attributes that its agent sets."""
+        """Start a resource, and set the node attributes that its agent sets."""
         instance, node = place
         world.active[place] = STARTED
-        if instance in world.remotes:       # of a node that is reached again nothing is known
-            world.forget(instance, REMOTE)
+        if instance in world.remotes:       # a reconnected node has no history
+            world.reset_view(instance, REMOTE)
         if resource.internal:
             return
         world.log.append(f"{instance} starts on {node}")
@@ -290,17 +293,17 @@ class Simulation:
                 world.boot(guest)
         attributes = world.attributes[node]
         if resource.promoted_max:
-            self._score(world, resource, place)
+            self._set_promotion_scores(world, resource, place)
         if resource.kind in agent_traits.PING:
             attributes[ping_attribute(resource)] = ping_value(resource)
         if resource.kind == "ethmonitor":
             name = f"ethmonitor-{resource.parameters.get('interface', '')}"
             attributes[resource.parameters.get("name", name)] = "1"
-        self._notice_doubles(world, resource, place)
+        self._record_doubles(world, resource, place)
 
     @staticmethod
-    def _score(world: World, resource: SimulatedResource, place: Place) -> None:
-        """Let an instance, and those that follow it, say how fit they are to be promoted."""
+    def _set_promotion_scores(world: World, resource: SimulatedResource, place: Place) -> None:
+        """Set the promotion scores of an instance and of its replicas."""
         name = f"master-{place[0]}"
         leading = [node for (instance, node), role in world.active.items()
                    if instance == place[0] and role == PROMOTED]
@@ -310,7 +313,7 @@ class Simulation:
                     resource.kind, follows=bool(leading) and node not in leading))
 
     def _refuses(self, world: World, resource: SimulatedResource, node: str) -> bool:
-        """Tell whether an agent by itself does not start on a healthy node."""
+        """Return True if an agent refuses to start on a healthy node."""
         if resource.name in world.remotes and not world.powered[resource.name]:
             return True
         if resource.parameters.get("manual_node", node) != node:
@@ -326,32 +329,32 @@ class Simulation:
             return True
         needed: set[str] = set()
         if resource.kind == "drbd":         # stacked on another one
-            needed = self._mirrors & resource.beside
+            needed = self._mirrors & resource.colocated
         elif resource.kind == "Filesystem" \
                 and resource.parameters.get("device", "").startswith("/dev/drbd"):
             needed = self._mirrors
         if needed and not any(world.active.get((name, node)) == PROMOTED for name in needed):
-            what = "started" if resource.kind == "drbd" else "mounted"
-            world.reason = f"{resource.name} cannot be {what} where DRBD is secondary"
+            verb = "started" if resource.kind == "drbd" else "mounted"
+            world.reason = f"{resource.name} cannot be {verb} where DRBD is secondary"
             return True
         return False
 
     @staticmethod
     def _sees_other_primary(world: World, resource: SimulatedResource, place: Place) -> bool:
-        """Tell whether DRBD refuses to be promoted: only as long as it reaches the other one."""
+        """Return True if DRBD refuses a promotion because it is connected to another primary."""
         return resource.promoted_max == 1 and any(
             role == PROMOTED and name == place[0] and node != place[1]
             and world.seen[node] == MEMBER for (name, node), role in world.active.items())
 
     def _is_held(self, world: World, resource: SimulatedResource, node: str) -> bool:
-        """Tell whether a DRBD cannot be demoted because something that does not stop is on it."""
+        """Return True if a hanging resource uses a DRBD device, so that DRBD cannot be demoted."""
         return resource.kind == "drbd" and any(
             resource.name in self.configuration.resource(name).needs
             and not self.configuration.resource(name).cloned
-            for name, where in world.no_stop if where == node)
+            for name, host in world.no_stop if host == node)
 
-    def _notice_doubles(self, world: World, resource: SimulatedResource, place: Place) -> None:
-        """Note whether another node has what has just been started or promoted, or its disk."""
+    def _record_doubles(self, world: World, resource: SimulatedResource, place: Place) -> None:
+        """Record if a started or promoted resource, or its disk, is also active on another node."""
         instance, node = place
         for (name, old), role in world.active.items():
             if old == node or resource.internal:
@@ -360,18 +363,18 @@ class Simulation:
             both_promoted = role == PROMOTED and world.active[place] == PROMOTED
             same = name == instance and (
                 not resource.cloned or resource.promoted_max == 1 and both_promoted)
-            double = Double(resource.name, other.name, old, node)
+            double = DoubleStart(resource.name, other.name, old, node)
             if (same or resource.exclusive and resource.exclusive == other.exclusive) \
-                    and double.both not in [each.both for each in world.known]:
+                    and double.both not in [initial.both for initial in world.doubled_at_start]:
                 world.doubled.append(double)
 
 
 def ping_attribute(resource: SimulatedResource) -> str:
-    """Return the attribute in which an agent of ping notes its result."""
+    """Return the node attribute that a ping agent sets."""
     return resource.parameters.get("name", agent_traits.PINGD)
 
 
 def ping_value(resource: SimulatedResource) -> str:
-    """Return what it notes when all answer."""
+    """Return the value of that attribute when all hosts respond."""
     hosts = len(resource.parameters.get("host_list", "one").split())
     return str(hosts * int(resource.parameters.get("multiplier") or 1))

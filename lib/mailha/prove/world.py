@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A cluster at one moment: what is true, and beside it what Pacemaker believes.
+"""The state of a simulated cluster at one moment: the real state, and Pacemaker's view of it.
 
-What is true: power, what runs where, what is broken. What Pacemaker believes: whom it sees, the
-history of each resource, the attributes of each node. `status` writes that down as a cluster does;
-each of its details has been compared with the CIBs of a real cluster, because one that is wrong
-makes a finding that is none.
+The real state is the power, where resources run, and what is broken. Pacemaker's view is the
+membership, the history of each resource, and the node attributes. `cib` writes this view as a real
+cluster does. Each detail was compared with the CIBs of a real cluster, because a wrong detail
+causes a false finding.
 """
 
 from __future__ import annotations
@@ -20,8 +20,9 @@ from mailha.prove.configuration import ProvedConfiguration, SimulatedResource
 STARTED, PROMOTED = "Started", "Promoted"
 
 MEMBER, LOST, DOWN, UNSEEN, REMOTE = "member", "lost", "down", "unseen", "remote"
-"""A node as Pacemaker sees it: there; gone without a word, so that it has to be fenced; gone
-cleanly, or fenced; not seen since the cluster started; without a vote, and as its connection is."""
+"""Pacemaker's view of a node. MEMBER: online. LOST: gone unexpectedly, and must be fenced. DOWN:
+shut down or fenced. UNSEEN: not seen since the cluster started. REMOTE: a node without a vote,
+whose state is that of its connection."""
 
 _STATES = {MEMBER: ("true", "online", "member", "member"),
            LOST: ("false", "offline", "down", "member"),
@@ -31,13 +32,13 @@ _STATES = {MEMBER: ("true", "online", "member", "member"),
 INFINITY = "INFINITY"
 
 _FAILURES = "fail-count-"
-"""Begins the names of the attributes in which Pacemaker counts failures."""
+"""The prefix of the node attributes that hold Pacemaker's fail counts."""
 
 COUNT = re.compile(rf'(name="{_FAILURES}[^"]+" value=)"\d+"')
-"""Finds these counts in the text of a CIB."""
+"""Matches the fail counts in the text of a CIB."""
 
 DONE, TIMED_OUT = 0, 2
-"""The status of an operation that ended, and of one that did not."""
+"""The status of an operation that completed, and of one that timed out."""
 
 Place = tuple[str, str]
 """A resource and a node."""
@@ -58,20 +59,20 @@ class Operation(NamedTuple):
     call: int = 0
 
 
-class History(NamedTuple):
-    """What Pacemaker keeps of a resource on a node.
+class OperationHistory(NamedTuple):
+    """Pacemaker's history of a resource on a node.
 
-    A failure goes into `failure`, and into `last` unless it recurs. A recurring monitor keeps its
-    last success, and outlives the stop: without that entry a failed stop that has expired would
-    read as "stopped".
+    A failure is stored in `failure`, and also in `last` unless the operation is recurring. The last
+    success of a recurring monitor stays after a stop. Without that entry, an expired failed stop
+    would read as "stopped".
     """
 
     last: Operation | None = None
     failure: Operation | None = None
     monitors: tuple[Operation, ...] = ()
 
-    def add(self, operation: Operation) -> History:
-        """Return the history with one operation more."""
+    def add(self, operation: Operation) -> OperationHistory:
+        """Return the history with one more operation."""
         new = operation._replace(call=1000)
         last, failure, monitors = self
         if new.code != new.expected:
@@ -79,20 +80,21 @@ class History(NamedTuple):
         if not new.interval:
             last = new
         elif new.code == new.expected:
-            monitors = tuple(sorted((*(each for each in monitors if each.interval != new.interval),
-                                     new), key=lambda each: each.interval))
-        # Only the order of the calls means something. Numbered anew, equal courses look equal.
-        order = sorted({each.call for each in (last, failure, *monitors) if each})
-        last, failure, *rest = [each and each._replace(call=order.index(each.call) + 1)
-                                for each in (last, failure, *monitors)]
-        return History(last, failure, tuple(each for each in rest if each))
+            monitors = tuple(sorted((*(monitor
+                                       for monitor in monitors if monitor.interval != new.interval),
+                                     new), key=lambda monitor: monitor.interval))
+        # Only the order of the calls matters. Renumber them, so that equal histories compare equal.
+        order = sorted({entry.call for entry in (last, failure, *monitors) if entry})
+        last, failure, *rest = [entry and entry._replace(call=order.index(entry.call) + 1)
+                                for entry in (last, failure, *monitors)]
+        return OperationHistory(last, failure, tuple(entry for entry in rest if entry))
 
 
-class Double(NamedTuple):
-    """A resource was started or promoted on a node while another node had it.
+class DoubleStart(NamedTuple):
+    """A resource was started or promoted on a node while it was active on another node.
 
-    name: the resource. other: what the old node has: the same one, or another one with its disk or
-    address.
+    name: the resource. other: the resource on the old node; either the same one, or one with the
+    same disk or address.
     """
 
     name: str
@@ -102,7 +104,7 @@ class Double(NamedTuple):
 
     @property
     def both(self) -> frozenset[str]:
-        """Their names."""
+        """The names of both resources."""
         return frozenset((self.name, self.other))
 
 
@@ -110,35 +112,36 @@ class Double(NamedTuple):
 class World:
     """The cluster at one moment.
 
-    powered: nodes that run. active: the role of what truly runs. monitors: the intervals in which
-    something that runs is looked at. no_start, no_stop: what fails where. dead: fence devices that
-    do not answer. dark: nodes whose BMC has no power. apart: nodes that no user reaches.
-    device_votes: whether the quorum device answers. expected: how many nodes are to vote. log: what
-    has happened, for people. stopped: what was interrupted since. doubled: what has become active
-    twice. known: the same before any fault, which is told once. reason: why it goes no further.
-    remotes: the nodes without a vote, see ProvedConfiguration. tie_breaker: the node whose half
-    keeps the quorum, "" for none. had_quorum: whether the members had it when Pacemaker was last
-    asked. resets: the nodes that have reset themselves.
+    powered: for each node, True if it has power. seen: Pacemaker's view of each node. active: the
+    role of each resource that really runs. monitors: the intervals of the running monitors.
+    no_start, no_stop: the resources that cannot start or stop on a node. dead_devices: the fence
+    devices that do not respond. dead_bmcs: the nodes whose BMC has no power. unreachable: the nodes
+    that no user can reach. device_votes: True if the quorum device responds. expected: the expected
+    votes of nodes. log: the events, as text. stopped: the resources that were interrupted. doubled:
+    the resources that became active twice. doubled_at_start: the same before any fault; these are
+    reported once. reason: why the cluster makes no progress. remotes: see ProvedConfiguration.
+    tie_breaker: the node whose partition keeps the quorum, or "". had_quorum: True if the members
+    had quorum at the last scheduler run. resets: the nodes that have reset themselves.
     """
 
     now: int
     powered: dict[str, bool]
     seen: dict[str, str]
     attributes: dict[str, dict[str, str]]
-    history: dict[Place, History] = field(default_factory=dict)
+    history: dict[Place, OperationHistory] = field(default_factory=dict)
     active: dict[Place, str] = field(default_factory=dict)
     monitors: dict[Place, frozenset[int]] = field(default_factory=dict)
     no_start: set[Place] = field(default_factory=set)
     no_stop: set[Place] = field(default_factory=set)
-    dead: set[str] = field(default_factory=set)
-    dark: set[str] = field(default_factory=set)
-    apart: set[str] = field(default_factory=set)
+    dead_devices: set[str] = field(default_factory=set)
+    dead_bmcs: set[str] = field(default_factory=set)
+    unreachable: set[str] = field(default_factory=set)
     device_votes: bool = True
     expected: int = 0
     log: list[str] = field(default_factory=list)
     stopped: set[str] = field(default_factory=set)
-    doubled: list[Double] = field(default_factory=list)
-    known: tuple[Double, ...] = ()
+    doubled: list[DoubleStart] = field(default_factory=list)
+    doubled_at_start: tuple[DoubleStart, ...] = ()
     reason: str = ""
     remotes: Mapping[str, str] = field(default_factory=dict)
     tie_breaker: str = ""
@@ -146,13 +149,14 @@ class World:
     resets: tuple[str, ...] = ()
 
     def copy(self) -> World:
-        """Return another world that is the same, in which nothing has happened yet."""
+        """Return a copy with an empty log and no interrupted resources."""
         return World(
             self.now, dict(self.powered), dict(self.seen),
             {node: dict(attributes) for node, attributes in self.attributes.items()},
             dict(self.history), dict(self.active), dict(self.monitors), set(self.no_start),
-            set(self.no_stop), set(self.dead), set(self.dark), set(self.apart),
-            self.device_votes, self.expected, doubled=list(self.doubled), known=self.known,
+            set(self.no_stop), set(self.dead_devices), set(self.dead_bmcs), set(self.unreachable),
+            self.device_votes, self.expected, doubled=list(self.doubled),
+            doubled_at_start=self.doubled_at_start,
             reason=self.reason, remotes=self.remotes, tie_breaker=self.tie_breaker,
             had_quorum=self.had_quorum, resets=self.resets)
 
@@ -163,8 +167,8 @@ class World:
     def reached(self) -> set[str]:
         """Return the nodes on which Pacemaker can run something."""
         members = self.members()
-        return {*members, *(name for name, where in self.active
-                            if name in self.remotes and where in members)}
+        return {*members, *(name for name, host in self.active
+                            if name in self.remotes and host in members)}
 
     def lost(self) -> list[str]:
         """Return the nodes that Pacemaker has to fence, or cannot fence."""
@@ -172,17 +176,17 @@ class World:
         return [node for node, seen in self.seen.items() if seen == LOST
                 or seen == REMOTE and not self.remotes[node] and node not in reached]
 
-    def change_sides(self) -> None:
-        """Where nobody is left who has lost a living node, go on from the sight of that node."""
+    def switch_partition(self) -> None:
+        """If no member is left, continue from the view of a running node that was cut off."""
         cut_off = [node for node, powered in self.powered.items()
                    if powered and self.seen[node] == LOST]
         if cut_off and not self.members():
             self.seen[cut_off[0]] = MEMBER
 
     def power_off(self, node: str) -> None:
-        """Let all on a node end; what Pacemaker believes stays as it is."""
+        """Power a node off, which ends its resources. Pacemaker's view does not change."""
         self.powered[node] = False
-        ended = {name.partition(":")[0] for name, where in self.active if where == node}
+        ended = {name.partition(":")[0] for name, host in self.active if host == node}
         self.stopped |= ended
         self.active = {place: role for place, role in self.active.items() if place[1] != node}
         self.monitors = {place: intervals for place, intervals in self.monitors.items()
@@ -192,27 +196,27 @@ class World:
             self.end_guests(name)
 
     def end_guests(self, machine: str) -> None:
-        """Let the nodes end that a virtual machine is."""
-        for node in [each for each, its_machine in self.remotes.items() if its_machine == machine]:
+        """Power off the guest nodes of a virtual machine resource."""
+        for node in [guest for guest, resource in self.remotes.items() if resource == machine]:
             self.power_off(node)
 
-    def forget(self, node: str, seen: str) -> None:
-        """Let Pacemaker see a node anew, without history and attributes."""
+    def reset_view(self, node: str, seen: str) -> None:
+        """Set Pacemaker's view of a node, and clear the node's history and attributes."""
         self.seen[node] = seen
         self.attributes[node] = {}
-        for place in [each for each in self.history if each[1] == node]:
+        for place in [key for key in self.history if key[1] == node]:
             del self.history[place]
 
     def boot(self, node: str) -> None:
-        """Let a node that was off come back."""
+        """Boot a node that was off."""
         self.powered[node] = True
-        self.forget(node, REMOTE if node in self.remotes else MEMBER)
+        self.reset_view(node, REMOTE if node in self.remotes else MEMBER)
         self.no_start = {place for place in self.no_start if place[0] != node}
 
     def fail(self, instance: str, node: str, action: str, interval: int, *, fatal: bool) -> None:
-        """Count a failure. fatal: it bans the resource from the node at once.
+        """Count a failure. fatal: True if it bans the resource from the node at once.
 
-        Pacemaker counts for each instance of a unique clone ("web:1").
+        Pacemaker counts separately for each instance of a unique clone ("web:1").
         """
         attributes, name = self.attributes[node], f"{instance}#{action}_{interval}"
         count = attributes.get(_FAILURES + name, "0")
@@ -221,28 +225,28 @@ class World:
         attributes[f"last-failure-{name}"] = str(self.now)
 
     def failures(self) -> dict[Place, int]:
-        """Return how often something has failed, unless that bans it: RESOURCE#OPERATION, node."""
+        """Return the finite fail counts, by ("RESOURCE#OPERATION", node)."""
         return {(key[len(_FAILURES):], node): int(value)
                 for node, attributes in self.attributes.items()
                 for key, value in attributes.items()
                 if key.startswith(_FAILURES) and value != INFINITY}
 
     def set_failures(self, name: str, node: str, count: int) -> None:
-        """Raise one of these counts, if it is less."""
+        """Raise a fail count to at least `count`."""
         key = _FAILURES + name
         self.attributes[node][key] = str(max(count, int(self.attributes[node][key])))
 
     def clean_up(self, instance: str, node: str) -> None:
-        """Forget the failures of a resource."""
+        """Clear the fail counts of a resource."""
         attributes = self.attributes[node]
-        for each in [each for each in attributes if each.startswith(
+        for key in [key for key in attributes if key.startswith(
                 (f"{_FAILURES}{instance}#", f"last-failure-{instance}#"))]:
-            del attributes[each]
+            del attributes[key]
 
-    def forgive(self, place: Place, resource: SimulatedResource) -> None:
-        """Forget a failure of something that runs again, unless a second one would ban it.
+    def clear_recovered(self, place: Place, resource: SimulatedResource) -> None:
+        """Clear the failure of a resource that runs again, unless a second failure would ban it.
 
-        The cluster is then the one that it was, and Pacemaker need not be asked about it again.
+        The cluster is then in its earlier state, for which the scheduler's results are cached.
         """
         history, node = self.history[place], place[1]
         counts = [value for key, value in self.attributes[node].items()
@@ -250,25 +254,26 @@ class World:
         if history.failure and history.last and INFINITY not in counts \
                 and resource.threshold not in (1, 2):
             self.clean_up(place[0], node)
-            self.history[place] = History(monitors=history.monitors).add(history.last)
+            self.history[place] = OperationHistory(monitors=history.monitors).add(history.last)
 
     def serving(self, configuration: ProvedConfiguration) -> set[str]:
-        """Return what users get: each resource that runs and answers, and "NAME:promoted"."""
-        found = set()
+        """Return the resources that run and that users can reach, plus "NAME:promoted" entries."""
+        services = set()
         for (instance, node), role in self.active.items():
             resource = configuration.resource(instance)
-            if not resource.internal and node not in self.apart \
+            if not resource.internal and node not in self.unreachable \
                     and (instance, node) not in self.no_stop:
-                found.add(resource.name)
+                services.add(resource.name)
                 if role == PROMOTED:
-                    found.add(f"{resource.name}:promoted")
-        return found
+                    services.add(f"{resource.name}:promoted")
+        return services
 
-    def mark(self, *, every_count: bool, groups: Mapping[str, str] = {}) -> tuple[object, ...]:
-        """Return a value that is equal for worlds in which the same further faults end alike.
+    def fingerprint(self, *, every_count: bool, groups: Mapping[str, str] = {}) -> tuple[object,
+                                                                                         ...]:
+        """Return a value that is equal for worlds in which further faults have the same results.
 
-        every_count: whether a single failure matters for the next one. groups: the group of each
-        resource that has one: whichever of its members does not start, none of it can be there.
+        every_count: True if a single failure changes the result of the next. groups: the group of
+        each resource. A failed start of any member bans the whole group, so members are equivalent.
         """
         failed = {(node, groups.get(name, name), operation)
                   for node, attributes in self.attributes.items()
@@ -278,7 +283,8 @@ class World:
         return (tuple(self.seen.items()), tuple(self.powered.items()), frozenset(failed),
                 frozenset(self.active.items()), frozenset(self.no_stop),
                 frozenset((groups.get(name, name), node) for name, node in self.no_start),
-                frozenset(self.dead), frozenset(self.dark), frozenset(self.apart),
+                frozenset(self.dead_devices), frozenset(self.dead_bmcs),
+                frozenset(self.unreachable),
                 self.device_votes, self.expected, self.tie_breaker)
 
 
@@ -289,19 +295,20 @@ def without_failures(attributes: Mapping[str, str]) -> dict[str, str]:
 
 
 def new(configuration: ProvedConfiguration, now: int) -> World:
-    """Return the cluster with all nodes there and nothing started yet."""
+    """Return the cluster with all nodes online and no resource started."""
     nodes, remotes = configuration.nodes, configuration.remotes
-    return World(now, {node: node in configuration.machines for node in configuration.places},
+    return World(now, {node: node in configuration.machines for node in configuration.all_nodes},
                  {**dict.fromkeys(nodes, MEMBER), **dict.fromkeys(remotes, REMOTE)},
-                 {node: {} for node in configuration.places}, expected=len(nodes), remotes=remotes,
+                 {node: {} for node in configuration.all_nodes}, expected=len(nodes),
+                 remotes=remotes,
                  tie_breaker=next(iter(configuration.tie_breakers), ""))
 
 
 def has_quorum(configuration: ProvedConfiguration, world: World) -> bool:
-    """Tell whether Corosync lets the nodes that see each other go on."""
+    """Return True if the nodes that see each other have quorum."""
     if UNSEEN in world.seen.values() and configuration.quorum.wait_for_all:
         return False
-    if LOST in world.seen.values() and configuration.needs_both \
+    if LOST in world.seen.values() and configuration.needs_both_nodes \
             or lacks_disk_and_peer(configuration, world):
         return False
     members = world.members()
@@ -311,23 +318,23 @@ def has_quorum(configuration: ProvedConfiguration, world: World) -> bool:
 
 
 def lacks_disk_and_peer(configuration: ProvedConfiguration, world: World) -> bool:
-    """Return whether SBD on one of two nodes has lost both its disk and the other node."""
-    return bool(configuration.sbd_disks & world.dead) and len(configuration.nodes) == 2 \
+    """Return True if SBD on one of two nodes has lost both its disk and the other node."""
+    return bool(configuration.sbd_disks & world.dead_devices) and len(configuration.nodes) == 2 \
         and not configuration.quorum.device_votes and len(world.members()) < 2
 
 
 def reset_without_quorum(configuration: ProvedConfiguration, world: World) -> None:
     """Reset the nodes that have just lost the quorum, as SBD does with any no-quorum-policy.
 
-    They boot again, and SBD leaves a node alone that has had no quorum yet.
+    They boot again. SBD does not reset a node that has not had quorum since its boot.
     """
     had_quorum, world.had_quorum = world.had_quorum, has_quorum(configuration, world)
-    if world.had_quorum or not had_quorum or configuration.needs_both:
+    if world.had_quorum or not had_quorum or configuration.needs_both_nodes:
         return
-    watched = set(configuration.nodes) if configuration.sbd_disks & world.dead \
-        else set() if configuration.sbd_disks else configuration.watched
+    resetting = set(configuration.nodes) if configuration.sbd_disks & world.dead_devices \
+        else set() if configuration.sbd_disks else configuration.watchdog_nodes
     world.resets = tuple(node for node in configuration.nodes
-                         if node in watched and world.powered[node])
+                         if node in resetting and world.powered[node])
     for node in world.resets:
         world.log.append(f"{node} resets itself")
         world.power_off(node)
@@ -335,10 +342,10 @@ def reset_without_quorum(configuration: ProvedConfiguration, world: World) -> No
             world.boot(node)
 
 
-def count_anew(configuration: ProvedConfiguration, world: World) -> None:
-    """Let Corosync expect only the votes of those that are left, some time after a loss.
+def recalculate_votes(configuration: ProvedConfiguration, world: World) -> None:
+    """Recalculate the votes, as Corosync does some time after the loss of a node.
 
-    The tie breaker is one of them from then on.
+    One of the remaining nodes becomes the tie breaker. last_man_standing lowers the expected votes.
     """
     if not has_quorum(configuration, world):
         return
@@ -352,22 +359,22 @@ def cib(configuration: ProvedConfiguration, world: World) -> str:
     """Return the whole CIB, as the scheduler reads it."""
     members = world.members()
     quorate = has_quorum(configuration, world)
-    controller = configuration.nodes[members[0]] if members else "0"
-    return (f'<cib {configuration.head} have-quorum="{int(quorate)}" dc-uuid="{controller}" '
+    dc_id = configuration.nodes[members[0]] if members else "0"
+    return (f'<cib {configuration.head} have-quorum="{int(quorate)}" dc-uuid="{dc_id}" '
             f'execution-date="{world.now}">{configuration.body}<status>'
-            + "".join(_node_state(configuration, world, node) for node in configuration.places)
+            + "".join(_node_state(configuration, world, node) for node in configuration.all_nodes)
             + _tickets(configuration, world) + "</status></cib>")
 
 
 def _tickets(configuration: ProvedConfiguration, world: World) -> str:
-    """Return what the status says of the tickets of a geo cluster."""
+    """Return the status section's XML for the tickets of a geo cluster."""
     granted = "".join(f'<ticket_state id={quoteattr(name)} granted="true" standby="false" '
                       f'last-granted="{world.now}"/>' for name in configuration.tickets)
     return f"<tickets>{granted}</tickets>" if granted else ""
 
 
 def _node_state(configuration: ProvedConfiguration, world: World, node: str) -> str:
-    """Return what the status says of a node; nothing if it was never seen."""
+    """Return the status section's XML for a node, or "" if the node was never seen."""
     if world.seen[node] == UNSEEN:
         return ""
     number, name = configuration.nodes.get(node, node), quoteattr(node)
@@ -385,7 +392,8 @@ def _node_state(configuration: ProvedConfiguration, world: World, node: str) -> 
             "</instance_attributes></transient_attributes></node_state>")
 
 
-def _entry(configuration: ProvedConfiguration, instance: str, node: str, history: History) -> str:
+def _entry(configuration: ProvedConfiguration, instance: str, node: str,
+           history: OperationHistory) -> str:
     """Return the history of a resource on a node."""
     resource = configuration.resource(instance)
     return _history_text(instance, resource.standard, resource.provider, resource.kind, node,
@@ -394,21 +402,21 @@ def _entry(configuration: ProvedConfiguration, instance: str, node: str, history
 
 @functools.lru_cache(maxsize=20000)
 def _history_text(instance: str, standard: str, provider: str, kind: str, node: str,
-                  history: History, feature_set: str) -> str:
-    by = f' provider="{provider}"' if provider else ""
+                  history: OperationHistory, feature_set: str) -> str:
+    provider_attribute = f' provider="{provider}"' if provider else ""
     names = [(f"{instance}_last_0", history.last), (f"{instance}_last_failure_0", history.failure),
-             *((f"{instance}_monitor_{each.interval}", each) for each in history.monitors)]
-    return (f'<lrm_resource id="{instance}" class="{standard}"{by} type="{kind}">'
-            + "".join(_operation_text(name, instance, node, feature_set, each)
-                      for name, each in names if each)
+             *((f"{instance}_monitor_{monitor.interval}", monitor) for monitor in history.monitors)]
+    return (f'<lrm_resource id="{instance}" class="{standard}"{provider_attribute} type="{kind}">'
+            + "".join(_operation_text(name, instance, node, feature_set, operation)
+                      for name, operation in names if operation)
             + "</lrm_resource>")
 
 
 def _operation_text(name: str, instance: str, node: str, feature_set: str, operation: Operation
                     ) -> str:
     key = _TRANSITION.format(operation.expected)
-    # For each operation with a time Pacemaker counts failures, which takes a quarter of a question.
-    # To one that succeeded it makes no difference.
+    # Pacemaker counts failures for each operation that has a time, which takes a quarter of a
+    # scheduler run. A successful operation does not need the time.
     failed = (operation.code, operation.status) != (operation.expected, DONE)
     time = f' last-rc-change="{operation.time}"' if failed else ""
     digest = f' op-digest="{operation.digest}"' if operation.digest else ""

@@ -1,22 +1,24 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What happened in a cluster, and what caused it.
+"""Find out what happened in a cluster, and what caused it.
 
-Pacemaker keeps each CIB that it has asked its scheduler about. So a cause can be proved: one change
-is taken back, the scheduler is asked again, and what no longer happens had that cause.
+Pacemaker saves every input of its scheduler, so a cause can be proved: revert one change and run
+the scheduler again. That change caused the actions that are no longer planned.
 
-=========  =========================================================================================
-record     what a node has kept: inputs of the scheduler, fencings, its log
-copies     the same from directories and archives
-logs       the logs of all nodes, by one clock
-fencings   who was switched off, and by whom
-inputs     the inputs of all nodes in one series
-changes    what has changed between two inputs, and how to take it back
-causes     ask the scheduler which change had which effect
-outages    which resources were down, and when
-incidents  causes, effects and outages that belong together
-deaths     why a node has vanished: what the logs tell
-watchdogs  why a node has reset itself, and when the witness was away
-bmc        and what its controller has written down
-words      what people read of it
-=========  =========================================================================================
+=============  =====================================================================================
+record         the record of one node: scheduler inputs, fencing history, logs
+collection     collects the records of all nodes over SSH
+copies         reads records from directories and archives
+logs           the logs of all nodes, with corrected clocks
+fencings       which node was fenced, and by which node
+inputs         sorts the inputs of all nodes into one series
+changes        finds the changes between two inputs, and reverts them
+causes         runs the scheduler to find the effects of each change
+outages        finds which resources were down, and when
+incidents      groups causes, effects and outages into incidents
+node_losses    explains from the logs why a node was lost
+watchdogs      explains why a node reset itself, and when the witness was unreachable
+bmc            reads the event log and the sensors of a BMC
+incident_text  describes an incident to the administrator
+analysis       combines all of these into one report
+=============  =====================================================================================
 """

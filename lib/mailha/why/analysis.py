@@ -11,13 +11,13 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.why import collection, copies, incident_text, inputs, record, watchdogs
 from mailha.why.bmc import BmcEvent
-from mailha.why.causes import Cause, Causes
+from mailha.why.causes import Cause, CauseFinder
 from mailha.why.fencings import fencings
-from mailha.why.incident_text import Left
-from mailha.why.incidents import Finder, Incident, Progress
-from mailha.why.inputs import Recorded
+from mailha.why.incident_text import OpenItem
+from mailha.why.incidents import Incident, IncidentFinder, Progress
+from mailha.why.inputs import SchedulerInput
 from mailha.why.logs import Logs
-from mailha.why.node_losses import Deaths
+from mailha.why.node_losses import LossAnalyzer
 
 CLOCK_SAMPLE = 40
 """How many of the newest inputs are used to compare the clocks of the nodes."""
@@ -32,15 +32,15 @@ class IncidentReport:
     of the records. absences: the periods in which a node could not reach the witness.
     """
 
-    series: list[Recorded]
+    series: list[SchedulerInput]
     incidents: list[Incident]
     all_incidents: list[Incident]
-    open_items: list[Left]
+    open_items: list[OpenItem]
     absences: list[watchdogs.Absence]
-    deaths: Deaths
+    losses: LossAnalyzer
 
     @property
-    def to_do(self) -> list[Left]:
+    def to_do(self) -> list[OpenItem]:
         """The open items that need the administrator."""
         return [item for item in self.open_items if not item.passes]
 
@@ -58,22 +58,22 @@ class IncidentReport:
     def _incident_document(self, incident: Incident) -> dict[str, Any]:
         """Return one incident for --json. The last incident also lists what is left to do."""
         def documents(causes: Sequence[Cause]) -> list[dict[str, Any]]:
-            return [{**incident_text.because(cause, incident, self.deaths)._asdict(),
+            return [{**incident_text.explain(cause, incident, self.losses)._asdict(),
                      "when": cause.when, "key": cause.change.key, "needed": cause.needed,
                      "alone": cause.alone} for cause in causes]
 
         to_do = self.to_do if incident is self.incidents[-1] else []
         return {"begin": incident.began, "end": incident.ended,
-                "text": incident_text.sentence(incident, self.deaths),
-                "causes": documents(incident.causes), "then": documents(incident.then),
-                "did": [" ".join(filter(None, effect)) for effect in incident.did],
+                "text": incident_text.headline(incident, self.losses),
+                "causes": documents(incident.causes), "then": documents(incident.consequences),
+                "did": [" ".join(filter(None, effect)) for effect in incident.actions],
                 "fencing": [fencing._asdict() for fencing in incident.fencing],
                 "away": [{"resource": outage.resource, "from": outage.began, "to": outage.ended,
                           "was_on": outage.was_on, "is_on": outage.is_on, "role": outage.role}
-                         for outage in incident.away],
+                         for outage in incident.outages],
                 "degraded": [period._asdict() for period in incident.degraded],
                 "left": [item._asdict() for item in to_do],
-                "inputs": [recorded.name for recorded in incident.inputs]}
+                "inputs": [pe_input.name for pe_input in incident.inputs]}
 
 
 def analyze(machine: Machine, paths: Sequence[str], since: float | None,
@@ -87,34 +87,35 @@ def analyze(machine: Machine, paths: Sequence[str], since: float | None,
     series, clocks = _read_series(records, paths, warn)
     logs = Logs(records, clocks, series[-1].when)
     fenced = fencings(records, clocks, logs)
-    finder = Finder(Causes(machine.children), fenced, logs, progress)
+    finder = IncidentFinder(CauseFinder(machine.children), fenced, logs, progress)
     if since is None:
         all_incidents = finder.latest(series)
-        shown = ([incident for incident in all_incidents if incident.hurt] or all_incidents)[-1:]
+        shown = ([incident for incident in all_incidents if incident.is_disruptive]
+                 or all_incidents)[-1:]
         since = shown[0].began if shown else 0.0
     else:
         all_incidents = shown = finder.since(series, since)
     last = all_incidents[-1] if all_incidents else None
     return IncidentReport(series, shown, all_incidents,
-                          list(incident_text.left(series[-1], fenced, last)),
-                          watchdogs.absences(logs, since), Deaths(logs))
+                          list(incident_text.open_items(series[-1], fenced, last)),
+                          watchdogs.absences(logs, since), LossAnalyzer(logs))
 
 
 def _read_series(records: Sequence[record.NodeRecord], paths: Sequence[str],
-                 warn: Callable[[str], None]) -> tuple[list[Recorded], dict[str, int]]:
+                 warn: Callable[[str], None]) -> tuple[list[SchedulerInput], dict[str, int]]:
     """Return the inputs in order and with corrected times, and the clock offset of each node."""
     series, unreadable = inputs.in_order(records)
     for name, reason in unreadable.items():
         warn(f"cannot read {name}: {reason}")
     if not series and paths:
         raise errors.Failed(f"no Pacemaker records found in {' or '.join(paths)}",
-                            remedy=f"copy {record.PLACE} of each node into a directory named "
-                                   "after the node, and specify these directories: alice/ bob/")
+                            remedy=f"copy {record.PENGINE_DIRECTORY} of each node into a directory "
+                                   "with the node's name, and specify them all: alice/ bob/")
     if not series:
         raise errors.Failed("no readable Pacemaker records found",
-                            remedy=f"check {record.PLACE} on all nodes; "
+                            remedy=f"check {record.PENGINE_DIRECTORY} on all nodes; "
                                    "with pe-input-series-max=0 Pacemaker saves none")
-    if any(recorded.time_is_estimated for recorded in series):
+    if any(pe_input.time_is_estimated for pe_input in series):
         warn("some inputs have no execution-date: their times are estimated from the "
              "operations in them, and may be wrong")
     clocks = inputs.clocks(series[-CLOCK_SAMPLE:])

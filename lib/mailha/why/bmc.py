@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the BMC of a node reports: power supplies, watchdogs, memory, panics.
+"""Read the event log and the sensors of a node's BMC: power supplies, watchdogs, memory, panics.
 
-`mailha why --bmc` and `mailha status --hardware` read it by pyghmi, which nothing else needs.
+`mailha why --bmc` and `mailha status --hardware` use this module, the only one that needs pyghmi.
 The event log is never cleared.
 """
 
@@ -22,38 +22,38 @@ from mailha.fencing.deadline import Deadline
 from mailha.node.commands import ChildTimedOut
 from mailha.node.machine import Machine
 
-PATIENCE = 60.0
-"""Seconds for the whole log. Real controllers have hundreds of entries, and are slow."""
+TIMEOUT = 60.0
+"""The timeout in seconds for the whole log. Real BMCs are slow and have hundreds of entries."""
 
 _REDFISH = ("fence_bmc_redfish", "fence_redfish")
 
 _BAD = ("Warning", "Critical")
-"""Of Redfish's Health and Severity."""
+"""The values of Redfish's Health and Severity that indicate a problem."""
 
 _NOT_HARDWARE = (0x06, 0x2a)
-"""IPMI's types of sensors that log wrong passwords."""
+"""The IPMI sensor types that log wrong passwords."""
 
 _NO_HEALTH = "System does not provide health information"
 """pyghmi returns this as a bad reading."""
 
-_BY_HAND = "read the log on the web page of the BMC"
+_USE_WEB_PAGE = "read the log on the web page of the BMC"
 
-_NO_ANSWER = ("check the address and the password of its fencing device; a machine often cannot "
-              "reach its own BMC, so try it on the other node")
+_CHECK_CONNECTION = ("check the address and the password of its fence device; a machine often "
+                     "cannot reach its own BMC, so try it on the other node")
 
 
 class BmcEvent(NamedTuple):
-    """Something that a BMC reports. when: 0 if it does not say."""
+    """An event that a BMC reports. when: 0 if it has no time."""
 
     when: float
     text: str
 
 
 class BmcReading(NamedTuple):
-    """What a BMC reports.
+    """The data that was read from a BMC.
 
-    log: its whole event log. logged_errors: the entries that report an error of the hardware.
-    faults: what is wrong now. unread: why there may be more faults, "" if all sensors were read.
+    log: its whole event log. logged_errors: the entries that report a hardware error. faults: the
+    current faults. unread: why some sensors could not be read, or "".
     """
 
     log: list[BmcEvent]
@@ -63,7 +63,7 @@ class BmcReading(NamedTuple):
 
 
 def events(machine: Machine, cib: Cib, node: str) -> list[BmcEvent]:
-    """Return the event log of a node's BMC, and what is wrong now. Raises errors.Failed."""
+    """Return the event log of a node's BMC, and the current faults. Raises errors.Failed."""
     reading = read(machine, cib, node)
     return reading.log + [BmcEvent(0, f"{fault} (now)") for fault in reading.faults]
 
@@ -74,50 +74,51 @@ def read(machine: Machine, cib: Cib, node: str) -> BmcReading:
                    if device.method.kind == fence_agents.CONTROLLER and device.may_fence(node)
                    and device.node in ("", node.lower())), None)
     if device is None:
-        raise errors.Failed(f"no fencing device is the controller (BMC) of {node}",
-                            remedy="read its event log with the tools of its maker")
-    given = next(resource.parameters() for resource in every(cib)
-                 if resource.identifier == device.name)
-    connect, log_of, faults_of = (
+        raise errors.Failed(f"no fence device uses the BMC of {node}",
+                            remedy="read its event log with the vendor's tools")
+    parameters = next(resource.parameters() for resource in every(cib)
+                      if resource.identifier == device.name)
+    connect, read_log, read_faults = (
         (_redfish, _redfish_log, _redfish_faults) if device.agent in _REDFISH
         else (_ipmi, _ipmi_log, _bad_readings))
 
-    def ask() -> bytes:
+    def query() -> bytes:
         command = None
         try:
-            command = connect(given)
-            log = log_of(command)
+            command = connect(parameters)
+            log = read_log(command)
         except (AttributeError, TypeError) as error:    # Debian 11: some IPMI; 13: all Redfish
-            raise errors.Failed(f"the pyghmi of this machine has a defect ({error})",
-                                remedy=_BY_HAND) from None
+            raise errors.Failed(f"the installed pyghmi has a bug ({error})",
+                                remedy=_USE_WEB_PAGE) from None
         except errors.MailhaError:
             raise
         except Exception as error:
-            raise errors.Failed(_described(error),
-                                remedy=_NO_ANSWER if command is None else _BY_HAND) from None
+            raise errors.Failed(_describe(error),
+                                remedy=_CHECK_CONNECTION if command is None
+                                else _USE_WEB_PAGE) from None
         faults, unread = [], ""
         try:
-            for fault in faults_of(command):
+            for fault in read_faults(command):
                 faults.append(fault)
-        except Exception as error:      # many BMCs lack some sensor, and pyghmi stumbles over it
-            unread = _described(error)
+        except Exception as error:      # pyghmi fails if a sensor is missing, which is common
+            unread = _describe(error)
         return json.dumps(BmcReading(
             [_event(entry) for entry, _ in log],
             [_event(entry) for entry, is_error in log if is_error], faults, unread)).encode()
 
     try:        # pyghmi has no time limit of its own.
         log, logged_errors, faults, unread = json.loads(
-            machine.children.bounded(ask, timeout=PATIENCE))
+            machine.children.bounded(query, timeout=TIMEOUT))
     except ChildTimedOut:
-        raise errors.Failed(f"it has not answered within {PATIENCE:g} s",
-                            remedy=_NO_ANSWER) from None
+        raise errors.Failed(f"timed out after {TIMEOUT:g} s",
+                            remedy=_CHECK_CONNECTION) from None
     return BmcReading([BmcEvent(*event) for event in log],
                       [BmcEvent(*event) for event in logged_errors], faults, unread)
 
 
-def _described(error: Exception) -> str:
+def _describe(error: Exception) -> str:
     if str(error) == "None":        # pyghmi's text for an IPMI login that timed out
-        return "it does not answer"
+        return "the BMC does not respond"
     return str(error) if isinstance(error, errors.Failed) else f"{type(error).__name__}: {error}"
 
 
@@ -132,18 +133,18 @@ def _ipmi_log(command: Any) -> list[tuple[Mapping[str, Any], bool]]:
 def _redfish_log(command: Any) -> list[tuple[Mapping[str, Any], bool]]:
     """Return the entries of the log, each with True if it is an error.
 
-    pyghmi 1.5.34 calls every entry a warning, so the severity comes from the BMC's own answers.
+    pyghmi 1.5.34 reports every entry as a warning, so the severity comes from the BMC's replies.
     """
     request = command._do_web_request
     error_texts: set[str] = set()
 
-    def request_and_note(*arguments: Any, **options: Any) -> Any:
-        answer = request(*arguments, **options)
-        error_texts.update(member.get("Message") for member in answer.get("Members", [])
+    def recording_request(*arguments: Any, **options: Any) -> Any:
+        reply = request(*arguments, **options)
+        error_texts.update(member.get("Message") for member in reply.get("Members", [])
                            if member.get("Severity") in _BAD)
-        return answer
+        return reply
 
-    command._do_web_request = request_and_note
+    command._do_web_request = recording_request
     try:
         return [(entry, entry.get("message") in error_texts) for entry in command.get_event_log()]
     finally:
@@ -169,50 +170,52 @@ def _redfish_faults(command: Any) -> Iterator[str]:
         yield f"System: {health}"
     yield from _bad_readings(command)
     if not has_supplies:
-        raise errors.Failed("it lists no power supplies")
+        raise errors.Failed("the BMC lists no power supplies")
 
 
 def _bad_readings(command: Any) -> Iterator[str]:
     for reading in command.get_health()["badreadings"]:
         if reading.states == [_NO_HEALTH]:
-            raise errors.Failed("it does not report the health of the system")
+            raise errors.Failed("the BMC does not report the health of the system")
         yield f"{reading.name}: {', '.join(reading.states)}"
 
 
-def _login(given: Mapping[str, str]) -> tuple[str, str, str]:
+def _login(parameters: Mapping[str, str]) -> tuple[str, str, str]:
     """Return address, user and password. Each parameter has an old name as well."""
-    address, user, script, password = (given.get(new, given.get(old, "")) for new, old in (
+    address, user, script, password = (parameters.get(new, parameters.get(old, ""))
+                                       for new, old in (
         ("ip", "ipaddr"), ("username", "login"), ("password_script", "passwd_script"),
         ("password", "passwd")))
     if script:
-        password = secrets.from_program(script, Deadline(PATIENCE))
-    elif "password_file" in given:
-        password = secrets.from_file(given["password_file"])
+        password = secrets.from_program(script, Deadline(TIMEOUT))
+    elif "password_file" in parameters:
+        password = secrets.from_file(parameters["password_file"])
     return address, user, password
 
 
-def _ipmi(given: Mapping[str, str]) -> Any:
-    address, user, password = _login(given)
+def _ipmi(parameters: Mapping[str, str]) -> Any:
+    address, user, password = _login(parameters)
     return _pyghmi("ipmi").Command(bmc=address, userid=user, password=password,
-                                   port=int(given.get("ipport", 623)), privlevel=2)
+                                   port=int(parameters.get("ipport", 623)), privlevel=2)
 
 
-def _redfish(given: Mapping[str, str]) -> Any:
-    wanted = given.get("certificate_sha256", "").replace(":", "").lower().replace(",", " ").split()
-    if not wanted:
-        raise errors.Failed("its certificate is not known, so it is sent no password",
-                            remedy="set certificate_sha256 of its device")
-    return _pyghmi("redfish").Command(*_login(given), port=int(given.get("ipport", 443)),
-                                      sysurl=given.get("systems_uri"),
+def _redfish(parameters: Mapping[str, str]) -> Any:
+    fingerprints = parameters.get("certificate_sha256",
+                                  "").replace(":", "").lower().replace(",", " ").split()
+    if not fingerprints:
+        raise errors.Failed("the BMC's certificate is unknown, so the password is not sent",
+                            remedy="set certificate_sha256 in its fence device")
+    return _pyghmi("redfish").Command(*_login(parameters), port=int(parameters.get("ipport", 443)),
+                                      sysurl=parameters.get("systems_uri"),
                                       verifycallback=lambda certificate:
-                                      hashlib.sha256(certificate).hexdigest() in wanted)
+                                      hashlib.sha256(certificate).hexdigest() in fingerprints)
 
 
 def _pyghmi(protocol: str) -> Any:
     try:
         return importlib.import_module(f"pyghmi.{protocol}.command")
     except ImportError:
-        raise errors.Failed("pyghmi is missing, which reads it",
+        raise errors.Failed("pyghmi is not installed",
                             remedy="install the package python3-pyghmi") from None
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What has changed between two inputs of the scheduler, and how to take one change back."""
+"""Find the changes between two scheduler inputs, and revert single changes."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from xml.etree.ElementTree import Element
 
 from mailha.cluster.status import (COMING, COUNTERS, DEAF, LEFT, LOST, ONLINE, PAIRS, attributes,
                                    failures, heal, histories, membership, revive)
-from mailha.why.inputs import Recorded
+from mailha.why.inputs import SchedulerInput
 
 Effect = tuple[str, str, str]
 """Operation, resource and node, as in ("stop", "mail_ip", "alice"); no resource for a fencing."""
@@ -26,26 +26,27 @@ QUORUM: Key = ("quorum",)
 """The key of the change that the cluster lost its quorum, or got it back."""
 
 PROMOTION = "master-"
-"""How the attributes begin in which an agent says how well a node could be promoted."""
+"""The prefix of the node attributes that hold promotion scores."""
 
 SHUTDOWN = "shutdown"
-"""The attribute of a node that was asked to leave, whose value is the second of that."""
+"""The attribute of a node that is shutting down. Its value is the time of the request."""
 
 _OWN_PROPERTIES = {"last-lrm-refresh", "dc-version", "cluster-infrastructure", "have-watchdog",
                    "cluster-name"}
-"""What Pacemaker writes into its configuration by itself."""
+"""The properties that Pacemaker itself writes into the configuration."""
 
 _WRAPPERS = ("node", "cluster_property_set", "meta_attributes", "instance_attributes")
-"""Elements that nobody thinks of: what is in them has changed."""
+"""Container elements. A change is reported for their content, not for them."""
 
-PROMPT = 10
-"""Seconds within which the controller decides about a change, unless it is still busy."""
+REACTION_TIME = 10
+"""Seconds within which Pacemaker reacts to a change, unless it is still busy."""
 
 
-class Change(NamedTuple):
-    """A fact that differs from the input before. was, now: None where there was or is none.
+class CibChange(NamedTuple):
+    """A fact that differs from the previous input.
 
-    places: where the CIB has it, each as the steps of an XPath.
+    was, now: the old and the new value, or None. places: its locations in the CIB, each as the
+    steps of an XPath.
     """
 
     key: Key
@@ -54,112 +55,120 @@ class Change(NamedTuple):
     places: Sequence[Sequence[str]] = ()
 
 
-def changes(before: Recorded, now: Recorded, planned: frozenset[Effect]) -> list[Change]:
-    """Return what has changed and was not to be expected.
+def changes(before: SchedulerInput, now: SchedulerInput,
+            planned: frozenset[Effect]) -> list[CibChange]:
+    """Return the unexpected changes between two inputs.
 
-    planned: what the cluster was about to do.
+    planned: the actions that the cluster had planned, whose results are expected.
     """
-    found: dict[Key, Change] = {}
+    by_key: dict[Key, CibChange] = {}
     for node in {**before.states, **now.states}:
-        was, has = before.states.get(node), now.states.get(node)
-        for each in _of_node(node, was, has, ("stonith", "", node) in planned):
-            found[each.key] = each
+        old_state, new_state = before.states.get(node), now.states.get(node)
+        for change in _node_changes(node, old_state, new_state, ("stonith", "", node) in planned):
+            by_key[change.key] = change
     if before.has_quorum != now.has_quorum:
-        found[QUORUM] = Change(QUORUM, before.has_quorum, now.has_quorum)
-    # What was configured longer ago had its effect then, be it that the input is missing.
-    recent = planned or now.settled < PROMPT
-    for each in _settings(before.configuration, now.configuration, ["configuration"]) \
+        by_key[QUORUM] = CibChange(QUORUM, before.has_quorum, now.has_quorum)
+    # An older configuration change has already had its effect, even if that input is missing.
+    recent = planned or now.configuration_age < REACTION_TIME
+    for change in _configuration_changes(before.configuration, now.configuration,
+                                         ["configuration"]) \
             if recent else ():
-        # What went in one place and came in another one has moved.
-        other = found.get(each.key, Change(each.key, None, None))
-        found[each.key] = Change(each.key, each.was or other.was, each.now or other.now,
-                                 [*other.places, *each.places])
-    return list(found.values())
+        # An element that disappeared in one place and appeared in another has moved.
+        earlier = by_key.get(change.key, CibChange(change.key, None, None))
+        by_key[change.key] = CibChange(change.key, change.was or earlier.was, change.now
+                                       or earlier.now,
+                                       [*earlier.places, *change.places])
+    return list(by_key.values())
 
 
-def _of_node(node: str, before: Element | None, now: Element | None, fenced: bool
-             ) -> Iterator[Change]:
-    """Yield what has changed in the status of a node. fenced: whether it was to be switched off."""
-    was, has = membership(before), membership(now)
-    some = before if now is None else now
-    place = ["status", f"node_state[@id='{'' if some is None else some.get('id')}']"]
-    if was != has and has != COMING and not (has == LEFT and (was == LOST or fenced)):
-        yield Change((NODE, node), was, has, [place])
-    if before is None or now is None or not was == has == ONLINE:
-        return                      # what is gone with a node is no cause of its own
+def _node_changes(node: str, before: Element | None, now: Element | None, fenced: bool
+                  ) -> Iterator[CibChange]:
+    """Yield the changes in the status of a node. fenced: True if its fencing was planned."""
+    old_membership, new_membership = membership(before), membership(now)
+    state = before if now is None else now
+    place = ["status", f"node_state[@id='{'' if state is None else state.get('id')}']"]
+    was_expected = new_membership == LEFT and (old_membership == LOST or fenced)
+    if old_membership != new_membership and new_membership != COMING and not was_expected:
+        yield CibChange((NODE, node), old_membership, new_membership, [place])
+    if before is None or now is None or not old_membership == new_membership == ONLINE:
+        return                      # the other changes only follow from the node's absence
     old, new = attributes(before), attributes(now)
     if list(histories(before)) and not list(histories(now)) and SHUTDOWN not in old:
-        yield Change((HISTORY, node), True, False, [place])
+        yield CibChange((HISTORY, node), True, False, [place])
 
     def pair(name: str) -> list[str]:
         return [*place, *PAIRS.split("/"), f"nvpair[@name='{name}']"]
 
     for name in {**old, **new}:
-        one, other = old.get(name), new.get(name)
-        if one != other and not name.startswith((*COUNTERS, "#")) \
-                and not (name == SHUTDOWN and {one, other} <= {None, "0"}):
-            yield Change((ATTRIBUTE, node, name), one, other, [pair(name)])
-    failed, fails = failures(before), failures(now)
-    for name in {**failed, **fails}:
-        if failed.get(name) != fails.get(name):
-            # The fail count alone would keep it away.
-            counters = [pair(each) for each in {**old, **new} for counter in COUNTERS
-                        if each.partition("#")[0] == counter + name]
-            yield Change((FAILURE, node, name), failed.get(name), fails.get(name), [
+        old_value, new_value = old.get(name), new.get(name)
+        if old_value != new_value and not name.startswith((*COUNTERS, "#")) \
+                and not (name == SHUTDOWN and {old_value, new_value} <= {None, "0"}):
+            yield CibChange((ATTRIBUTE, node, name), old_value, new_value, [pair(name)])
+    old_failures, new_failures = failures(before), failures(now)
+    for name in {**old_failures, **new_failures}:
+        if old_failures.get(name) != new_failures.get(name):
+            # Revert the fail count too, because it alone would ban the resource.
+            counters = [pair(attribute) for attribute in {**old, **new} for counter in COUNTERS
+                        if attribute.partition("#")[0] == counter + name]
+            yield CibChange((FAILURE, node, name), old_failures.get(name), new_failures.get(name), [
                 [*place, "lrm", "lrm_resources", f"lrm_resource[@id='{name}']"], *counters])
 
 
-def _settings(before: Element, now: Element, place: Sequence[str]) -> Iterator[Change]:
-    """Yield what has changed below an element of the configuration; what came or went, as a whole.
+def _configuration_changes(before: Element, now: Element,
+                           place: Sequence[str]) -> Iterator[CibChange]:
+    """Yield the changes below a configuration element. An added or deleted element is one change.
 
     place: the steps of its XPath.
     """
-    old, new = ({(each.tag, each.get("id", "")): each for each in side} for side in (before, now))
+    old, new = ({(child.tag, child.get("id", "")): child for child in side}
+                for side in (before, now))
     for tag, identifier in {**old, **new}:
-        was, has = (side.get((tag, identifier), Element(tag)) for side in (old, new))
+        old_child, new_child = (side.get((tag, identifier), Element(tag)) for side in (old, new))
         inner = [*place, f"{tag}[@id='{identifier}']" if identifier else tag]
         is_fact = identifier and tag not in _WRAPPERS \
-            and not {was.get("name"), has.get("name")} & _OWN_PROPERTIES
-        if is_fact and was.attrib != has.attrib:
-            yield Change((CONFIGURATION, tag, identifier), dict(was.attrib) or None,
-                         dict(has.attrib) or None, [inner])
-        if not is_fact or was.attrib and has.attrib:
-            yield from _settings(was, has, inner)
+            and not {old_child.get("name"), new_child.get("name")} & _OWN_PROPERTIES
+        if is_fact and old_child.attrib != new_child.attrib:
+            yield CibChange((CONFIGURATION, tag, identifier), dict(old_child.attrib) or None,
+                            dict(new_child.attrib) or None, [inner])
+        if not is_fact or old_child.attrib and new_child.attrib:
+            yield from _configuration_changes(old_child, new_child, inner)
 
 
-def taken_back(now: Recorded, before: Recorded, undone: Iterable[Change]) -> Element:
-    """Return the CIB of an input in which some changes have not happened."""
+def revert(now: SchedulerInput, before: SchedulerInput, undone: Iterable[CibChange]) -> Element:
+    """Return the CIB of an input with some changes reverted."""
     cib = copy.deepcopy(now.root)
     for change in undone:
         if change.key == QUORUM:
             cib.set("have-quorum", str(int(change.was)))
         for place in change.places:
-            here, there = cib.find("/".join(place)), before.root.find("/".join(place))
-            if change.now in (LOST, DEAF) and here is not None and here.find("lrm") is not None:
-                revive(here)
-            elif change.now and here is not None and here.tag == "lrm_resource":
-                heal(here, [] if there is None else list(there))
+            current, previous = cib.find("/".join(place)), before.root.find("/".join(place))
+            if change.now in (LOST,
+                              DEAF) and current is not None and current.find("lrm") is not None:
+                revive(current)
+            elif change.now and current is not None and current.tag == "lrm_resource":
+                heal(current, [] if previous is None else list(previous))
             else:
-                _put_back(cib, before.root, place)
+                _restore(cib, before.root, place)
     return cib
 
 
-def _put_back(cib: Element, old: Element, place: Sequence[str]) -> None:
-    """Let one element be as it was, and what is around it, if that has gone."""
+def _restore(cib: Element, old: Element, place: Sequence[str]) -> None:
+    """Restore one element from the old CIB, including its parents if they were deleted."""
     parent = cib.find("/".join(place[:-1]))
     while parent is None:
         place = place[:-1]
         parent = cib.find("/".join(place[:-1]))
-    had = old.find("/".join(place[:-1]))
-    here, there = parent.find(place[-1]), None if had is None else had.find(place[-1])
-    if here is not None:
-        parent.remove(here)
-    if had is not None and there is not None:
-        parent.insert(list(had).index(there), copy.deepcopy(there))
+    old_parent = old.find("/".join(place[:-1]))
+    current, previous = parent.find(place[-1]), None if old_parent is None \
+        else old_parent.find(place[-1])
+    if current is not None:
+        parent.remove(current)
+    if old_parent is not None and previous is not None:
+        parent.insert(list(old_parent).index(previous), copy.deepcopy(previous))
 
 
-def healed(now: Recorded) -> Recorded:
-    """Return what may have been before the first input: all lost nodes online, nothing failed."""
+def assumed_healthy(now: SchedulerInput) -> SchedulerInput:
+    """Return an assumed state before the first input: lost nodes online, and no failures."""
     root = copy.deepcopy(now.root)
     root.set("execution-date", str(now.when - 1))
     if any(True for state in now.states.values() for _ in histories(state)):
@@ -170,5 +179,5 @@ def healed(now: Recorded) -> Recorded:
         for history in histories(state):
             heal(history)
         for pairs in state.iterfind(PAIRS):
-            pairs[:] = [each for each in pairs if not each.get("name", "").startswith(COUNTERS)]
-    return Recorded(now.name, ElementTree.tostring(root))
+            pairs[:] = [pair for pair in pairs if not pair.get("name", "").startswith(COUNTERS)]
+    return SchedulerInput(now.name, ElementTree.tostring(root))

@@ -25,8 +25,8 @@ def collect_all(machine: Machine, warn: Callable[[str], None]) -> list[NodeRecor
     """Return the records of this node and of all other nodes that respond."""
     peers: list[str] = []
     try:
-        local_name = pacemaker.own_name(machine, record.QUESTION)
-        peers = [node for node in pacemaker.status(machine, record.QUESTION).online
+        local_name = pacemaker.own_name(machine, record.QUERY_TIMEOUT)
+        peers = [node for node in pacemaker.status(machine, record.QUERY_TIMEOUT).online
                  if node != local_name]
     except errors.MailhaError as error:
         warn(f"reading only the records of this node: {error}")
@@ -36,7 +36,7 @@ def collect_all(machine: Machine, warn: Callable[[str], None]) -> list[NodeRecor
     for node, node_record in remote.items():
         if not node_record:
             warn(f"cannot get the records of {node}, so a cause may be missing; "
-                 f"copy {record.PLACE} from that node and specify both directories")
+                 f"copy {record.PENGINE_DIRECTORY} from that node and specify both directories")
     return [local.result(), *filter(None, remote.values())]
 
 
@@ -45,7 +45,7 @@ def _fetch(machine: Machine, node: str) -> NodeRecord | None:
     for command in REMOTE_COMMANDS:
         try:
             for output in ssh.ask(machine, node, command, SSH_TIMEOUT):
-                return NodeRecord.of(output)
+                return NodeRecord.from_json(output)
         except errors.MailhaError:
             pass
     return None

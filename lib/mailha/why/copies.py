@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Records that were copied from the nodes: directories, archives of crm_report, single inputs."""
+"""Read records that were copied from the nodes: directories, crm_report archives, single inputs."""
 
 from __future__ import annotations
 
@@ -11,54 +11,58 @@ from pathlib import Path, PurePath
 from typing import IO, Iterable, Iterator
 
 from mailha.common import errors
-from mailha.why.record import (BOOTS, FENCINGS, LARGEST, LOG, LOGS, NOW, PLACE, NodeRecord,
-                               relevant_lines)
+from mailha.why.record import (BOOTS, FENCINGS, LOG, LOGS, MAX_SIZE, NOW, PENGINE_DIRECTORY,
+                               NodeRecord, relevant_lines)
 
-MOST = 20000
-"""Inputs in one directory or archive. By default a node keeps 9,000 and those with errors."""
+MAX_INPUTS = 20000
+"""The maximum number of inputs in a directory or archive.
+
+By default a node keeps 9,000 inputs, plus those with errors.
+"""
 
 DEPTH = 4
-"""Levels of a directory that are searched, as in REPORT/NODE/pengine/FILE."""
+"""How many directory levels are searched, as in REPORT/NODE/pengine/FILE."""
 
 _NAMES = {
     NOW: NOW, FENCINGS: FENCINGS, BOOTS: BOOTS, "cib.xml": NOW, "cib.xml.live": NOW,
     **dict.fromkeys((*LOGS, *(f"{log}.extract.txt" for log in LOGS), "ha-log.txt",
                      "cluster-log.txt", "journal.log"), LOG)}
-"""The other files, also as crm_report and crmsh call them, and their name in a record."""
+"""Maps the other file names, including those of crm_report and crmsh, to the names in a record."""
 
 _ARCHIVES = (".tar", ".tar.bz2", ".tar.gz", ".tar.xz", ".tbz2", ".tgz")
 
-_REMEDY = f"name a copy of a node's {PLACE}, an archive of crm_report, or a pe-input file"
+_REMEDY = f"specify a copy of {PENGINE_DIRECTORY}, a crm_report archive, or a pe-input file"
 
 
 def read(paths: Iterable[str]) -> list[NodeRecord]:
     """Return the records in directories, archives and single inputs. Raises errors.Failed.
 
-    A node has the name of the directory that holds its files or its directory "pengine".
+    A node is named after the directory that contains its files or its "pengine" directory.
     """
-    places: dict[PurePath, dict[str, bytes]] = {}
-    for given in paths:
+    directories: dict[PurePath, dict[str, bytes]] = {}
+    for argument in paths:
         try:
-            for path, name, stream in _files(Path(given).resolve()):
-                place = path.parent.parent if path.parent.name == Path(PLACE).name else path.parent
-                _add(places.setdefault(place, {}), name, stream)
+            for path, name, stream in _files(Path(argument).resolve()):
+                directory = path.parent.parent if path.parent.name == Path(PENGINE_DIRECTORY).name \
+                    else path.parent
+                _add(directories.setdefault(directory, {}), name, stream)
         except (OSError, EOFError, tarfile.TarError, lzma.LZMAError, zlib.error) as error:
-            raise errors.Failed(f"cannot read {given}: {getattr(error, 'strerror', '') or error}",
-                                remedy=_REMEDY) from None
+            reason = getattr(error, "strerror", "") or error
+            raise errors.Failed(f"cannot read {argument}: {reason}", remedy=_REMEDY) from None
     nodes: dict[str, dict[str, bytes]] = {}
-    for place, files in places.items():
-        # The top of a report has the merged logs of its nodes.
-        if files.keys() - {LOG} or not any(place in other.parents for other in places):
-            nodes.setdefault(place.name, {}).update(files)
+    for directory, files in directories.items():
+        # Skip the top directory of a report, which has the merged logs of all nodes.
+        if files.keys() - {LOG} or not any(directory in other.parents for other in directories):
+            nodes.setdefault(directory.name, {}).update(files)
     return [NodeRecord(node, files) for node, files in nodes.items()]
 
 
 def _add(files: dict[str, bytes], name: str, stream: IO[bytes]) -> None:
-    """Add a file to the record of a node; of a log only the lines that matter."""
+    """Add a file to the record of a node. A log is reduced to its relevant lines."""
     if name == LOG:
         files[LOG] = files.get(LOG, b"") + relevant_lines(iter(partial(stream.readline, 4096), b""))
         return
-    data = stream.read(LARGEST)
+    data = stream.read(MAX_SIZE)
     if name != NOW or b"<node_state" in data:       # the cib.xml on a node's disk has no status
         files[name] = data
 
@@ -68,7 +72,7 @@ def _files(top: Path) -> Iterator[tuple[PurePath, str, IO[bytes]]]:
     if top.is_dir():
         paths = [path for depth in range(DEPTH) for path in sorted(top.glob("*/" * depth + "*"))
                  if _name(path) and path.is_file()]
-        _check_number(top, len(paths))
+        _check_count(top, len(paths))
         for path in paths:
             with path.open("rb") as stream:
                 yield path, _name(path), stream
@@ -80,7 +84,7 @@ def _files(top: Path) -> Iterator[tuple[PurePath, str, IO[bytes]]]:
                 content = archive.extractfile(member) if name and member.isfile() else None
                 if content:
                     count += 1
-                    _check_number(top, count)
+                    _check_count(top, count)
                     yield top / member.name, name, content
     else:
         with top.open("rb") as stream:
@@ -94,8 +98,8 @@ def _name(path: PurePath) -> str:
     return _NAMES.get(path.name, "")
 
 
-def _check_number(top: Path, count: int) -> None:
+def _check_count(top: Path, count: int) -> None:
     """Raise errors.Failed if there are too many files."""
-    if count > MOST:
-        raise errors.Failed(f"{top} has more than {MOST:,} inputs of the scheduler",
-                            remedy="copy those of the days in question into another directory")
+    if count > MAX_INPUTS:
+        raise errors.Failed(f"{top} has more than {MAX_INPUTS:,} scheduler inputs",
+                            remedy="copy the inputs of the relevant days into another directory")

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The fencings of a cluster: from the fencer's history, and from the logs.
+"""Read the fencings of a cluster from the fencer's history and from the logs.
 
-The history is kept in memory. It is lost when all nodes stop, and a report does not have it.
+The history is kept in memory. It is lost when all nodes stop, and crm_report does not save it.
 """
 
 from __future__ import annotations
@@ -18,9 +18,10 @@ _TERMINATED = re.compile(r"Peer (\S+) was terminated \((?:reboot|off)\) by (\S+)
 
 
 class Fencing(NamedTuple):
-    """One attempt to switch a node off. client: who asked for it. origin: on which node.
+    """One attempt to fence a node.
 
-    by_watchdog: whether the cluster has only waited for the node to reset itself.
+    client: the program that requested it. origin: the node of that program. by: the node that
+    executed it. by_watchdog: True if the cluster only waited for the node to reset itself.
     """
 
     target: str
@@ -34,14 +35,14 @@ class Fencing(NamedTuple):
 
     @property
     def by_hand(self) -> bool:
-        """Whether an administrator ordered it."""
+        """True if an administrator requested it."""
         return self.client.startswith("stonith_admin")
 
 
 def fencings(records: Sequence[NodeRecord], clocks: Mapping[str, int], logs: Logs) -> list[Fencing]:
     """Return the fencings that the nodes have recorded, each once, in their order."""
     unique: list[Fencing] = []
-    for fencing in (*_remembered(records, clocks), *_logged(logs)):
+    for fencing in (*_from_history(records, clocks), *_from_logs(logs)):
         # Nodes record the same fencing up to two seconds apart.
         if not any(abs(other.when - fencing.when) <= 2 and other.target == fencing.target
                    and other.succeeded == fencing.succeeded for other in unique):
@@ -52,7 +53,7 @@ def fencings(records: Sequence[NodeRecord], clocks: Mapping[str, int], logs: Log
         key=lambda fencing: fencing.when)
 
 
-def _remembered(records: Sequence[NodeRecord], clocks: Mapping[str, int]) -> Iterator[Fencing]:
+def _from_history(records: Sequence[NodeRecord], clocks: Mapping[str, int]) -> Iterator[Fencing]:
     for record in records:
         try:
             history = ElementTree.fromstring(record.files.get(FENCINGS) or b"<none/>")
@@ -66,7 +67,7 @@ def _remembered(records: Sequence[NodeRecord], clocks: Mapping[str, int]) -> Ite
                 event.get("delegate", ""), event.get("exit-reason", ""))
 
 
-def _logged(logs: Logs) -> Iterator[Fencing]:
+def _from_logs(logs: Logs) -> Iterator[Fencing]:
     for line in logs.search("was terminated", logs.nodes):
         match = _TERMINATED.search(line.text)
         if match:

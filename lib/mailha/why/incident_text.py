@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What people read of an incident: the service first, then the cause, then what is left to do."""
+"""Describe an incident to the administrator: the outage, its cause, and what is left to do."""
 
 from __future__ import annotations
 
@@ -17,25 +17,25 @@ from mailha.common.errors import listed
 from mailha.prove.agent_traits import MAIL, PING, PINGD, matches
 from mailha.why.causes import RESTART, TIME, Cause
 from mailha.why.changes import (ATTRIBUTE, CONFIGURATION, FAILURE, HISTORY, PROMOTION, QUORUM,
-                                SHUTDOWN, Change)
+                                SHUTDOWN, CibChange)
 from mailha.why.fencings import Fencing
 from mailha.why.incidents import UNKNOWN, Incident, staying_nodes
-from mailha.why.inputs import Recorded
-from mailha.why.node_losses import Deaths, Explanation
+from mailha.why.inputs import SchedulerInput
+from mailha.why.node_losses import Explanation, LossAnalyzer
 from mailha.why.outages import PROMOTED, Outage, down, running, services
-from mailha.why.record import clock
+from mailha.why.record import time_of_day
 
 SECRET = re.compile(r"pass|secret|token|key|community", re.IGNORECASE)
-"""The names of parameters whose values nobody is shown."""
+"""Matches the names of parameters whose values are never shown."""
 
 TAKEOVER = "mailha takeover"
 
-AT_ONCE = 10
-"""Seconds until the cluster has noticed that somebody switched a node off."""
+DETECTION_TIME = 10
+"""Seconds until the cluster notices that an administrator has fenced a node."""
 
-_CODES = {"0": "ran where it should not", "1": "reported an error", "7": "was not running any more",
-          "2": "found its parameters wrong", "5": "was not installed", "6": "was not configured",
-          "8": "was promoted where it should not be", "9": "failed while promoted"}
+_CODES = {"0": "was running unexpectedly", "1": "reported an error", "7": "was no longer running",
+          "2": "reported invalid parameters", "5": "was not installed", "6": "was not configured",
+          "8": "was promoted unexpectedly", "9": "failed while promoted"}
 
 _VERBS = {"start": "did not start", "stop": "did not stop", "promote": "could not be promoted",
           "demote": "could not be demoted"}
@@ -44,10 +44,11 @@ _KINDS = {"primitive": "resource", "rsc_location": "location constraint", "rsc_o
           "rsc_colocation": "colocation", "op": "operation"}
 
 
-class Left(NamedTuple):
-    """Something that is left to do. about: the node or resource. command: "" if there is none.
+class OpenItem(NamedTuple):
+    """A problem that remains at the end of the records.
 
-    passes: whether the cluster does it by itself.
+    about: the node or resource. command: the command to run, or "". passes: True if the cluster
+    resolves the problem automatically.
     """
 
     about: str
@@ -56,111 +57,118 @@ class Left(NamedTuple):
     passes: bool = False
 
 
-def because(cause: Cause, incident: Incident, deaths: Deaths) -> Explanation:
-    """Return a cause in words."""
-    change, recorded = cause.change, incident.recorded
+def explain(cause: Cause, incident: Incident, losses: LossAnalyzer) -> Explanation:
+    """Return the description of a cause."""
+    change, pe_input = cause.change, incident.pe_input
     kind, node, name = (*change.key, "", "")[:3]
     if change.key == TIME:
         return Explanation("time", change.now)
     if change.key == UNKNOWN:
-        return Explanation("unknown", "of something unknown", "The record of that moment is "
-                           "missing: Pacemaker has deleted it, or it lies on another node.")
+        return Explanation("unknown", "of an unknown cause", "The record of that moment is "
+                           "missing: Pacemaker has deleted it, or it is stored on another node.")
     if change.key == RESTART:
         nodes = staying_nodes(change.was)
         if nodes:
-            return deaths.explain_restart(nodes, change.was.when, change.now.when)
+            return losses.explain_restart(nodes, change.was.when, change.now.when)
         return Explanation("shutdown", "the cluster was started again after a shutdown")
     if change.key == QUORUM:
-        return Explanation("quorum", f"the cluster {'got' if change.now else 'lost'} quorum")
+        return Explanation("quorum", f"the cluster {'gained' if change.now else 'lost'} quorum")
     if kind == CONFIGURATION:
-        return Explanation(CONFIGURATION, _setting(change, recorded), _who(recorded))
+        return Explanation(CONFIGURATION, _describe_setting(change, pe_input),
+                           _describe_author(pe_input))
     if kind == FAILURE:
-        return _failure(change, incident)
+        return _explain_failure(change, incident)
     if kind == HISTORY:
-        return Explanation("history-lost", f"Pacemaker had to find out anew what runs on {node}",
-                           "It was started again there, or somebody refreshed the resources.")
+        return Explanation("history-lost", f"Pacemaker had to probe the resources on {node} again",
+                           "Pacemaker was restarted there, or the resources were refreshed.")
     if change.now == ONLINE or name == SHUTDOWN and not change.now:
         return Explanation("node-back", f"{node} came back")
     if kind == ATTRIBUTE and name != SHUTDOWN:
-        return _attribute(node, name, change, recorded)
-    hand = next((each for each in incident.fencing if each.target == node and each.by_hand
-                 and each.when < cause.when + AT_ONCE), None)
-    if hand:            # who confirms that a lost node is off comes later
-        return Explanation("fenced-by-hand", f"somebody switched {node} off",
-                           f"That was stonith_admin on {hand.origin}, at {clock(hand.when)}.")
+        return _explain_attribute(node, name, change, pe_input)
+    manual_fencing = next((fencing for fencing in incident.fencing if fencing.target == node
+                           and fencing.by_hand
+                           and fencing.when < cause.when + DETECTION_TIME), None)
+    if manual_fencing:      # a manual confirmation that a lost node is off would come later
+        return Explanation("fenced-by-hand", f"an administrator fenced {node}",
+                           f"The request came from stonith_admin on {manual_fencing.origin}, at "
+                           f"{time_of_day(manual_fencing.when)}.")
     if change.now == DEAF:
-        return Explanation("pacemaker-died", f"Pacemaker died on {node}", "Corosync still answered "
-                           f"there. See 'journalctl -u pacemaker' on {node}.")
-    if change.now != LOST and not any(each.target == node for each in incident.fencing):
+        return Explanation("pacemaker-died", f"Pacemaker died on {node}", "Corosync was still "
+                           f"running there. See 'journalctl -u pacemaker' on {node}.")
+    if change.now != LOST and not any(fencing.target == node for fencing in incident.fencing):
         return Explanation("shutdown", f"{node} was shut down, or Pacemaker was stopped there")
     if change.now == LEFT:
-        return Explanation("unknown", f"{node} was switched off for a reason that these records do "
-                           "not show", "See 'journalctl -u pacemaker' of that minute on all nodes.")
-    return incident.death(node, cause.when, deaths)
+        return Explanation("unknown", f"{node} was fenced for a reason that these records do not "
+                           "show", "See 'journalctl -u pacemaker' for that minute on all nodes.")
+    return incident.explain_loss(node, cause.when, losses)
 
 
-def _attribute(node: str, name: str, change: Change, recorded: Recorded) -> Explanation:
-    """Say what a transient attribute of a node tells."""
+def _explain_attribute(node: str, name: str, change: CibChange,
+                       pe_input: SchedulerInput) -> Explanation:
+    """Describe the change of a transient node attribute."""
     if name.startswith(PROMOTION):
         return Explanation("promotion", f"the promotion score of {name[len(PROMOTION):]} on {node} "
                            f"changed from {change.was or 'nothing'} to {change.now or 'nothing'}")
     if name == "terminate" and boolean(change.now or ""):
-        return Explanation("fenced-by-hand", f"somebody wanted {node} to be switched off",
-                           "That was the attribute terminate, as 'crm node fence' sets it.")
-    if name not in {each.value("name") or PINGD for each in recorded.resources.values()
-                    if each.type in PING}:
+        return Explanation("fenced-by-hand", f"an administrator requested the fencing of {node}",
+                           "The attribute terminate was set, as 'crm node fence' does.")
+    if name not in {resource.value("name") or PINGD for resource in pe_input.resources.values()
+                    if resource.type in PING}:
         return Explanation("attribute", f"the attribute {name} of {node} changed" + (
             "" if SECRET.search(name) else f" from {change.was} to {change.now}"))
-    was, now = (int(each) if each and each.isdigit() else 0 for each in (change.was, change.now))
+    was, now = (int(value) if value and value.isdigit() else 0
+                for value in (change.was, change.now))
     if now > was:
         return Explanation("connectivity", f"{node} reached its ping hosts again")
-    what = "reached fewer of its ping hosts" if now else "no longer reached its ping hosts"
-    return Explanation("connectivity", f"{node} {what}", "The network had been gone for some time "
-                       "before: the cluster waits (dampen).")
+    text = "reached fewer of its ping hosts" if now else "no longer reached its ping hosts"
+    return Explanation("connectivity", f"{node} {text}", "The network failed some time earlier, "
+                       "because the cluster waits before it reacts (dampen).")
 
 
-def _failure(change: Change, incident: Incident) -> Explanation:
-    """Say how a resource failed, and whether it may stay."""
+def _explain_failure(change: CibChange, incident: Incident) -> Explanation:
+    """Describe how a resource failed, and if the failure bans it from the node."""
     (_, node, resource), failed = change.key, change.now
     if not failed:
-        return Explanation("cleanup", f"the failure of {resource} on {node} was forgotten",
-                           "Somebody cleaned it up, or its failure-timeout was over.")
+        return Explanation("cleanup", f"the failure of {resource} on {node} was cleared",
+                           "An administrator cleaned it up, or its failure-timeout expired.")
     text = f"{resource} {_VERBS.get(failed.operation, f'failed to {failed.operation}')} on {node}"
     if failed.operation == "monitor":
-        text = f"{resource} {_CODES.get(failed.code, f'said {failed.code}')} on {node}"
+        text = f"{resource} {_CODES.get(failed.code, f'returned {failed.code}')} on {node}"
     if failed.timed_out:
         text = f"the {failed.operation} of {resource} timed out on {node}"
     elif failed.reason:
         text += f': "{failed.reason}"'
-    count, _ = fail_counts(incident.recorded.states[node]).get(resource, (0, 0))
-    known = incident.recorded.resources.get(resource)
-    more = "" if not incident.unwatched else \
-        f"It may have died in maintenance mode, which ended at {clock(incident.unwatched)}. "
+    count, _ = fail_counts(incident.pe_input.states[node]).get(resource, (0, 0))
+    configured = incident.pe_input.resources.get(resource)
+    ended = incident.maintenance_ended
+    more = f"It may have died in maintenance mode, which ended at {time_of_day(ended)}. " \
+        if ended else ""
     if count == INFINITY:
         more += (f"{resource} may not start on {node} again until "
-                 f"{_forgotten(resource, node, incident.recorded) or 'its failure is cleaned up'}.")
-    elif known and 0 < known.migration_threshold <= count:
-        more += (f"That was failure {count} of {known.migration_threshold} (migration-threshold), "
-                 "so it had to move.")
+                 f"{_expiry(resource, node, incident.pe_input) or 'its failure is cleaned up'}.")
+    elif configured and 0 < configured.migration_threshold <= count:
+        more += (f"That was failure {count} of {configured.migration_threshold} "
+                 "(migration-threshold), so it had to move.")
     return Explanation(FAILURE, text, more.rstrip())
 
 
-def _setting(change: Change, recorded: Recorded) -> str:
-    """Say what was changed in the configuration."""
+def _describe_setting(change: CibChange, pe_input: SchedulerInput) -> str:
+    """Describe a change of the configuration."""
     (_, tag, identifier), was, now, places = change
-    one = now or was
+    attributes = now or was
     owner = next((step.split("'")[1] for step in reversed(places[0]) if step.startswith(
         ("primitive[", "group[", "clone[", "master[", "bundle[", "node["))), "")
-    owner = {each.identifier: each.name for each in recorded.cib.nodes()}.get(owner, owner)
-    name, value = one.get("name", ""), one.get("value", "")
-    if identifier.startswith("cli-prefer-") and now and "node" not in one \
-            and is_mail_pair(recorded.cib):
-        # Its node is in a rule with a lifetime, as the commands of mailha write it.
-        return f"{one.get('rsc') or identifier} was moved by a switchover"
+    owner = {node.identifier: node.name for node in pe_input.cib.nodes()}.get(owner, owner)
+    name, value = attributes.get("name", ""), attributes.get("value", "")
+    if identifier.startswith("cli-prefer-") and now and "node" not in attributes \
+            and is_mail_pair(pe_input.cib):
+        # The commands of mailha put the node into a rule with a lifetime.
+        return f"{attributes.get('rsc') or identifier} was moved by a switchover"
     if identifier.startswith(("cli-prefer-", "cli-ban-")):
-        verb = "allowed to run anywhere again" if not now else \
-            f"{'moved to' if 'prefer' in identifier else 'banned from'} {one.get('node', 'a node')}"
-        return f"{one.get('rsc') or identifier} was {verb} by hand"
+        action = "moved to" if "prefer" in identifier else "banned from"
+        verb = f"{action} {attributes.get('node', 'a node')}" if now \
+            else "allowed to run anywhere again"
+        return f"{attributes.get('rsc') or identifier} was {verb} manually"
     if tag != "nvpair":
         verb = "added" if not was else "changed" if now else "deleted"
         return f"the {_KINDS.get(tag, tag)} {identifier} was {verb}"
@@ -168,200 +176,212 @@ def _setting(change: Change, recorded: Recorded) -> str:
         return f"{owner} was {'put on' if now and boolean(value) else 'taken out of'} standby"
     if name == "target-role" and now:
         verb = "stopped" if value.lower() == "stopped" else "started"
-        return f"{owner or 'everything'} was {verb} by hand"
+        return f"{owner or 'everything'} was {verb} manually"
     return (f"{name}{' of ' * bool(owner)}{owner} was "
             + ("deleted" if not now else "changed" if was else "set")
             + ("" if not now or SECRET.search(name) else f" to {value}"))
 
 
-def _who(recorded: Recorded) -> str:
-    """Say who has changed the configuration last.
+def _describe_author(pe_input: SchedulerInput) -> str:
+    """Return a sentence that names the author of the last configuration change.
 
-    Pacemaker 2.1.7 to 3.0.1 write the user's name where the program's belongs.
+    Pacemaker 2.1.7 to 3.0.1 write the user's name instead of the program's.
     """
-    user, client, node = (recorded.root.get(f"update-{name}", "")
+    user, client, node = (pe_input.root.get(f"update-{name}", "")
                           for name in ("user", "client", "origin"))
     program = {"cibadmin": " with crm or pcs", "": "", user: ""}.get(client, f" with {client}")
-    return f"That was {user or 'somebody'}{program} on {node}." if node else ""
+    return f"The change was made by {user or 'an unknown user'}{program} on {node}." if node else ""
 
 
-def sentence(incident: Incident, deaths: Deaths) -> str:
-    """Return the first sentence: what was away, for how long, and why."""
+def headline(incident: Incident, losses: LossAnalyzer) -> str:
+    """Return the first sentence of an incident: what was down, for how long, and why."""
     causes = listed(list(dict.fromkeys(
-        because(each, incident, deaths).text for each in incident.causes)))
-    # What moves back later, as when a node returns, is another short one.
-    until = min((each.when for each in incident.then if each.change.now in (ONLINE, None)),
+        explain(cause, incident, losses).text for cause in incident.causes)))
+    # A later failback, as after the return of a node, is a separate short outage.
+    until = min((cause.when
+                 for cause in incident.consequences if cause.change.now in (ONLINE, None)),
                 default=math.inf)
-    resources = incident.recorded.resources
-    away: list[Outage] = []
-    for outage in sorted(incident.away, key=lambda each: each.began):
+    resources = incident.pe_input.resources
+    shown: list[Outage] = []
+    for outage in sorted(incident.outages, key=lambda outage: outage.began):
         if outage.began <= until:
-            away.append(outage)
-            until = max(each.ended or math.inf for each in away)
-    if not away:
-        for verb, words in (("stop", "stop"), ("demote", "be demoted"), ("start", "start"),
-                            ("promote", "be promoted")):
-            concerned = incident.concerned(verb)
-            if concerned:
-                return (f"{_groups(concerned, incident.recorded)} had to {words} at "
-                        f"{clock(incident.began)}, because {causes}.")
-        if incident.hurt:
-            return f"The cluster started at {clock(incident.recorded.when)}, after {causes}."
-        return f"Nothing was interrupted at {clock(incident.began)}, when {causes}."
-    mail = [each for each in away if each.resource in resources
-            and matches(resources[each.resource].type, MAIL)]
-    away = mail or [each for each in away if each.role != PROMOTED] or away
-    names = "Mail" if mail else _groups({each.resource for each in away}, incident.recorded)
-    if away[0].role == PROMOTED:
+            shown.append(outage)
+            until = max(included.ended or math.inf for included in shown)
+    if not shown:
+        for verb, phrase in (("stop", "stop"), ("demote", "be demoted"), ("start", "start"),
+                             ("promote", "be promoted")):
+            affected = incident.affected(verb)
+            if affected:
+                return (f"{_format_names(affected, incident.pe_input)} had to {phrase} at "
+                        f"{time_of_day(incident.began)}, because {causes}.")
+        if incident.is_disruptive:
+            return f"The cluster started at {time_of_day(incident.pe_input.when)}, after {causes}."
+        return f"Nothing was interrupted at {time_of_day(incident.began)}, when {causes}."
+    mail = [outage for outage in shown if outage.resource in resources
+            and matches(resources[outage.resource].type, MAIL)]
+    shown = mail or [outage for outage in shown if outage.role != PROMOTED] or shown
+    names = "Mail" if mail else _format_names({outage.resource for outage in shown},
+                                              incident.pe_input)
+    if shown[0].role == PROMOTED:
         went, was = "lost the promoted instance", "had no promoted instance"
     else:
-        went, was = "went down", "were away" if " and " in names else "was away"
-    began, ended = min(each.began for each in away), max(each.ended or math.inf for each in away)
+        went, was = "went down", "were down" if " and " in names else "was down"
+    began, ended = min(outage.began for outage in shown), max(outage.ended or math.inf
+                                                              for outage in shown)
     if ended == math.inf:
         at = "at or before" if _begin_is_unknown(incident) else "at"
-        return f"{names} {went} {at} {clock(began)}, because {causes}."
-    vague = incident.estimated or incident.recorded.time_is_estimated
+        return f"{names} {went} {at} {time_of_day(began)}, because {causes}."
+    vague = incident.estimated or incident.pe_input.time_is_estimated
     return (f"{names} {was} for {'about' if vague else 'at least'} "
-            f"{max(1, int(ended) - int(began))} s ({clock(began)} to {clock(ended)}), because "
-            f"{causes}.")
+            f"{max(1, int(ended) - int(began))} s ({time_of_day(began)} to {time_of_day(ended)}), "
+            f"because {causes}.")
 
 
 def _begin_is_unknown(incident: Incident) -> bool:
     return incident.causes[0].change.key == RESTART and not incident.estimated
 
 
-def remarks(incident: Incident, deaths: Deaths) -> list[str]:
+def remarks(incident: Incident, losses: LossAnalyzer) -> list[str]:
     """Return the sentences that follow the first one."""
-    found = [because(cause, incident, deaths).more for cause in incident.causes]
+    sentences = [explain(cause, incident, losses).more for cause in incident.causes]
     if not all(cause.needed for cause in incident.causes):
-        found.append("Not all of these were needed for it.")
-    found += [f"{resource} had been degraded on {node} since {clock(since)}, for "
-              f"{max(1, incident.began - since)} s before: users may have been affected that long."
-              for resource, node, since in incident.degraded]
-    if any(outage.unrecorded for outage in incident.away):
-        found.append("The end of this outage is unknown: all nodes stopped before it was saved.")
-    return list(dict.fromkeys(filter(None, found)))
+        sentences.append("Not all of these causes were necessary.")
+    sentences += [f"{resource} had been degraded on {node} since {time_of_day(since)}, for "
+                  f"{max(1, incident.began - since)} s before the outage. Users may have been "
+                  "affected during that time." for resource, node, since in incident.degraded]
+    if any(outage.unrecorded for outage in incident.outages):
+        sentences.append(
+            "The end of this outage is unknown: all nodes stopped before it was saved.")
+    return list(dict.fromkeys(filter(None, sentences)))
 
 
-def _groups(names: set[str], recorded: Recorded) -> str:
-    """Name groups of which all resources are named, and the other resources."""
+def _format_names(names: set[str], pe_input: SchedulerInput) -> str:
+    """Return the names of resources as a list in words. A complete group is shown by its name."""
     tops: dict[str, set[str]] = {}
-    for name, resource in recorded.resources.items():
+    for name, resource in pe_input.resources.items():
         tops.setdefault((*resource.containers, name)[0], set()).add(name)
     whole = {top: members for top, members in tops.items() if members <= names}
     return listed(sorted({*whole, *names.difference(*whole.values())}))
 
 
-def course(incident: Incident, deaths: Deaths) -> list[tuple[float, str]]:
-    """Return what happened then, each with its time."""
-    found = [(float(cause.when), because(cause, incident, deaths).text) for cause in incident.then
-             if not cause.change.key[-1].startswith(PROMOTION)]
+def timeline(incident: Incident, losses: LossAnalyzer) -> list[tuple[float, str]]:
+    """Return the events that followed the cause, each with its time."""
+    entries = [(float(cause.when), explain(cause, incident, losses).text)
+               for cause in incident.consequences
+               if not cause.change.key[-1].startswith(PROMOTION)]
     for fencing in incident.fencing:
-        verb = "switched" if fencing.succeeded else "could not switch"
-        what = f"counted {fencing.target} as off: the time of its watchdog was over" \
+        verb = "fenced" if fencing.succeeded else "could not fence"
+        text = f"counted {fencing.target} as fenced after its watchdog timeout" \
             if fencing.by_watchdog \
-            else f"{verb} {fencing.target} off" + f": {fencing.reason}" * bool(fencing.reason)
-        found.append((fencing.when, f"{fencing.by or 'the cluster'} {what}"))
-    places: dict[tuple[str, str, str], list[Outage]] = {}
-    for outage in incident.away:
+            else f"{verb} {fencing.target}" + f": {fencing.reason}" * bool(fencing.reason)
+        entries.append((fencing.when, f"{fencing.by or 'the cluster'} {text}"))
+    by_route: dict[tuple[str, str, str], list[Outage]] = {}
+    for outage in incident.outages:
         if outage.ended:
-            # Neither a clone nor what starts after a restart has come from another node.
-            resource = incident.recorded.resources.get(outage.resource)
-            moved = not (incident.recorded.restarted or resource and resource.is_cloned)
-            places.setdefault((outage.was_on if moved else "", outage.is_on, outage.role),
-                              []).append(outage)
-    for (old, new, role), moves in places.items():
-        names = _groups({each.resource for each in moves}, incident.recorded)
-        found.append((max(each.ended or 0 for each in moves),
-                      f"{names} was promoted on {new}" if role == PROMOTED
-                      else f"{names} started again on {new}" if old in ("", new)
-                      else f"{names} had moved from {old} to {new}"))
-    return sorted(found)
+            # Clones, and resources that start after a cluster restart, have not moved.
+            resource = incident.pe_input.resources.get(outage.resource)
+            moved = not (incident.pe_input.restarted or resource and resource.is_cloned)
+            by_route.setdefault((outage.was_on if moved else "", outage.is_on, outage.role),
+                                []).append(outage)
+    for (old, new, role), moves in by_route.items():
+        names = _format_names({outage.resource for outage in moves}, incident.pe_input)
+        entries.append((max(outage.ended or 0 for outage in moves),
+                        f"{names} was promoted on {new}" if role == PROMOTED
+                        else f"{names} started again on {new}" if old in ("", new)
+                        else f"{names} had moved from {old} to {new}"))
+    return sorted(entries)
 
 
-def _forgotten(resource: str, node: str, recorded: Recorded) -> str:
-    """Say when the cluster forgets the failures of a resource by itself; "" if it does not."""
-    known = recorded.resources.get(resource)
-    _, last = fail_counts(recorded.states[node]).get(resource, (0, 0))
-    if not (known and known.failure_timeout and last):
+def _expiry(resource: str, node: str, pe_input: SchedulerInput) -> str:
+    """Return when the failures of a resource expire, or "" if they never do."""
+    configured = pe_input.resources.get(resource)
+    _, last = fail_counts(pe_input.states[node]).get(resource, (0, 0))
+    if not (configured and configured.failure_timeout and last):
         return ""
-    until = time.localtime(last + known.failure_timeout)
+    until = time.localtime(last + configured.failure_timeout)
     return f"{time.strftime('%A, %H:%M:%S', until)} (failure-timeout)"
 
 
-def left(now: Recorded, fencings: Sequence[Fencing], last: Incident | None) -> Iterator[Left]:
-    """Yield what is left to do in a cluster, with the command for it.
+def open_items(now: SchedulerInput, fencings: Sequence[Fencing],
+               last: Incident | None) -> Iterator[OpenItem]:
+    """Yield the problems that remain in a cluster, each with the command to run.
 
-    last: the last incident of all.
+    last: the newest incident.
     """
-    off = {each.target for each in fencings if each.succeeded and each.when >= now.when}
+    fenced = {fencing.target
+              for fencing in fencings if fencing.succeeded and fencing.when >= now.when}
     stopped, end = down(now), now.when
     is_pair = is_mail_pair(now.cib)
     if last and last.inputs[-1] is now:
-        stopped |= {each.resource for each in last.away if not each.ended}
-        stopped |= last.concerned("stop", "start")
+        stopped |= {outage.resource for outage in last.outages if not outage.ended}
+        stopped |= last.affected("stop", "start")
         end = max(end, last.began)
     if now.lacks_quorum:
         stopped |= {name for name in services(now) - running(now)
                     if not now.resources[name].is_cloned}
-    names = _groups({name for name, each in now.resources.items()
-                     if name in stopped and not each.is_stopped}, now)
+    names = _format_names({name for name, resource in now.resources.items()
+                           if name in stopped and not resource.is_stopped}, now)
     if names:
         # 'mailha status' does not show other services of the same cluster.
         is_mail = is_pair and any(name in stopped and matches(resource.type, MAIL)
                                   for name, resource in now.resources.items())
-        yield Left(names, f"{names} {'were' if ' and ' in names else 'was'} down when the records "
-                   f"end, at {clock(end)}. This shows what runs now",
-                   "mailha status" if is_mail else "crm_mon -1")
+        yield OpenItem(names,
+                       f"{names} {'were' if ' and ' in names else 'was'} down at the end of the "
+                       f"records ({time_of_day(end)}). To see the current state, run",
+                       "mailha status" if is_mail else "crm_mon -1")
     if now.lacks_quorum:
         yield _without_quorum(now)
     for constraint in now.cib.section("constraints"):
         name, resource = constraint.get("id", ""), constraint.get("rsc", "")
         if name.startswith(("cli-prefer-", "cli-ban-")):
-            what = "has to stay on" if name.startswith("cli-prefer-") else "may not run on"
-            yield Left(resource, f"{resource} {what} {constraint.get('node', 'its node')}, since "
-                       f"an administrator moved it ({name})",
-                       shlex.join(["crm_resource", "--clear", "-r", resource]))
+            phrase = "must stay on" if name.startswith("cli-prefer-") else "may not run on"
+            yield OpenItem(resource, f"{resource} {phrase} {constraint.get('node', 'its node')}, "
+                           f"because an administrator moved it ({name})",
+                           shlex.join(["crm_resource", "--clear", "-r", resource]))
     for node, state in now.states.items():
-        if membership(state) == LOST and node not in off and has_watchdog(now.cib, node):
-            yield Left(node, f"{node} is lost. Wait a minute: it counts as off when the time of "
-                       "its watchdog is over. This shows how far that is",
-                       "mailha status" if is_pair else "crm_mon -1")
-        elif membership(state) == LOST and node not in off:
-            yield Left(node, f"{node} is lost, and no record says that it was switched off. While "
-                       "'crm_mon -1' shows it as UNCLEAN, nothing that ran there starts elsewhere: "
-                       "go and see that it has no power. Only then",
-                       TAKEOVER if is_pair else shlex.join(["stonith_admin", "--confirm", node]))
+        if membership(state) == LOST and node not in fenced and has_watchdog(now.cib, node):
+            yield OpenItem(node, f"{node} is lost. Wait a minute: it counts as fenced after its "
+                           "watchdog timeout. To see the current state, run",
+                           "mailha status" if is_pair else "crm_mon -1")
+        elif membership(state) == LOST and node not in fenced:
+            yield OpenItem(node, f"{node} is lost, and no record shows that it was fenced. While "
+                           "'crm_mon -1' shows it as UNCLEAN, its resources do not start "
+                           "elsewhere. Verify that it has no power, and only then run",
+                           TAKEOVER if is_pair
+                           else shlex.join(["stonith_admin", "--confirm", node]))
         elif membership(state) not in (ONLINE, COMING):
-            yield Left(node, f"{node} is not in the cluster: nothing can take over there")
+            yield OpenItem(node, f"{node} is not in the cluster, so it cannot take over")
         for resource in sorted(fail_counts(state)):
-            until = _forgotten(resource, node, now)
-            yield Left(resource, f"{resource} has failed on {node}, which counts until "
-                       f"{until or 'it is cleaned up'}",
-                       shlex.join(["crm_resource", "--cleanup", "-r", resource, "-N", node]),
-                       passes=bool(until))
+            until = _expiry(resource, node, now)
+            yield OpenItem(resource,
+                           f"{resource} has failed on {node}, and the failure counts until "
+                           f"{until or 'it is cleaned up'}",
+                           shlex.join(["crm_resource", "--cleanup", "-r", resource, "-N", node]),
+                           passes=bool(until))
     for member in now.cib.nodes():
         if boolean(dict(member.attributes()).get("standby", "")):
-            yield Left(member.name, f"{member.name} is on standby: nothing can take over there",
-                       shlex.join(["mailha", "maintenance", "off", member.name] if is_pair
-                                  else ["crm_standby", "--node", member.name, "--delete"]))
+            yield OpenItem(member.name, f"{member.name} is on standby, so it cannot take over",
+                           shlex.join(["mailha", "maintenance", "off", member.name] if is_pair
+                                      else ["crm_standby", "--node", member.name, "--delete"]))
     if now.in_maintenance:
-        yield Left("maintenance-mode", "the cluster is in maintenance mode: nothing is watched",
-                   "crm_attribute --name maintenance-mode --delete")
+        yield OpenItem("maintenance-mode",
+                       "the cluster is in maintenance mode and monitors nothing",
+                       "crm_attribute --name maintenance-mode --delete")
 
 
-def _without_quorum(now: Recorded) -> Left:
-    """Say that the cluster waits for other nodes, and how that ends."""
+def _without_quorum(now: SchedulerInput) -> OpenItem:
+    """Return the item for a cluster that waits for quorum, with the way to end the wait."""
     names = [member.name for member in now.cib.nodes()]
     absent = [name for name in names if membership(now.states.get(name)) in (LOST, LEFT)]
     present = listed([name for name in names if name not in absent])
     text = f"Nothing starts on {present} without quorum"
     if not absent:
-        return Left("quorum", f"{text}. This shows the votes", "corosync-quorumtool")
+        return OpenItem("quorum", f"{text}. To see the votes, run", "corosync-quorumtool")
     text += (f". These records do not show what runs on {listed(absent)}: start the cluster there, "
              "or repair the network")
     if len(names) == 2 and membership(now.states.get(absent[0])) == LEFT:
-        return Left("quorum", f"{text}. Only if you have seen that {absent[0]} has no power, let "
-                    f"{present} go on alone", TAKEOVER if is_mail_pair(now.cib)
-                    else "corosync-cmapctl -s quorum.cancel_wait_for_all u8 1")
-    return Left("quorum", text)
+        return OpenItem("quorum",
+                        f"{text}. Only if you have verified that {absent[0]} has no power, "
+                        f"let {present} continue alone", TAKEOVER if is_mail_pair(now.cib)
+                        else "corosync-cmapctl -s quorum.cancel_wait_for_all u8 1")
+    return OpenItem("quorum", text)

@@ -22,17 +22,17 @@ class Line(NamedTuple):
 
 
 class Boot(NamedTuple):
-    """The times of the first and the last entry that the journal has of one boot."""
+    """The times of the first and the last journal entry of one boot."""
 
     first: float
     last: float
 
 
 class Logs:
-    """The logs of all nodes, by one clock.
+    """The logs of all nodes, with their times corrected to one clock.
 
-    clocks: by how many seconds the clocks of nodes are ahead. now: the time of the last input,
-    which gives the year to lines that have none.
+    clocks: how many seconds each node's clock is ahead. now: the time of the last input, which
+    supplies the year for lines without one.
     """
 
     def __init__(self, records: Sequence[NodeRecord], clocks: Mapping[str, int], now: int) -> None:
@@ -65,7 +65,7 @@ class Logs:
 
     def completed(self, operation: str, resource: str, node: str, since: float, until: float
                   ) -> float:
-        """Return when an operation first succeeded on a node in a period; 0 if no line says so."""
+        """Return when an operation first succeeded on a node in a period, or 0 if not logged."""
         lines = self.search(f"Result of {operation} operation for {re.escape(resource)} on "
                             rf"{re.escape(node)}: (ok|OK|0 )", [node], since, until)
         return lines[0].when if lines else 0
@@ -74,7 +74,7 @@ class Logs:
 def _parse(log: bytes, now: int) -> list[Line]:
     """Return the lines of a log that begin with a time, the oldest first.
 
-    A report has most lines twice, with and without their time zone. Only the first kind is certain.
+    A report has most lines twice, with and without a time zone. Those with a zone are preferred.
     """
     lines = log.decode("utf-8", "replace").splitlines()
     zoned = [Line(moment(match[1] + match[2]), match.string[match.end():])
@@ -83,13 +83,13 @@ def _parse(log: bytes, now: int) -> list[Line]:
 
 
 def _in_local_time(lines: Iterable[str], now: int) -> Iterator[Line]:
-    """Yield the lines that begin as in "Dec 24 02:34:57"."""
+    """Yield the lines that begin with a time such as "Dec 24 02:34:57"."""
     for line in lines:
         for year in (time.localtime(now).tm_year, time.localtime(now).tm_year - 1):
             try:
                 when = time.mktime(time.strptime(f"{year} {line[:15]}", "%Y %b %d %H:%M:%S"))
             except ValueError:
-                continue            # 29 February may be of the year before
+                continue            # 29 February may be in the previous year
             if when < now + 30 * 86400:
                 yield Line(when, line[15:])
                 break

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Which resources were down, and when: from the histories of operations in the inputs."""
+"""Find which resources were down, and when, from the operation histories in the inputs."""
 
 from __future__ import annotations
 
@@ -10,20 +10,20 @@ from mailha.cluster.cib import Resource
 from mailha.cluster.pacemaker import DEGRADED
 from mailha.cluster.status import COMING, ONLINE, has_failed, histories, membership, number
 from mailha.why.fencings import Fencing
-from mailha.why.inputs import Recorded
+from mailha.why.inputs import SchedulerInput
 
 STARTED, PROMOTED = "started", "promoted"
-"""The roles in which a resource serves."""
+"""The roles in which a resource provides its service."""
 
 ABSENT, DOWN, DEMOTED, UP = "absent", "down", "demoted", "up"
-"""What an event says. ABSENT: a probe has not found it. DEMOTED: down, and promoted until then."""
+"""Event states. ABSENT: a probe did not find the resource. DEMOTED: down, after being promoted."""
 
 REFUSED, UNRECORDED = "refused", "unrecorded"
-"""A start or a probe failed. A start was ordered, and its result was lost with all nodes."""
+"""REFUSED: a start or a probe failed. UNRECORDED: all nodes stopped before a start was recorded."""
 
 
-class Event(NamedTuple):
-    """What became of a resource on a node."""
+class ResourceEvent(NamedTuple):
+    """A state change of a resource on a node."""
 
     when: float
     state: str
@@ -31,9 +31,10 @@ class Event(NamedTuple):
 
 
 class Outage(NamedTuple):
-    """A resource that was away. ended: None while it still is. was_on, is_on: "" if not known.
+    """A period in which a resource was down.
 
-    role: PROMOTED if a clone had no promoted instance. unrecorded: whether its end is unknown.
+    ended: None while it is still down. was_on, is_on: the old and the new node, "" if unknown.
+    role: PROMOTED if a clone had no promoted instance. unrecorded: True if the end is unknown.
     """
 
     resource: str
@@ -46,23 +47,23 @@ class Outage(NamedTuple):
 
 
 def role_of(resource: Resource) -> str:
-    """Return the role in which a resource serves."""
+    """Return the role in which a resource provides its service."""
     return PROMOTED if resource.promoted_max else STARTED
 
 
-def outages(series: Sequence[Recorded], fencings: Sequence[Fencing] = (),
-            logged: Mapping[str, Iterable[Event]] = {}) -> Iterator[Outage]:
-    """Yield what was away, as far as the cluster saw it. A clone is away when all of it is.
+def find_outages(series: Sequence[SchedulerInput], fencings: Sequence[Fencing] = (),
+                 logged: Mapping[str, Iterable[ResourceEvent]] = {}) -> Iterator[Outage]:
+    """Yield the outages that the cluster saw. A clone is down only when all its instances are.
 
-    fencings: those that no input shows. logged: the events that no input shows, by resource.
+    fencings: the fencings that no input shows. logged: the events that no input shows, by resource.
     """
-    resources = {name: resource for recorded in series
-                 for name, resource in recorded.resources.items()}
+    resources = {name: resource for pe_input in series
+                 for name, resource in pe_input.resources.items()}
     for name, events in _events(series, fencings, logged).items():
         role, cloned = role_of(resources[name]), resources[name].is_cloned
         serving: set[str] = set()
         outage = None
-        # The history keeps the last operation alone: what was stopped first had run before.
+        # The history keeps only the last operation. If that is a stop, the resource ran before.
         presumed = not cloned and name in series[0].resources
         for when, state, node in events:
             if state == ABSENT:
@@ -86,30 +87,30 @@ def outages(series: Sequence[Recorded], fencings: Sequence[Fencing] = (),
             yield outage
 
 
-def down(now: Recorded) -> set[str]:
+def down(now: SchedulerInput) -> set[str]:
     """Return the resources that have stopped or failed in an input, and run nowhere."""
     return {name for name, events in _events([now], (), {}).items()
             if any(event.state != ABSENT for event in events)
             and not now.resources[name].is_cloned and not _running(events)} \
-        | {outage.resource for outage in outages([now]) if not outage.ended}
+        | {outage.resource for outage in find_outages([now]) if not outage.ended}
 
 
-def running(now: Recorded) -> set[str]:
-    """Return the resources that serve in an input."""
+def running(now: SchedulerInput) -> set[str]:
+    """Return the resources that run in an input."""
     return {name for name, events in _events([now], (), {}).items() if _running(events)}
 
 
-def services(recorded: Recorded) -> set[str]:
-    """Return the names of all resources but fencing devices."""
-    return {name for name, each in recorded.resources.items() if each.standard != "stonith"}
+def services(pe_input: SchedulerInput) -> set[str]:
+    """Return the names of all resources except the fence devices."""
+    return {name for name, resource in pe_input.resources.items() if resource.standard != "stonith"}
 
 
-def degraded_since(series: Sequence[Recorded], resource: str, node: str, until: int) -> int:
-    """Return since when a resource had been degraded at a time; 0 if it was not."""
+def degraded_since(series: Sequence[SchedulerInput], resource: str, node: str, until: int) -> int:
+    """Return when a resource became degraded, if it was degraded at the time `until`, or 0."""
     results = sorted(
         (number(operation, "last-rc-change"), operation.get("rc-code") in DEGRADED)
-        for recorded in series if node in recorded.states
-        for name, history in _histories(recorded.states[node]) if name == resource
+        for pe_input in series if node in pe_input.states
+        for name, history in _histories(pe_input.states[node]) if name == resource
         for operation in history if operation.get("op-status") != "-1"
         and number(operation, "last-rc-change") < until)
     since = 0
@@ -118,50 +119,50 @@ def degraded_since(series: Sequence[Recorded], resource: str, node: str, until: 
     return since
 
 
-def _events(series: Sequence[Recorded], fencings: Sequence[Fencing],
-            logged: Mapping[str, Iterable[Event]]) -> dict[str, list[Event]]:
+def _events(series: Sequence[SchedulerInput], fencings: Sequence[Fencing],
+            logged: Mapping[str, Iterable[ResourceEvent]]) -> dict[str, list[ResourceEvent]]:
     """Return the events of each resource, the oldest first."""
-    events: dict[str, set[Event]] = {}
+    events: dict[str, set[ResourceEvent]] = {}
     losses = [(fencing.when, fencing.target, services(series[-1])) for fencing in fencings]
     lost: set[str] = set()
-    for before, recorded in zip([None, *series], series):
-        names = services(recorded)      # the last stop of a deleted resource is not recorded
-        if before and recorded.restarted:
-            losses += [(recorded.run_began, node, names) for node in before.states]
-        for node, state in recorded.states.items():
+    for before, pe_input in zip([None, *series], series):
+        names = services(pe_input)      # the last stop of a deleted resource is not recorded
+        if before and pe_input.restarted:
+            losses += [(pe_input.run_began, node, names) for node in before.states]
+        for node, state in pe_input.states.items():
             for name, history in _histories(state):
                 if name in names:
-                    role = role_of(recorded.resources[name])
+                    role = role_of(pe_input.resources[name])
                     events.setdefault(name, set(logged.get(name, ()))).update(
                         filter(None, (_event(operation, node, role) for operation in history)))
             if membership(state) in (ONLINE, COMING):
                 lost.discard(node)
             elif node not in lost:
                 lost.add(node)
-                losses.append((recorded.when, node, names))
+                losses.append((pe_input.when, node, names))
     for when, node, names in sorted(losses):
-        for known in (events[name] for name in names & events.keys()):
-            if node in _running(sorted(event for event in known if event.when <= when)):
-                known.add(Event(when, DOWN, node))
-    return {name: sorted(known) for name, known in events.items()}
+        for resource_events in (events[name] for name in names & events.keys()):
+            if node in _running(sorted(event for event in resource_events if event.when <= when)):
+                resource_events.add(ResourceEvent(when, DOWN, node))
+    return {name: sorted(resource_events) for name, resource_events in events.items()}
 
 
-def _running(events: Iterable[Event]) -> set[str]:
+def _running(events: Iterable[ResourceEvent]) -> set[str]:
     """Return the nodes on which a resource runs after some events."""
     last = {event.node: event.state for event in events}
     return {node for node, state in last.items() if state in (UP, UNRECORDED)}
 
 
 def _histories(state: Element) -> Iterator[tuple[str, Element]]:
-    """Yield each history on a node, and the name of its resource without an instance's number."""
+    """Yield the histories of a node, each with the resource's name without an instance number."""
     return ((history.get("id", "").partition(":")[0], history) for history in histories(state))
 
 
-def _event(operation: Element, node: str, role: str) -> Event | None:
-    """Return when an operation has found or made a resource serve, or not serve.
+def _event(operation: Element, node: str, role: str) -> ResourceEvent | None:
+    """Return the state change that an operation caused or detected, or None.
 
-    A recurring monitor is recorded when its result changes: the first one after a start. So it
-    says that the resource was up by then.
+    A recurring monitor is recorded only when its result changes, and once after a start. So a
+    successful monitor shows that the resource was up at that time.
     """
     kind, code = operation.get("operation"), operation.get("rc-code")
     began = number(operation, "last-rc-change")
@@ -169,18 +170,18 @@ def _event(operation: Element, node: str, role: str) -> Event | None:
     if operation.get("op-status") == "-1" or not began:
         return None
     if role == PROMOTED and kind == "demote":
-        return Event(began, DEMOTED, node)
+        return ResourceEvent(began, DEMOTED, node)
     if kind == "stop" or role == PROMOTED and kind == "start":
-        return Event(began, DOWN, node)
+        return ResourceEvent(began, DOWN, node)
     if has_failed(operation):
         if operation.get("interval") != "0":
-            return Event(began, DOWN, node)
-        # Half a second earlier: the stop that follows may have the same second.
-        return Event(began - 0.5, REFUSED, node) if kind in ("start", "monitor") else None
+            return ResourceEvent(began, DOWN, node)
+        # Subtract half a second, because the following stop may have the same timestamp.
+        return ResourceEvent(began - 0.5, REFUSED, node) if kind in ("start", "monitor") else None
     if kind == "monitor" and code == "7":
-        return Event(began, ABSENT, node)
+        return ResourceEvent(began, ABSENT, node)
     if role == PROMOTED:
         serves = kind == "promote" or kind == "monitor" and code in ("8", "191")
     else:
         serves = kind in ("start", "monitor") and code in ("0", "8", *DEGRADED)
-    return Event(ended, UP, node) if serves else None
+    return ResourceEvent(ended, UP, node) if serves else None

@@ -17,17 +17,17 @@ from mailha.cluster import pacemaker
 from mailha.common import errors
 from mailha.node.machine import Machine
 
-PLACE = "/var/lib/pacemaker/pengine"
+PENGINE_DIRECTORY = "/var/lib/pacemaker/pengine"
 
-MOST = 500
+MAX_INPUTS = 500
 """How many of its newest inputs a node sends. An incident has about three."""
 
-LARGEST = 8 << 20
+MAX_SIZE = 8 << 20
 """The size limit of one input in bytes, compressed or not. An input of this size is not read."""
 
 NOW, FENCINGS, BOOTS = "now.xml", "fencing.xml", "boots.txt"
 
-LOGS = LOG, CONTROLLER_LOG, WITNESS_LOG = "corosync.log", "pacemaker.log", "qdevice.log"
+LOGS = LOG, PACEMAKER_LOG, WITNESS_LOG = "corosync.log", "pacemaker.log", "qdevice.log"
 
 STARTED = "Cluster Engine .*(starting up|started and ready)"
 """Matches the line that Corosync 3 or 2 logs when it starts."""
@@ -49,14 +49,14 @@ COMMANDS = {
           "UNIT=corosync.service", "+", "SYSLOG_IDENTIFIER=sbd",
           # Our fence agents log the power state that they read before they power a node off.
           *(f"SYSLOG_IDENTIFIER={agent}" for agent in FENCE_AGENTS)),
-    CONTROLLER_LOG: ("journalctl", "--quiet", "--lines=10000",
-                     "SYSLOG_IDENTIFIER=pacemaker-controld", "SYSLOG_IDENTIFIER=pacemaker-fenced"),
+    PACEMAKER_LOG: ("journalctl", "--quiet", "--lines=10000",
+                    "SYSLOG_IDENTIFIER=pacemaker-controld", "SYSLOG_IDENTIFIER=pacemaker-fenced"),
     # A separate log, because its repeated errors would push all other lines out of a shared one.
     WITNESS_LOG: ("journalctl", "--quiet", "--lines=10000", "SYSLOG_IDENTIFIER=corosync-qdevice"),
     BOOTS: ("journalctl", "--quiet", "--list-boots")}
 """The other files of a record, and the commands that print them."""
 
-QUESTION = 3.0
+QUERY_TIMEOUT = 3.0
 """The timeout in seconds for one query of Pacemaker or the journal."""
 
 CRASHES = ("/sys/fs/pstore", "/var/lib/systemd/pstore")
@@ -77,7 +77,7 @@ class NodeRecord(NamedTuple):
                                        for name, data in self.files.items()}])
 
     @classmethod
-    def of(cls, text: bytes) -> NodeRecord:
+    def from_json(cls, text: bytes) -> NodeRecord:
         """Parse the record that another node has sent. Raises errors.Failed."""
         try:
             node, files = json.loads(text)
@@ -89,10 +89,10 @@ class NodeRecord(NamedTuple):
 
 def collect(machine: Machine) -> NodeRecord:
     """Return the record of this node. Files that cannot be read are omitted."""
-    files = _newest(Path(machine.root + PLACE))
+    files = _newest(Path(machine.root + PENGINE_DIRECTORY))
     for name, command in COMMANDS.items():
         try:
-            files[name] = pacemaker.ask(machine, command, QUESTION)
+            files[name] = pacemaker.ask(machine, command, QUERY_TIMEOUT)
         except errors.MailhaError:
             continue
         if name in LOGS:
@@ -104,7 +104,7 @@ def collect(machine: Machine) -> NodeRecord:
                 when = time.strftime("%b %d %H:%M:%S", time.localtime(path.stat().st_mtime))
                 files[LOG] = files.get(LOG, b"") + f"{when} kernel: ".encode() + panic[0] + b"\n"
     try:
-        name = pacemaker.own_name(machine, QUESTION)
+        name = pacemaker.own_name(machine, QUERY_TIMEOUT)
     except errors.MailhaError:
         name = os.uname().nodename.partition(".")[0]
     return NodeRecord(name, files)
@@ -113,7 +113,7 @@ def collect(machine: Machine) -> NodeRecord:
 def _newest(directory: Path) -> dict[str, bytes]:
     """Return the newest inputs in a directory."""
     inputs = {}
-    for path in sorted(directory.glob("*.bz2"), key=os.path.getmtime)[-MOST:]:
+    for path in sorted(directory.glob("*.bz2"), key=os.path.getmtime)[-MAX_INPUTS:]:
         inputs[path.name] = path.read_bytes()
     return inputs
 
@@ -124,7 +124,7 @@ def relevant_lines(lines: Iterable[bytes]) -> bytes:
                     if not number or _RELEVANT.search(line))
 
 
-def clock(when: float) -> str:
+def time_of_day(when: float) -> str:
     """Return the time of day."""
     return time.strftime("%H:%M:%S", time.localtime(when))
 

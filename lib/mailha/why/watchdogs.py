@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the logs say of sbd and the witness: why a node has reset itself, and who had no vote.
+"""Find in the logs why a node reset itself, and when a node could not reach the witness.
 
-A reset writes no cache to the disk, so the last lines of that node may be missing.
+A reset does not flush the disk cache, so the last log lines of that node may be missing.
 """
 
 from __future__ import annotations
@@ -11,45 +11,45 @@ import re
 from typing import NamedTuple
 
 from mailha.why.logs import Logs
-from mailha.why.record import NO_WITNESS, STARTED, clock
+from mailha.why.record import NO_WITNESS, STARTED, time_of_day
 
 PAUSE = 30
-"""Seconds without a complaint of corosync-qdevice after which the witness counts as back."""
+"""Seconds without an error from corosync-qdevice after which the witness counts as reachable."""
 
 STALLS = "Servant cluster is outdated"
-"""What sbd logs when Corosync has not answered for some seconds."""
+"""The line that sbd logs when Corosync has not responded for some seconds."""
 
 _REASONS = (
     ("requires both nodes present", "sbd has neither a disk nor a witness, and the other node was "
      "gone"),
     ("qdevice is distrusted", "sync_timeout of the quorum device is longer than the timeout of the "
      "watchdog"),
-    ("requested a reset", "sbd found the order for that on its disk"),
+    ("requested a reset", "sbd found a reset request on its disk"),
     ("Quorum lost", "it had lost the quorum"),
-    ("allegedly just fenced", "it heard that it had been fenced"),
-    (STALLS, "Corosync did not answer sbd"),
+    ("allegedly just fenced", "it was notified of its own fencing"),
+    (STALLS, "Corosync did not respond to sbd"),
     ("Servant pcmk is outdated", "sbd found Pacemaker unhealthy"),
     ("Our parent is dead", "the main process of sbd had died"))
-"""A line of sbd or Pacemaker, and its meaning. The earlier ones bring about the later ones."""
+"""Log lines of sbd or Pacemaker, and their meaning. Earlier entries cause the later ones."""
 
 _RESETS = "Rebooting system|Signaling sbd.* to panic"
-_STARVES = "Latency: No liveness"
+_STOPS_FEEDING = "Latency: No liveness"
 _RECOVERS = "Servant .* is healthy|Quorum acquired|exiting normally"
-"""sbd resets the node; it no longer feeds the watchdog; all is well again."""
+"""Log lines: sbd resets the node; sbd stops feeding the watchdog; the node has recovered."""
 
-_LEAD = 90
-"""Seconds from a reason to the reset, at most."""
+_MAX_DELAY = 90
+"""The maximum time in seconds between a logged reason and the reset."""
 
 
 class Reset(NamedTuple):
-    """A node has reset itself. when: by its log. reason: a clause."""
+    """A node has reset itself. when: the time in its log. reason: the text after "because"."""
 
     when: float
     reason: str
 
 
 class Absence(NamedTuple):
-    """A node did not reach the witness, from its first complaint to its last one."""
+    """A period in which a node could not reach the witness, from its first error to its last."""
 
     node: str
     began: float
@@ -57,17 +57,17 @@ class Absence(NamedTuple):
 
     @property
     def text(self) -> str:
-        """The same as a sentence."""
-        end = f"to at least {clock(self.ended)}" if self.ended > self.began else "on"
-        return f"{self.node} did not reach the witness from {clock(self.began)} {end}."
+        """The period as a sentence."""
+        end = f"to at least {time_of_day(self.ended)}" if self.ended > self.began else "on"
+        return f"{self.node} could not reach the witness from {time_of_day(self.began)} {end}."
 
 
 def reset(logs: Logs, node: str, since: float, until: float) -> Reset | None:
-    """Return the first reset of a node by itself in a period, if its log shows one."""
-    pattern = "|".join([STARTED, _RECOVERS, _RESETS, _STARVES, *dict(_REASONS)])
+    """Return the first self-reset of a node in a period, if its log shows one."""
+    pattern = "|".join([STARTED, _RECOVERS, _RESETS, _STOPS_FEEDING, *dict(_REASONS)])
     texts: list[str] = []
     when, is_certain = 0.0, False
-    for line in logs.search(pattern, [node], since - _LEAD):
+    for line in logs.search(pattern, [node], since - _MAX_DELAY):
         has_booted = bool(re.search(STARTED, line.text))
         if has_booted and since <= when <= until:
             break
@@ -75,7 +75,7 @@ def reset(logs: Logs, node: str, since: float, until: float) -> Reset | None:
             texts, when, is_certain = [], 0.0, False
             continue
         texts.append(line.text)
-        if not is_certain and re.search(f"{_RESETS}|{_STARVES}", line.text):
+        if not is_certain and re.search(f"{_RESETS}|{_STOPS_FEEDING}", line.text):
             when, is_certain = line.when, bool(re.search(_RESETS, line.text))
     if not since <= when <= until:
         return None
@@ -84,13 +84,13 @@ def reset(logs: Logs, node: str, since: float, until: float) -> Reset | None:
 
 
 def absences(logs: Logs, since: float = -math.inf, until: float = math.inf) -> list[Absence]:
-    """Return the absences of the witness that reach into a period, the oldest first."""
-    every: list[Absence] = []
+    """Return the absences of the witness that overlap a period, the oldest first."""
+    periods: list[Absence] = []
     for node in logs.nodes:
         for line in logs.search(NO_WITNESS, [node]):
-            if every and every[-1].node == node and line.when <= every[-1].ended + PAUSE:
-                every[-1] = every[-1]._replace(ended=line.when)
+            if periods and periods[-1].node == node and line.when <= periods[-1].ended + PAUSE:
+                periods[-1] = periods[-1]._replace(ended=line.when)
             else:
-                every.append(Absence(node, line.when, line.when))
-    return sorted((absence for absence in every if since <= absence.ended + PAUSE
+                periods.append(Absence(node, line.when, line.when))
+    return sorted((absence for absence in periods if since <= absence.ended + PAUSE
                    and absence.began <= until), key=lambda absence: absence.began)
