@@ -131,7 +131,7 @@ def test_only_the_tie_breaker_goes_on_alone(sandbox: Sandbox, node: str, decides
     [finding] = document["findings"]
     assert {fault for [fault] in [finding["fault"], *finding["alike"]]} == {
         f"power:{decides}", f"blackout:{decides}", f"blackout:{other}"}
-    assert "in place of auto_tie_breaker" in finding["remedy"]
+    assert "instead of auto_tie_breaker" in finding["remedy"]
 
 
 def test_a_script_from_windows_keeps_its_continued_lines(sandbox: Sandbox) -> None:
@@ -157,7 +157,7 @@ def test_a_remedy_may_exceed_the_limit_of_resources(sandbox: Sandbox) -> None:
     """After the whole simulation 100 resources were refused as 101."""
     text = PAIR_WITH_BMCS + "".join(f"pcs resource create p{number} Dummy --disabled\n"
                                     for number in range(96))
-    assert "Remedy: a second way to switch each node off" in read(sandbox, text, code=1)
+    assert "Remedy: a second way to fence each node" in read(sandbox, text, code=1)
 
 
 @pytest.mark.parametrize("agent, named, absent", [
@@ -173,13 +173,13 @@ def test_only_a_mail_pair_is_sent_to_takeover(sandbox: Sandbox, agent: str, name
 def test_two_devices_with_the_address_of_one_bmc_endanger_the_data(sandbox: Sandbox) -> None:
     text = PAIR_WITH_BMCS.replace("192.0.2.4", "192.0.2.3")
     said = read(sandbox, text, "--bmc-power", "own", code=1)
-    assert "both switch off the machine with the BMC at 192.0.2.3" in said and "NOT SAFE" in said
+    assert "both power off the machine with the BMC at 192.0.2.3" in said and "NOT SAFE" in said
 
 
 @pytest.mark.parametrize("text, remedy", [
     (SOUND_PAIR.replace("fence_apc", "fence_compute"), "a fence device for each node that really"),
     pytest.param(SOUND_PAIR + "pcs property set fencing-enabled=false\n",
-                 "fencing that works: fencing-enabled=true", marks=pytest.mark.matrix)])
+                 "working fencing: fencing-enabled=true", marks=pytest.mark.matrix)])
 def test_stonith_enabled_is_not_advised_where_it_changes_nothing(
         sandbox: Sandbox, text: str, remedy: str) -> None:
     said = read(sandbox, text, code=1)
@@ -190,15 +190,15 @@ def test_stonith_enabled_is_not_advised_where_it_changes_nothing(
     ("<cib>", "not well-formed"), ("<crm_mon/>", "begins with <crm_mon>"),
     ("<cib validate-with='pacemaker-3.0' epoch='1' num_updates='0' admin_epoch='0'>\n<wrong/>"
      "</cib>",
-     f"/draft{LINE} is not as Pacemaker's schema wants it: Did not expect element wrong there"),
+     f"/draft{LINE} violates Pacemaker's schema: Did not expect element wrong there"),
     ("<cib validate-with='pacemaker-9.0' epoch='1' num_updates='0' admin_epoch='0'><new/></cib>",
      "run this command on a node of that cluster"),
     ("<!DOCTYPE cib []><cib/>", "document type"),
     ("Dear all,\nplease find attached\n", "/draft is no configuration"),
     ("pcs resource create x Dummy bundle\n", "line 1: 'pcs resource create x Dummy bundle'"),
     ("pcs constraint colocation a with b\n", "line 1: 'pcs constraint colocation a with b'"),
-    ("if true; then\npcs resource create x Dummy\n", "that the shell refuses: line 3"),
-    ("Cluster Name: x\nResources:\n", "is what 'pcs config' prints"), ("\n", "/draft is empty"),
+    ("if true; then\npcs resource create x Dummy\n", "not a valid shell script: line 3"),
+    ("Cluster Name: x\nResources:\n", "is the output of 'pcs config'"), ("\n", "/draft is empty"),
     ("".join(f"pcs resource create p{number} Dummy\n" for number in range(101)), "too many")],
     ids=["cut off", "no CIB", "schema", "newer schema", "document type", "no configuration",
          "script", "forgotten word", "unfinished script", "pcs config", "nothing", "size"])
@@ -221,11 +221,11 @@ def read(sandbox: Sandbox, text: str, *options: str, code: int) -> str:
 
 def test_the_summary_does_not_contradict_the_findings(sandbox: Sandbox) -> None:
     said = read(sandbox, SOUND_PAIR.replace("pcs stonith", "true"), code=1)
-    assert "service NEVER STARTS" in said and "comes back" not in said
+    assert "service NEVER STARTS" in said and "recovers" not in said
     said = read(sandbox, SOUND_PAIR, code=0)
     faults = int(said.partition(" ")[0])
     assert said.count("only alice comes back") == said.count("And 1 like it") == 1
-    assert f"comes back by itself after {faults - 2} of {faults} single failures; see below" in said
+    assert f"recovers automatically after {faults - 2} of {faults} single failures; see below" in said
 
 
 def test_what_is_disabled_until_the_cluster_is_built_is_simulated(sandbox: Sandbox) -> None:
@@ -233,7 +233,7 @@ def test_what_is_disabled_until_the_cluster_is_built_is_simulated(sandbox: Sandb
     lines = [line + " --disabled" * line.startswith("pcs resource create")
              for line in SOUND_PAIR.splitlines()]
     said = read(sandbox, "\n".join(lines), code=0)
-    assert "before each fault" in said and "all resources are disabled" in said
+    assert "before each fault" in said and "all resources are enabled" in said
     assert "there is no resource that could start" in read(sandbox, lines[0] + "\npcs property set "
                                                            "stonith-enabled=false\n", code=0)
 
@@ -253,7 +253,7 @@ def test_a_remedy_fits_the_mistake(sandbox: Sandbox) -> None:
     """Equal delays, a disk that may follow the secondary, and a BMC that checks nothing."""
     said = read(sandbox, MISTAKES, code=1)
     assert "Remedy: pcmk_delay_base=15s for one, so that alice survives" in said
-    assert "NOT ALL OF IT STARTS" in said and "'promote CLONE then start'" in said
+    assert "NOT ALL RESOURCES START" in said and "'promote CLONE then start'" in said
     assert "as soon as one reports success, which method=cycle does not check" in said
     forgotten = [line for line in MISTAKES.splitlines() if not line.startswith("pcs constraint")]
     assert "'promote CLONE then start'" in read(sandbox, "\n".join(forgotten), code=1)
@@ -272,7 +272,7 @@ def test_a_device_that_takes_only_the_disks_away_is_not_enough_for_an_address(
 def test_nothing_is_said_to_stand_below_that_was_left_out(sandbox: Sandbox) -> None:
     text = SOUND_PAIR + "pcs property set stonith-enabled=false\n"
     said = read(sandbox, text, "--ignore", "doubled", code=1)
-    assert "data NOT SAFE, as --ignore or --than accepts service" in said
+    assert "data NOT SAFE, but accepted with --ignore or --baseline service" in said
 
 
 def test_what_is_accepted_is_left_out_and_does_not_count(sandbox: Sandbox) -> None:
@@ -280,8 +280,8 @@ def test_what_is_accepted_is_left_out_and_does_not_count(sandbox: Sandbox) -> No
     said = read(sandbox, PAIR_WITH_BMCS, code=1)
     assert "[unfenced]" in said
     accepted = read(sandbox, PAIR_WITH_BMCS, "--ignore", "unfenced", code=0)
-    assert "[unfenced]" not in accepted and "Left out with --ignore: unfenced." in accepted
-    line = re.search(r"comes back by itself after \d+ of \d+", said)
+    assert "[unfenced]" not in accepted and "Omitted with --ignore: unfenced." in accepted
+    line = re.search(r"recovers automatically after \d+ of \d+", said)
     assert line and line[0] in accepted
     assert "[unfenced]" not in read(sandbox, PAIR_WITH_BMCS, "--bmc-power", "own", code=0)
 
@@ -291,7 +291,7 @@ def test_a_service_that_only_one_node_may_run_is_an_outage_when_that_node_dies(
     """It passed, as no node was left that could have taken it over."""
     sandbox.path("/old").write_text(SOUND_PAIR)
     text = SOUND_PAIR + "pcs constraint location service avoids bob=INFINITY\n"
-    document = prove(sandbox, text, "--than", "/old", "--junit", "/junit.xml", code=1)
+    document = prove(sandbox, text, "--baseline", "/old", "--junit", "/junit.xml", code=1)
     assert found(document) == {"service one-node power:alice"}
     assert "service can run on alice only" in document["findings"][0]["story"]
     suite = ElementTree.fromstring(sandbox.path("/junit.xml").read_text())
@@ -392,7 +392,7 @@ def test_who_has_no_crmsh_is_told_which_package_it_is(sandbox: Sandbox) -> None:
 def test_a_limit_that_is_too_short_is_no_answer(sandbox: Sandbox) -> None:
     sandbox.path("/draft").write_text(SOUND_PAIR)
     done = sandbox.run(["mailha", "prove", "/draft", "--limit", "0"], timeout=LIMIT)
-    assert (done.returncode, done.stdout) == (3, "") and "give it more time" in done.stderr
+    assert (done.returncode, done.stdout) == (3, "") and "allow more time" in done.stderr
 
 
 def test_no_password_stays_behind_when_it_is_ended(sandbox: Sandbox) -> None:
@@ -416,7 +416,7 @@ def test_no_copy_of_the_configuration_is_written_to_a_disk(sandbox: Sandbox) -> 
 def test_who_may_not_ask_the_cluster_is_told_so(sandbox: Sandbox) -> None:
     done = sandbox.run(["setpriv", "--reuid", "65534", "--clear-groups", "mailha", "prove"],
                        timeout=LIMIT)
-    assert done.returncode == 3 and "use sudo, or name a file" in done.stderr
+    assert done.returncode == 3 and "use sudo, or specify a configuration file" in done.stderr
 
 
 def test_a_person_reads_the_story_and_what_helps(sandbox: Sandbox) -> None:
@@ -424,7 +424,7 @@ def test_a_person_reads_the_story_and_what_helps(sandbox: Sandbox) -> None:
     said = sandbox.run(["mailha", "prove", "/draft"], timeout=LIMIT).stdout
     assert "data     NOT SAFE" in said
     assert "bob starts service while alice still has it" in " ".join(said.split())
-    assert "Remedy: fencing that works" in said
+    assert "Remedy: working fencing" in said
     assert max(map(len, said.splitlines())) <= 80
 
 

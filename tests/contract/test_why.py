@@ -46,17 +46,17 @@ def explained(machine: Sandbox, case: str, *options: str, codes: Sequence[int] =
 @pytest.mark.parametrize("case, kind, text, code", [
     ("monitor-timeout", "failure", "the monitor of cafe timed out on bob", 1),
     ("failure-timeout", "time",
-     "the failure of till on alice was forgotten after its failure-timeout", 0),
-    ("start-fails", "failure", "cafe was not running any more on alice", 1),
+     "the failure of till on alice expired after its failure-timeout", 0),
+    ("start-fails", "failure", "cafe was no longer running on alice", 1),
     ("parameter", "configuration", "colour of cafe was set to blue", 1),
-    ("maintenance", "failure", "cafe was not running any more on bob", 0),
+    ("maintenance", "failure", "cafe was no longer running on bob", 0),
     ("gateway", "connectivity", "bob no longer reached its ping hosts", 0),
     ("shutdown", "shutdown", "bob was shut down, or Pacemaker was stopped there", 1),
     ("power-cut", "node-lost", "bob was lost", 1),
     ("network-cut", "network", "the network between alice and bob was cut", 1),
-    ("stonith-by-hand", "fenced-by-hand", "somebody switched alice off", 1),
+    ("stonith-by-hand", "fenced-by-hand", "an administrator fenced alice", 1),
     # Pacemaker 3.0 on three nodes, with a stand-in for DRBD on two of them that replicates nothing.
-    ("promoted-fails", "failure", "mirror was not running any more on alice", 1),
+    ("promoted-fails", "failure", "mirror was no longer running on alice", 1),
     ("promoted-power-cut", "node-lost", "alice died", 1),
     ("three-nodes", "network", "the network between carol and the others was cut", 0),
 ])
@@ -70,15 +70,15 @@ def test_the_true_cause_is_named(sandbox: Sandbox, case: str, kind: str, text: s
 def test_a_reset_by_sbd_and_the_wait_for_the_watchdog_are_explained(sandbox: Sandbox) -> None:
     said = told(sandbox, "watchdog", "--all").stdout
     assert "because bob or its Corosync stalled" in said
-    assert "bob reset itself at 12:28:50, because Corosync did not answer sbd" in said
-    assert "alice counted bob as off: the time of its watchdog was over" in said
-    assert "alice did not reach the witness from 12:23:10 to at least 12:23:36" in said
+    assert "bob reset itself at 12:28:50, because Corosync did not respond to sbd" in said
+    assert "alice counted bob as fenced after its watchdog timeout" in said
+    assert "alice could not reach the witness from 12:23:10 to at least 12:23:36" in said
 
 
 def test_two_faults_within_a_second_are_two_incidents(sandbox: Sandbox) -> None:
     first, second, *_ = explained(sandbox, "two-causes")
     assert [each["text"] for each in first["causes"]] == ["alice was lost"]
-    assert [each["text"] for each in second["causes"]] == ["cafe was not running any more on bob"]
+    assert [each["text"] for each in second["causes"]] == ["cafe was no longer running on bob"]
 
 
 def test_a_person_reads_the_service_first_and_then_what_is_left_to_do(sandbox: Sandbox) -> None:
@@ -87,14 +87,15 @@ def test_a_person_reads_the_service_first_and_then_what_is_left_to_do(sandbox: S
                         "/why/power-cut/bob"], timeout=LIMIT)
     assert done.stdout.startswith("""\
 Thursday, 2026-12-24
-Mail was away for at least 55 s (02:34:56 to 02:35:51), because bob was lost.
-  Power, hardware, a kernel panic, a hang or its network: ask its BMC with
-  --bmc bob. Its own log tells more when it is back.
-  02:35:11  alice switched bob off
+Mail was down for at least 55 s (02:34:56 to 02:35:51), because bob was lost.
+  Possible causes: power, hardware, a kernel panic, a hang or a network
+  failure. Check its BMC with --bmc bob. Its log will show more when it is
+  back.
+  02:35:11  alice fenced bob
   02:35:31  bob came back
 """)
     assert done.stdout.endswith(
-        "Left to do:\n  bob is not in the cluster: nothing can take over there.\n")
+        "Left to do:\n  bob is not in the cluster, so it cannot take over.\n")
 
 
 def told(machine: Sandbox, case: str, *options: str, nodes: bool = True
@@ -115,24 +116,24 @@ def test_a_fencing_without_a_recorded_reason_is_not_blamed_on_the_failure_before
     """cafe had died 5 s before."""
     done = told(sandbox, "network-cut")
     assert done.stdout.startswith(
-        "Thursday, 2026-12-24 Mail went down at 02:41:52, because bob was switched off for a "
-        "reason that these records do not show. See 'journalctl -u pacemaker' of that minute on "
-        "all nodes. 02:41:52 alice switched bob off"), done.stdout
+        "Thursday, 2026-12-24 Mail went down at 02:41:52, because bob was fenced for a "
+        "reason that these records do not show. See 'journalctl -u pacemaker' for that minute on "
+        "all nodes. 02:41:52 alice fenced bob"), done.stdout
 
 
 def test_a_failure_that_the_cluster_forgets_by_itself_is_nothing_to_do(sandbox: Sandbox) -> None:
     done = told(sandbox, "maintenance")
-    assert "cafe has failed on bob, which counts until Thursday, 02:43:46 (failure-timeout)." \
+    assert "cafe has failed on bob, and the failure counts until Thursday, 02:43:46 (failure-timeout)." \
         in done.stdout, done.stdout
     assert "Left to do" not in done.stdout and done.returncode == 0
 
 
 @pytest.mark.parametrize("case, text", [
-    ("monitor-timeout", "shop was down when the records end, at 02:30:26. This shows what runs "
-     "now: crm_mon -1"),
-    ("network-cut", "cafe, kopano and mysql were down when the records end, at 02:41:52."),
-    ("two-causes", "kopano and mysql were down when the records end, at 02:48:50."),
-    ("start-fails", "cafe was down when the records end, at 02:32:29."),
+    ("monitor-timeout", "shop was down at the end of the records (02:30:26). To see the "
+     "current state, run: crm_mon -1"),
+    ("network-cut", "cafe, kopano and mysql were down at the end of the records (02:41:52)."),
+    ("two-causes", "kopano and mysql were down at the end of the records (02:48:50)."),
+    ("start-fails", "cafe was down at the end of the records (02:32:29)."),
 ])
 def test_a_service_that_was_down_when_the_records_end_is_left_to_do(sandbox: Sandbox, case: str,
                                                                     text: str) -> None:
@@ -142,7 +143,7 @@ def test_a_service_that_was_down_when_the_records_end_is_left_to_do(sandbox: San
 
 def test_maintenance_mode_is_named_where_a_service_may_have_died_in_it(sandbox: Sandbox) -> None:
     done = told(sandbox, "maintenance")
-    assert ("because cafe was not running any more on bob. It may have died in maintenance mode, "
+    assert ("because cafe was no longer running on bob. It may have died in maintenance mode, "
             "which ended at 02:33:38." in done.stdout), done.stdout
     assert "maintenance" not in told(sandbox, "monitor-timeout").stdout
 
@@ -167,13 +168,13 @@ def test_a_node_that_was_back_is_not_fenced_for_what_came_before(sandbox: Sandbo
     fencings = place / "fencing.xml"
     fencings.write_text(fencings.read_text().replace(
         'target="bob" client="pacemaker-fenced.46"', 'target="alice" client="pacemaker-fenced.46"'))
-    assert "at 02:41:52, because alice was switched off for a reason that these records do not " \
+    assert "at 02:41:52, because alice was fenced for a reason that these records do not " \
         "show" in told(sandbox, "again").stdout
 
 
 def test_records_that_end_before_a_fencing_do_not_say_that_there_was_none(sandbox: Sandbox) -> None:
     shutil.copytree(RECORDED / "network-cut" / "alice", sandbox.path("/why/early/alice"))
-    assert "bob is lost, and no record says that it was switched off" \
+    assert "bob is lost, and no record shows that it was fenced" \
         in told(sandbox, "early").stdout
 
 
@@ -199,8 +200,8 @@ def test_without_options_the_last_incident_that_hurt_is_told_and_the_others_are_
         "reached its ping hosts."), done.stdout
     assert done.stdout.endswith("2 more incidents since 02:47:35: --all"), done.stdout
     # Later somebody stopped shop there, and here a node died that had nothing.
-    assert "cafe was away" in told(sandbox, "maintenance").stdout
-    assert "Mail was away" in told(sandbox, "power-cut").stdout
+    assert "cafe was down for" in told(sandbox, "maintenance").stdout
+    assert "Mail was down for" in told(sandbox, "power-cut").stdout
 
 
 @pytest.mark.parametrize("found, text", [
@@ -247,7 +248,7 @@ def test_the_event_log_of_the_bmc_says_which_power_supply_failed(sandbox: Sandbo
         mailha why --bmc bob /why/gateway/bob; kill $!"""], timeout=LIMIT)
     works = SUITE != "bullseye"
     assert ("PS2 Status: Power input lost" in done.stdout) == works, done.stdout + done.stderr
-    assert ("pyghmi of this machine has a defect" in done.stderr) != works
+    assert ("installed pyghmi has a bug" in done.stderr) != works
     assert "hidden" not in done.stdout + done.stderr
 
 
@@ -345,7 +346,7 @@ def test_power_cuts_a_minute_apart_and_blackouts_are_told_as_they_were(sandbox: 
             f"0 4f0c Sat 2026-12-26 {first} UTC Sat 2026-12-26 {last} UTC\n"
             for first, last in boots))
     done = told(sandbox, "blackouts", "--all")
-    outage = r"Mail was away for [^(]*\((\S+) to (\S+)\), because ([^.]*)"
+    outage = r"Mail was down for [^(]*\((\S+) to (\S+)\), because ([^.]*)"
     assert re.findall(outage, done.stdout) == [
         ("05:08:36", "05:08:47", "bob died"),
         ("05:09:26", "05:09:32", "alice lost its power"),
@@ -354,8 +355,9 @@ def test_power_cuts_a_minute_apart_and_blackouts_are_told_as_they_were(sandbox: 
         ("05:11:51", "05:12:40", "alice and bob stopped without a shutdown"),
         ("05:12:53", "05:12:56", "bob was put on standby"),
         ("05:13:22", "05:14:47", "alice and bob stopped without a shutdown")], done.stdout
-    assert "away for about 49 s" in done.stdout and "A power failure looks like" in done.stdout
-    assert "05:09:30 bob switched alice off" in done.stdout, "the fencer has forgotten that"
+    assert "down for about 49 s" in done.stdout
+    assert "The cause may be a power failure" in done.stdout
+    assert "05:09:30 bob fenced alice" in done.stdout, "the fencer has forgotten that"
     assert not done.stderr and done.returncode == 0
 
 
@@ -389,7 +391,7 @@ def test_nothing_to_read_is_no_answer(sandbox: Sandbox) -> None:
                     dirs_exist_ok=True)
     done = sandbox.run(["mailha", "why", "/why/empty"], timeout=LIMIT)
     assert done.returncode == 3 and not done.stdout
-    assert "no records of Pacemaker are in" in done.stderr and "alice/ bob/" in done.stderr
+    assert "no Pacemaker records found in" in done.stderr and "alice/ bob/" in done.stderr
 
 
 def test_a_torn_file_is_named_and_the_rest_is_told(sandbox: Sandbox) -> None:
@@ -399,7 +401,7 @@ def test_a_torn_file_is_named_and_the_rest_is_told(sandbox: Sandbox) -> None:
     (torn / "pe-input-99.bz2").write_bytes((torn / "pe-input-33.bz2").read_bytes()[:1000])
     done = sandbox.run(["mailha", "why", "/why/torn/bob"], timeout=LIMIT)
     assert done.returncode == 0 and "because bob no longer" in " ".join(done.stdout.split())
-    assert "bob/pe-input-99.bz2 cannot be read" in done.stderr
+    assert "cannot read bob/pe-input-99.bz2" in done.stderr
 
 
 def test_no_password_is_shown(sandbox: Sandbox) -> None:
@@ -433,8 +435,8 @@ def kept_by(machine: Sandbox, node: str, journal: Dict[str, str]) -> None:
      "because bob was lost. Its log ends at 02:34:55."),
     ("killed", {"corosync.service": "Dec 24 02:34:57 bob systemd[1]: corosync.service: Main "
                 "process exited, code=killed, status=9/KILL"}, "because Corosync died on bob."),
-    ("panic", {}, "because the kernel of bob panicked. Its last words - not syncing: Fatal "
-     "exception."),
+    ("panic", {}, "because the kernel of bob panicked. Its log shows: Kernel panic - not "
+     "syncing: Fatal exception."),
 ])
 def test_a_node_that_is_back_tells_why_it_was_gone(sandbox: Sandbox, case: str,
                                                    journal: Dict[str, str], text: str) -> None:
@@ -496,5 +498,5 @@ def test_clocks_that_differ_change_no_cause(sandbox: Sandbox) -> None:
             before + state + re.sub(rb'(last-rc-change)="(\d+)"', later, bob)))
     done = sandbox.run(["mailha", "why", "--all", "/why/clocks/alice"], timeout=LIMIT)
     assert re.search(r"the clock of bob was about (89|9[01]) s ahead", done.stderr), done.stderr
-    assert re.search(r"cafe was away for at least [1-4] s .* because the monitor of cafe timed out "
+    assert re.search(r"cafe was down for at least [1-4] s .* because the monitor of cafe timed out "
                      "on bob", " ".join(done.stdout.split())), done.stdout

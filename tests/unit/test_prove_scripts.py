@@ -31,10 +31,10 @@ def test_a_script_is_followed_without_running_it(script, expected):
 
 
 @pytest.mark.parametrize("script, said", [
-    ("for x in a; do\npcs $x\n", "line 1: there is no 'done'"), ("pcs 'a\n", "line 1: a quotation"),
+    ("for x in a; do\npcs $x\n", "line 1: the matching 'done' is missing"), ("pcs 'a\n", "line 1: unterminated quote"),
     ("f() { f; }\nf", "line 1: the script never ends"),
-    ("pcs\xa0a\n", "line 1: there is the invisible character U.00A0"),
-    ("pcs a \\ \n  b\n", "line 1: a blank follows the backslash"),
+    ("pcs\xa0a\n", "line 1: unexpected invisible character U.00A0"),
+    ("pcs a \\ \n  b\n", "line 1: a space follows the backslash"),
     ("for x in 0 1 2 3 4 5 6 7 8 9; do " * 9 + "y=1; " + "done; " * 9, "more than 10000 commands"),
     ("for x in 0; do " * 60 + "pcs; " + "done; " * 60, "more than 50 levels"),
     ("x=a\n" + "x=$x$x\n" * 60, "more than 65536 characters")],
@@ -149,11 +149,11 @@ def test_a_resource_can_be_changed_and_replaced():
 
 
 @pytest.mark.parametrize("script, said", [
-    ("pcs resource create a Dummy bundle", "line 1: 'pcs resource create a Dummy bundle' is not"),
-    ("\npcs resource update gone x=1", "line 2: there is no gone here"),
-    ("pcs constraint colocation add", "is not understood"),
+    ("pcs resource create a Dummy bundle", "line 1: cannot interpret 'pcs resource create a Dummy"),
+    ("\npcs resource update gone x=1", "line 2: the resource gone does not exist"),
+    ("pcs constraint colocation add", "cannot interpret"),
     ("pcs resource create a Dummy\npcs constraint location a rule new=1 pingd gt 0",
-     "line 2: .* is not understood")])
+     "line 2: cannot interpret")])
 def test_a_command_that_is_not_known_is_refused_with_its_line(script, said):
     with pytest.raises(errors.Failed, match=said):
         drafted(script)
@@ -165,7 +165,7 @@ def test_what_a_session_of_crm_takes_becomes_a_file_for_load():
         "property a=1 default-resource-stickiness=5\nproperty a=2 b='3 4'\n")
     assert text.split("\n")[:1] == ["primitive a Dummy    op monitor interval=10s"]
     assert "commit" not in text and "property a=2 'b=3 4'" in text
-    assert notes == ["default-resource-stickiness is left out, as Pacemaker 2 refuses it"]
+    assert notes == ["default-resource-stickiness is omitted, because Pacemaker 2 rejects it"]
 
 
 def test_a_here_document_belongs_to_the_command_that_reads_it():
@@ -194,5 +194,5 @@ def test_a_comment_after_a_line_for_crmsh_is_left_out():
     assert [" ".join(line.split()) for line in text.splitlines()] == [
         "# it's a pair", 'primitive a Dummy description="no # comment"',
         "location l a rule -inf: #uname eq bob"]
-    with pytest.raises(errors.Failed, match="a quotation mark has no end"):
+    with pytest.raises(errors.Failed, match="unterminated quote"):
         crmsh.normalize('property cluster-name="mail\n')

@@ -56,4 +56,4 @@ def test_a_lost_node_with_a_watchdog_needs_no_takeover():
         "</cluster_property_set></crm_config><nodes>"
     [now] = series(cib(0, 1, states=("online", "lost")).replace(b"<nodes>", options.encode()))
     [said] = [item.text for item in incident_text.open_items(now, [], None) if "bob" in item.text]
-    assert "when the time of its watchdog is over" in said
+    assert "after its watchdog timeout" in said

@@ -117,8 +117,8 @@ def test_what_cannot_be_read_is_named(tmp_path, name):
 
 
 def test_directory_with_too_many_inputs_is_refused(report, monkeypatch):
-    monkeypatch.setattr(copies, "MOST", 2)
-    with pytest.raises(errors.Failed, match="has more than 2 inputs"):
+    monkeypatch.setattr(copies, "MAX_INPUTS", 2)
+    with pytest.raises(errors.Failed, match="has more than 2 scheduler inputs"):
         copies.read([str(report)])
 
 

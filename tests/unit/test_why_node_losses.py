@@ -44,7 +44,7 @@ def test_name_of_the_node_is_quoted_in_the_option():
 
 def test_restart_without_logs_has_an_unknown_cause():
     said = LossAnalyzer(logs()).explain_restart(["alice", "bob"], BEGIN, BEGIN + 100)
-    assert said.kind == "restart" and "No record says what happened on alice and bob" in said.more
+    assert said.kind == "restart" and "No record shows what happened on alice and bob" in said.more
 
 
 def test_corosync_that_was_stopped_in_order_is_no_blackout():
@@ -59,11 +59,11 @@ PANICS = (121, "pacemaker-controld[88]:  emerg: Signaling sbd[48] to panic")
 
 
 @pytest.mark.parametrize("log, reason", [
-    (STALLS, "Corosync did not answer sbd"), (RECOVERS, ""),
+    (STALLS, "Corosync did not respond to sbd"), (RECOVERS, ""),
     ([START, (100, "pacemaker-controld[88]:  warning: Quorum lost")], ""),
     ([*RECOVERS, (121, "pacemaker-controld[88]:  crit: We were allegedly just fenced"), PANICS,
       (122, "sbd[57]:    cluster:  warning: notify_parent: Our parent is dead."),
-      (160, START[1]), (161, RECOVERS[-1][1])], "it heard that it had been fenced")])
+      (160, START[1]), (161, RECOVERS[-1][1])], "it was notified of its own fencing")])
 def test_a_node_that_has_reset_itself_is_explained_by_the_first_reason(log, reason):
     said = LossAnalyzer(logs(bob=log)).explain("bob", BEGIN + 100, fenced=BEGIN + 120)
     assert ("reset itself" in said.more) == bool(reason) and reason in said.more

@@ -96,7 +96,7 @@ def test_node_that_booted_alone_says_that_mail_is_down_and_what_it_waits_for():
     mail, quorum, _ = incident_text.open_items(now, [], None)
     assert mail.text.startswith("mail was down")
     assert "Nothing starts on alice without quorum" in quorum.text
-    assert "Only if you have seen that bob has no power" in quorum.text
+    assert "Only if you have verified that bob has no power" in quorum.text
     assert (mail.command, quorum.command) == ("mailha status", "mailha takeover")
 
 

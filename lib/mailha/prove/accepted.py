@@ -59,8 +59,8 @@ class FindingSelection:
                       if cause == entry.cause or cause.startswith(f"{entry.cause}:")}
         for about in subjects:
             names = [{"", name, self._tops.get(name, "")} for name in about] or [{""}]
-            matching = {entry
-                        for entry in same_cause if any(entry.about in aliases for aliases in names)}
+            matching = {entry for entry in same_cause
+                        if any(entry.about in aliases for aliases in names)}
             if all({entry.about for entry in matching} & aliases for aliases in names):
                 self.used |= matching
                 return False

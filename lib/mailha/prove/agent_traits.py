@@ -122,8 +122,7 @@ def exclusive(kind: str, parameters: Mapping[str, str]) -> str:
         return parameters.get(_EXCLUSIVE_DISKS[kind], "")
     if kind == "Filesystem" and device:
         return "" if _has_type(parameters, (*SHARED_FILE_SYSTEMS, *LOCAL_FILE_SYSTEMS)) else device
-    # Behind a load balancer, every server has the address, on an interface that does not announce
-    # it.
+    # Behind a load balancer, every server has the address but does not announce it.
     if kind in ("IPaddr", "IPaddr2") and parameters.get("nic", "").partition(":")[0] != "lo" \
             and parameters.get("lvs_support", "") not in ("true", "yes", "1", "on"):
         return parameters.get("ip", "")

@@ -83,7 +83,7 @@ class SimulatedResource:
 
     @property
     def fences(self) -> bool:
-        """Whether it is a fence device."""
+        """True if it is a fence device."""
         return self.standard == "stonith"
 
     @property
@@ -194,8 +194,8 @@ class ProvedConfiguration:
     @property
     def devices(self) -> list[SimulatedResource]:
         """The enabled fence devices."""
-        return [resource
-                for resource in self.resources.values() if resource.device and not resource.stopped]
+        return [resource for resource in self.resources.values()
+                if resource.device and not resource.stopped]
 
     def resource(self, instance: str) -> SimulatedResource:
         """Return the resource of an instance. The instances of a unique clone are named "web:1"."""
@@ -289,8 +289,8 @@ class ProvedConfiguration:
         names = {pair.get("name") for _, pair in pairs}
         has_new_names = knows_new_names(Cib(self._configuration))
         for new, old in ((f"fencing-{name}", f"stonith-{name}") for name in _RENAMED):
-            ignored = new if has_new_names is False else old if has_new_names and new in names \
-                else ""
+            ignored = new if has_new_names is False \
+                else old if has_new_names and new in names else ""
             for attributes, pair in pairs:
                 if pair.get("name") == ignored:
                     attributes.remove(pair)

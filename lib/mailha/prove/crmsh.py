@@ -34,7 +34,7 @@ _COMMENT = re.compile(r"""^[ \t]*#.*|"(?:\\.|[^"\\])*"|'[^']*'|(?P<comment>(?<=[
 
 
 def is_configuration(text: str) -> bool:
-    """Tell whether a text may be a configuration for crmsh."""
+    """Return True if a text may be a configuration for crmsh."""
     return _ELEMENTS.search(text) is not None
 
 

@@ -152,8 +152,8 @@ class FaultRunner:
         if moved:
             return [Case((fault,), Flaw(verdict.HINT, verdict.FAILBACK,
                                         f"When {fault.target} is back, {listed(moved)} "
-                                        f"{'move' if len(moved) > 1 else 'moves'} to it: "
-                                        "a second outage"))]
+                                        f"{'move' if len(moved) > 1 else 'moves'} to it, "
+                                        "which causes a second outage"))]
         if restarted:
             causes_outage = any(resource.holds_data
                                 for resource in self._configuration.resources.values()
@@ -162,7 +162,7 @@ class FaultRunner:
             return [Case((fault,), Flaw(severity, verdict.RESTARTS,
                                         f"When {fault.target} is back, {listed(restarted)} "
                                         f"{'restart' if len(restarted) > 1 else 'restarts'} on "
-                                        "the healthy nodes: a second outage"))]
+                                        "the healthy nodes, which causes a second outage"))]
         return []
 
     def _replay(self, injected: Sequence[Fault]) -> World:

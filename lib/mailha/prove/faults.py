@@ -153,9 +153,9 @@ def _failed_starts(configuration: ProvedConfiguration, start: World) -> Iterator
         if resource.internal or resource.cloned or resource.top in seen_groups:
             continue
         seen_groups.add(resource.top)
-        for other in configuration.all_nodes:
-            if other != node and configuration.may_run(resource, other):
-                yield Fault("refused", name, other)
+        for peer in configuration.all_nodes:
+            if peer != node and configuration.may_run(resource, peer):
+                yield Fault("refused", name, peer)
                 break
 
 

@@ -107,7 +107,7 @@ def _fixed_machine(device: SimulatedResource) -> str:
 
 
 def _can_fence_majority(configuration: ProvedConfiguration) -> bool:
-    """Tell whether one of three or more nodes may fence all others."""
+    """Return True if one of three or more nodes may fence all others."""
     return configuration.ignores_quorum and len(configuration.nodes) > 2 \
         and any(_devices_for(configuration, node) for node in configuration.nodes)
 

@@ -72,8 +72,7 @@ def _listed_hosts(resource: SimulatedResource) -> str:
 
 
 def _obstacle(configuration: ProvedConfiguration, world: World, name: str, target: str,
-              executors: list[str]
-              ) -> str:
+              executors: list[str]) -> str:
     """Return why a device cannot fence a node, or "". executors: the nodes that can use it."""
     resource = configuration.resources.get(name)
     if name == LEVEL and (resource is None or resource.device is None):

@@ -74,14 +74,14 @@ def _without_disk(configuration: ProvedConfiguration, tied: dict[str, set[str]]
     single = [resource for resource in configuration.resources.values()
               if not resource.cloned and not resource.internal and not resource.stopped
               and resource.holds_data]
-    disks = {resource.name
-             for resource in single if agent_traits.matches(resource.kind, agent_traits.DISKS)}
+    disks = {resource.name for resource in single
+             if agent_traits.matches(resource.kind, agent_traits.DISKS)}
     users = {resource.name for resource in single
              if not agent_traits.matches(resource.kind, agent_traits.MACHINES)} - disks
     unused = sorted(name for name in disks if configuration.resources[name].kind == "Filesystem"
                     and not tied[name] & users)
-    mirrors = {resource.name
-               for resource in configuration.resources.values() if resource.kind == "drbd"}
+    mirrors = {resource.name for resource in configuration.resources.values()
+               if resource.kind == "drbd"}
     lacking = sorted(name for name in users if not tied[name] & (disks | mirrors))
     if unused and lacking:
         yield Hazard(SERVICE, APART, f"{listed(lacking)} may run on another node than "
@@ -96,22 +96,21 @@ def _without_disk(configuration: ProvedConfiguration, tied: dict[str, set[str]]
                      "a colocation with the resources that it needs", about=frozenset(alone))
 
 
-def _before_disk(configuration: ProvedConfiguration, tied: dict[str, set[str]]
-                 ) -> Iterator[Hazard]:
+def _before_disk(configuration: ProvedConfiguration, tied: dict[str, set[str]]) -> Iterator[Hazard]:
     """Find databases and mail servers that may start before their disk is mounted."""
     orders = [set(constraint.attrib.values()) | {str(reference.get("id"))
                                                  for reference in constraint.iter("resource_ref")}
               for constraint in configuration.model.elements("rsc_order")]
     for resource in configuration.resources.values():
-        mounts = [other for other in configuration.resources.values()
-                  if other.kind == "Filesystem" and other.name in tied.get(resource.name, ())]
-        if not mounts or resource.stopped or not agent_traits.matches(resource.kind,
-                                                                      agent_traits.STORES) \
+        mounts = [mount for mount in configuration.resources.values()
+                  if mount.kind == "Filesystem" and mount.name in tied.get(resource.name, ())]
+        if not mounts or resource.stopped \
+                or not agent_traits.matches(resource.kind, agent_traits.STORES) \
                 or agent_traits.matches(resource.kind, agent_traits.MACHINES):
             continue
         inside = [mount.name for mount in mounts if mount.top == resource.top != resource.name]
-        if inside and resource.name not in constraints.started_after(configuration.model,
-                                                                     inside[0]):
+        if inside and resource.name not in constraints.started_after(
+                configuration.model, inside[0]):
             yield Hazard(SERVICE, UNORDERED,
                          f"{resource.name} starts before {inside[0]} is mounted: "
                          f"it comes first in the group {resource.top}",

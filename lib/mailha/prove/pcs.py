@@ -15,8 +15,7 @@ from mailha.common import errors
 from mailha.prove.shell import Command
 
 _IGNORED_SUBJECTS = ("status", "config", "host", "auth", "acl", "alert", "client", "dr", "pcsd",
-                     "quorum",
-                     "booth", "tag", "qdevice")
+                     "quorum", "booth", "tag", "qdevice")
 """Subcommands that do not change how the cluster reacts to a fault, or that configure Corosync."""
 
 _IGNORED_VERBS = ("cleanup", "refresh", "show", "config", "status", "list", "describe", "standards",

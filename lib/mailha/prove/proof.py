@@ -160,8 +160,8 @@ def _simulate(workers: _Workers, configuration: ProvedConfiguration, *, limit: f
         cases = [case for case in cases
                  if case.flaw.cause not in (verdict.UNFENCED, verdict.HOSTAGE)]
     cases += start.cases
-    report.severities = {case.flaw.severity for case in cases} | {hazard.severity
-                                                                  for hazard in hazards}
+    report.severities = {case.flaw.severity for case in cases} \
+        | {hazard.severity for hazard in hazards}
     return report, cases, hazards
 
 

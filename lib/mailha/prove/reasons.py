@@ -61,9 +61,9 @@ def yields_to(configuration: ProvedConfiguration, world: World, names: Collectio
         avoided = [constraint.get("with-rsc", "") for constraint in configuration.model.elements(
             "rsc_colocation") if constraint.get("rsc") in (name, resource.top)
             and score(constraint.get("score", "")) == -INFINITY]
-        reasons.add(next((other for other in avoided if allowed <= set().union(*(
+        reasons.add(next((rival for rival in avoided if allowed <= set().union(*(
             places.get(candidate.name, set()) for candidate in configuration.resources.values()
-            if other in (candidate.name, candidate.top)))), ""))
+            if rival in (candidate.name, candidate.top)))), ""))
     return reasons.pop() if len(reasons) == 1 else ""
 
 

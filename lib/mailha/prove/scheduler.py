@@ -76,7 +76,7 @@ class Graph(NamedTuple):
 
     @property
     def is_idle(self) -> bool:
-        """Whether there is nothing to do."""
+        """True if there is nothing to do."""
         return all(action.pseudo for action in self.actions)
 
 

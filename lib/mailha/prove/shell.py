@@ -160,8 +160,8 @@ class _Reader:
         self._nesting += 1
         position = 0
         while position < len(tokens):
-            end = next((number
-                        for number in range(position, len(tokens)) if tokens[number].operator),
+            end = next((number for number in range(position, len(tokens))
+                        if tokens[number].operator),
                        len(tokens))
             words = tokens[position:end]
             while words and words[0].text in _STRUCTURE:
@@ -202,8 +202,8 @@ class _Reader:
         done = _find_end(tokens, position, ("case",), "esac")
         value = "".join(self._expand(word))
         while position < done:
-            bracket = next((number
-                            for number in range(position, done) if tokens[number].text == ")"),
+            bracket = next((number for number in range(position, done)
+                            if tokens[number].text == ")"),
                            done)
             last = next((number for number in range(bracket, done)
                          if tokens[number].text == ";;"), done)

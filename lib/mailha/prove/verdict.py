@@ -185,8 +185,8 @@ def on_return(simulation: Simulation, world: World, node: str) -> tuple[list[str
 
 def _doubled(configuration: ProvedConfiguration, world: World) -> Flaw:
     """Return the finding that something is active twice."""
-    with_data = [double
-                 for double in world.doubled if configuration.resources[double.name].holds_data]
+    with_data = [double for double in world.doubled
+                 if configuration.resources[double.name].holds_data]
     first = (with_data or world.doubled)[0]
     names = {double.name for double in with_data or world.doubled}
     labels = _labels(configuration, names)
@@ -230,13 +230,13 @@ def _until(configuration: ProvedConfiguration, world: World, node: str) -> str:
 def _split_brain(configuration: ProvedConfiguration, world: World) -> list[Flaw]:
     """Find DRBD devices and cluster file systems that two disconnected nodes write to.
 
-    A cluster file system blocks until a lost node is fenced. It also continues if the fence device
-    only claims success.
+    A cluster file system blocks until a lost node is fenced. It cannot detect a fence device
+    that falsely reports success.
     """
     for (name, node), role in world.active.items():
         resource = configuration.resource(name)
-        others = [other for (other_name, other), other_role in world.active.items()
-                  if other_name == name and other_role == role and world.seen[other] == MEMBER]
+        others = [peer for (other_name, peer), other_role in world.active.items()
+                  if other_name == name and other_role == role and world.seen[peer] == MEMBER]
         if world.seen[node] not in (LOST, DOWN) or not others:
             continue
         if resource.kind == "drbd" and role == PROMOTED:
@@ -319,10 +319,10 @@ def _stays_down(configuration: ProvedConfiguration, world: World, lost: frozense
         return Flaw(HINT if len(injected) > 1 and len(configuration.nodes) > 2 else SERVICE,
                     QUORUM if world.device_votes else WITNESS, f"{ending}, so {down}", lost)
     if cause.startswith(AWAY):
-        other = reasons.yields_to(configuration, world, names)
-        if other:
+        rival = reasons.yields_to(configuration, world, names)
+        if rival:
             verb = "stop" if len(labels) > 1 else "stops"
-            return Flaw(HINT, YIELDS, f"{listed(labels)} {verb} to make room for {other}, as a "
+            return Flaw(HINT, YIELDS, f"{listed(labels)} {verb} to make room for {rival}, as a "
                         "constraint demands", lost)
         conflict = reasons.find_conflict(configuration, world, names)
         if conflict:
@@ -340,8 +340,8 @@ def _pinned(configuration: ProvedConfiguration, lost: set[str]) -> list[Flaw]:
     [node] = configuration.allowed(min(bound))
     # Name only the pinned resources, not those that are merely colocated with them.
     bound = {name for name in bound if not any(
-        configuration.may_run(configuration.resources[name], other)
-        for other in configuration.all_nodes if other != node)} or bound
+        configuration.may_run(configuration.resources[name], peer)
+        for peer in configuration.all_nodes if peer != node)} or bound
     labels, all_lost = _labels(configuration, bound), _labels(configuration, names)
     subject = listed(all_lost) if all_lost != labels else "they" if len(labels) > 1 else "it"
     verb = "run" if bound & lost else "be promoted"
@@ -415,7 +415,7 @@ def _labels(configuration: ProvedConfiguration, resources: set[str]) -> list[str
     labels = set()
     for name in resources:
         top = configuration.resources[name].top
-        whole = {resource.name
-                 for resource in configuration.resources.values() if resource.top == top}
+        whole = {resource.name for resource in configuration.resources.values()
+                 if resource.top == top}
         labels.add(top if whole <= resources else name)
     return sorted(labels)

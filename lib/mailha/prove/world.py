@@ -80,8 +80,8 @@ class OperationHistory(NamedTuple):
         if not new.interval:
             last = new
         elif new.code == new.expected:
-            monitors = tuple(sorted((*(monitor
-                                       for monitor in monitors if monitor.interval != new.interval),
+            monitors = tuple(sorted((*(monitor for monitor in monitors
+                                       if monitor.interval != new.interval),
                                      new), key=lambda monitor: monitor.interval))
         # Only the order of the calls matters. Renumber them, so that equal histories compare equal.
         order = sorted({entry.call for entry in (last, failure, *monitors) if entry})
@@ -268,8 +268,8 @@ class World:
                     services.add(f"{resource.name}:promoted")
         return services
 
-    def fingerprint(self, *, every_count: bool, groups: Mapping[str, str] = {}) -> tuple[object,
-                                                                                         ...]:
+    def fingerprint(self, *, every_count: bool, groups: Mapping[str, str] = {}
+                    ) -> tuple[object, ...]:
         """Return a value that is equal for worlds in which further faults have the same results.
 
         every_count: True if a single failure changes the result of the next. groups: the group of

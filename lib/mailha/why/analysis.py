@@ -90,8 +90,8 @@ def analyze(machine: Machine, paths: Sequence[str], since: float | None,
     finder = IncidentFinder(CauseFinder(machine.children), fenced, logs, progress)
     if since is None:
         all_incidents = finder.latest(series)
-        shown = ([incident for incident in all_incidents if incident.is_disruptive]
-                 or all_incidents)[-1:]
+        disruptive = [incident for incident in all_incidents if incident.is_disruptive]
+        shown = (disruptive or all_incidents)[-1:]
         since = shown[0].began if shown else 0.0
     else:
         all_incidents = shown = finder.since(series, since)

@@ -182,10 +182,10 @@ def _bad_readings(command: Any) -> Iterator[str]:
 
 def _login(parameters: Mapping[str, str]) -> tuple[str, str, str]:
     """Return address, user and password. Each parameter has an old name as well."""
+    names = (("ip", "ipaddr"), ("username", "login"), ("password_script", "passwd_script"),
+             ("password", "passwd"))
     address, user, script, password = (parameters.get(new, parameters.get(old, ""))
-                                       for new, old in (
-        ("ip", "ipaddr"), ("username", "login"), ("password_script", "passwd_script"),
-        ("password", "passwd")))
+                                       for new, old in names)
     if script:
         password = secrets.from_program(script, Deadline(TIMEOUT))
     elif "password_file" in parameters:
@@ -200,8 +200,8 @@ def _ipmi(parameters: Mapping[str, str]) -> Any:
 
 
 def _redfish(parameters: Mapping[str, str]) -> Any:
-    fingerprints = parameters.get("certificate_sha256",
-                                  "").replace(":", "").lower().replace(",", " ").split()
+    pinned = parameters.get("certificate_sha256", "")
+    fingerprints = pinned.replace(":", "").lower().replace(",", " ").split()
     if not fingerprints:
         raise errors.Failed("the BMC's certificate is unknown, so the password is not sent",
                             remedy="set certificate_sha256 in its fence device")

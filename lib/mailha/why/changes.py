@@ -70,14 +70,13 @@ def changes(before: SchedulerInput, now: SchedulerInput,
         by_key[QUORUM] = CibChange(QUORUM, before.has_quorum, now.has_quorum)
     # An older configuration change has already had its effect, even if that input is missing.
     recent = planned or now.configuration_age < REACTION_TIME
-    for change in _configuration_changes(before.configuration, now.configuration,
-                                         ["configuration"]) \
-            if recent else ():
+    for change in _configuration_changes(
+            before.configuration, now.configuration, ["configuration"]) if recent else ():
         # An element that disappeared in one place and appeared in another has moved.
         earlier = by_key.get(change.key, CibChange(change.key, None, None))
-        by_key[change.key] = CibChange(change.key, change.was or earlier.was, change.now
-                                       or earlier.now,
-                                       [*earlier.places, *change.places])
+        by_key[change.key] = CibChange(
+            change.key, change.was or earlier.was, change.now or earlier.now,
+            [*earlier.places, *change.places])
     return list(by_key.values())
 
 
@@ -142,8 +141,8 @@ def revert(now: SchedulerInput, before: SchedulerInput, undone: Iterable[CibChan
             cib.set("have-quorum", str(int(change.was)))
         for place in change.places:
             current, previous = cib.find("/".join(place)), before.root.find("/".join(place))
-            if change.now in (LOST,
-                              DEAF) and current is not None and current.find("lrm") is not None:
+            if change.now in (LOST, DEAF) and current is not None \
+                    and current.find("lrm") is not None:
                 revive(current)
             elif change.now and current is not None and current.tag == "lrm_resource":
                 heal(current, [] if previous is None else list(previous))

@@ -85,8 +85,8 @@ def explain(cause: Cause, incident: Incident, losses: LossAnalyzer) -> Explanati
         return Explanation("node-back", f"{node} came back")
     if kind == ATTRIBUTE and name != SHUTDOWN:
         return _explain_attribute(node, name, change, pe_input)
-    manual_fencing = next((fencing for fencing in incident.fencing if fencing.target == node
-                           and fencing.by_hand
+    manual_fencing = next((fencing for fencing in incident.fencing
+                           if fencing.target == node and fencing.by_hand
                            and fencing.when < cause.when + DETECTION_TIME), None)
     if manual_fencing:      # a manual confirmation that a lost node is off would come later
         return Explanation("fenced-by-hand", f"an administrator fenced {node}",
@@ -198,8 +198,8 @@ def headline(incident: Incident, losses: LossAnalyzer) -> str:
     causes = listed(list(dict.fromkeys(
         explain(cause, incident, losses).text for cause in incident.causes)))
     # A later failback, as after the return of a node, is a separate short outage.
-    until = min((cause.when
-                 for cause in incident.consequences if cause.change.now in (ONLINE, None)),
+    until = min((cause.when for cause in incident.consequences
+                 if cause.change.now in (ONLINE, None)),
                 default=math.inf)
     resources = incident.pe_input.resources
     shown: list[Outage] = []
@@ -226,8 +226,8 @@ def headline(incident: Incident, losses: LossAnalyzer) -> str:
         went, was = "lost the promoted instance", "had no promoted instance"
     else:
         went, was = "went down", "were down" if " and " in names else "was down"
-    began, ended = min(outage.began for outage in shown), max(outage.ended or math.inf
-                                                              for outage in shown)
+    began = min(outage.began for outage in shown)
+    ended = max(outage.ended or math.inf for outage in shown)
     if ended == math.inf:
         at = "at or before" if _begin_is_unknown(incident) else "at"
         return f"{names} {went} {at} {time_of_day(began)}, because {causes}."
@@ -308,8 +308,8 @@ def open_items(now: SchedulerInput, fencings: Sequence[Fencing],
 
     last: the newest incident.
     """
-    fenced = {fencing.target
-              for fencing in fencings if fencing.succeeded and fencing.when >= now.when}
+    fenced = {fencing.target for fencing in fencings
+              if fencing.succeeded and fencing.when >= now.when}
     stopped, end = down(now), now.when
     is_pair = is_mail_pair(now.cib)
     if last and last.inputs[-1] is now:

@@ -32,7 +32,6 @@ FENCING_WINDOW = 120
 STOP_WINDOW = 30
 """Seconds within which a stop belongs to an incident, or a failure to the end of maintenance."""
 
-
 WINDOW = 24
 """How many inputs are analyzed first to find the last incident. An incident has about three."""
 
@@ -101,9 +100,8 @@ class Incident:
 
     def explain_loss(self, node: str, when: int, losses: LossAnalyzer) -> Explanation:
         """Return why a node was lost in this incident."""
-        fenced = min((fencing.when
-                      for fencing in self.fencing if fencing.target == node and fencing.succeeded),
-                     default=0)
+        fenced = min((fencing.when for fencing in self.fencing
+                      if fencing.target == node and fencing.succeeded), default=0)
         peer = "the other nodes" if len(self.pe_input.states) > 2 else self.pe_input.dc
         return losses.explain(node, when, fenced,
                               peer if any(pe_input.cut for pe_input in self.inputs) else "")
@@ -124,8 +122,8 @@ class Incident:
         """Return True if this incident caused the fencing."""
         states = [cause.change.now for cause in self.causes + self.consequences
                   if cause.change.key == (NODE, fencing.target) and cause.when <= fencing.when + 3]
-        return (self.began <= fencing.when + 3 and fencing.when < self.inputs[-1].when
-                + FENCING_WINDOW
+        return (self.began <= fencing.when + 3
+                and fencing.when < self.inputs[-1].when + FENCING_WINDOW
                 and ONLINE not in states        # after its return, a fencing has another cause
                 and (bool(states) or ("stonith", "", fencing.target) in self.actions))
 
@@ -159,15 +157,13 @@ class IncidentFinder:
     """Finds the incidents in the inputs, with the fencings and the logs of the same time."""
 
     def __init__(self, causes: CauseFinder, fencings: Sequence[Fencing], logs: Logs,
-                 progress: Progress
-                 ) -> None:
+                 progress: Progress) -> None:
         self._causes, self._fencings, self._logs, self._progress = causes, fencings, logs, progress
 
     def since(self, series: Sequence[SchedulerInput], since: float) -> list[Incident]:
         """Return the incidents since a time, the oldest first."""
         start = next((index for index, pe_input in enumerate(series)
-                      if pe_input.when >= since - EPISODE_GAP),
-                     len(series))
+                      if pe_input.when >= since - EPISODE_GAP), len(series))
         incidents: list[Incident] = []
         done, total = 0, len(series) - start
         for episode in episodes(series, start):
@@ -191,13 +187,13 @@ class IncidentFinder:
         """
         inputs, size = episode.inputs, WINDOW
         while size < len(inputs):
-            incidents = self._find(Episode(inputs[-size - 1], inputs[-size:], episode.after), 0,
-                                   size)
-            interruptions = [index
-                             for index, incident in enumerate(incidents) if incident.is_disruptive]
+            window = Episode(inputs[-size - 1], inputs[-size:], episode.after)
+            incidents = self._find(window, 0, size)
+            interruptions = [index for index, incident in enumerate(incidents)
+                             if incident.is_disruptive]
             if len(interruptions) > 1:
-                return incidents[interruptions[0]
-                                 + 1:]      # the first one may have begun before the window
+                # Skip the first interruption, which may have begun before the window.
+                return incidents[interruptions[0] + 1:]
             size *= 4
         return self._find(episode, 0, len(inputs))
 
@@ -289,8 +285,7 @@ def _backdate(incident: Incident, losses: LossAnalyzer) -> None:
         down_since: dict[str, int] = {}
         if key == RESTART:
             end = losses.last_entry(staying_nodes(was), was.when, now.when)
-            # If the end of the logs is unknown, the outage began at the latest when a node was
-            # back.
+            # If the end of the logs is unknown, count from the first start of Corosync.
             began = end or min((losses.started(node, was.when, cause.when) for node in now.states
                                 if membership(now.states[node]) == ONLINE), default=cause.when)
             down_since = dict.fromkeys(was.states, began)
@@ -316,8 +311,8 @@ def _assign_outages(incidents: Sequence[Incident], episode: Episode, fencings: S
     for outage in sorted(find_outages(series, fencings, logged), key=lambda outage: outage.began):
         if after and after.restarted and outage.began >= after.run_began:
             continue
-        owner = next((incident
-                      for incident in reversed(incidents) if incident.has_caused(outage)), None)
+        owner = next((incident for incident in reversed(incidents)
+                      if incident.has_caused(outage)), None)
         if owner:
             owner.outages.append(outage)
             since = degraded_since(series, outage.resource, outage.was_on, outage.began)
@@ -355,9 +350,8 @@ def _earlier_incident(cause: Cause, incidents: Sequence[Incident],
             (incident for incident in reversed(incidents)
              if incident.causes[-1].change.key[-1] == SHUTDOWN), None)
     if key == QUORUM:
-        return next((incident for incident in reversed(incidents) if now
-                     and not incident.inputs[-1].has_quorum
-                     ), None)
+        return next((incident for incident in reversed(incidents)
+                     if now and not incident.inputs[-1].has_quorum), None)
     if isinstance(now, FailedRun):
         return incidents[-1] if incidents and (now.operation, key[2], key[1]) in planned else None
     if key[-1].startswith(PROMOTION) and incidents \

@@ -128,7 +128,7 @@ class SchedulerInput:
 
     @property
     def lacks_quorum(self) -> bool:
-        """Whether the cluster may start nothing, because it has no quorum."""
+        """True if the cluster may start nothing, because it has no quorum."""
         return not self.has_quorum and "ignore" not in property_values(self.cib, "no-quorum-policy")
 
     @cached_property
@@ -236,8 +236,8 @@ def _without_losers(series: list[SchedulerInput]) -> list[SchedulerInput]:
             if first.dc != second.dc \
                     and _has_lost(first, second) and _has_lost(second, first):
                 rival = {first.dc: second.dc, second.dc: first.dc}
-                winner = next((pe_input.dc
-                               for pe_input in series if pe_input.version > second.version
+                winner = next((pe_input.dc for pe_input in series
+                               if pe_input.version > second.version
                                and pe_input.dc in rival
                                and membership(pe_input.states.get(rival[pe_input.dc])) != LOST),
                               first.dc)

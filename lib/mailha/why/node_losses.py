@@ -56,10 +56,10 @@ class LossAnalyzer:
         fenced: the time of its fencing, if known. cut_from: the peer, if the node and the peer each
         recorded the loss of the other.
         """
-        silent = self.unresponsive_since(node, when)
-        reset = watchdogs.reset(self._logs, node, silent - MAX_DETECTION_TIME, max(fenced, when)
-                                + 3)
-        if reset and reset.when <= silent + 1:
+        lost_at = self.unresponsive_since(node, when)
+        reset = watchdogs.reset(self._logs, node, lost_at - MAX_DETECTION_TIME,
+                                max(fenced, when) + 3)
+        if reset and reset.when <= lost_at + 1:
             return Explanation("watchdog", f"{node} reset itself",
                                self._describe_reset(node, reset))
         loss = self._explain_loss(node, when, fenced, cut_from)
