@@ -161,7 +161,8 @@ def test_a_remedy_may_exceed_the_limit_of_resources(sandbox: Sandbox) -> None:
 
 
 @pytest.mark.parametrize("agent, named, absent", [
-    ("ocf:mailha:dovecot", ['run "mailha takeover"', 'is dead, "mailha takeover"'], "--confirm"),
+    ("ocf:mailha:dovecot", ['run "mailha takeover"', 'is dead, run "mailha takeover"'],
+     "--confirm"),
     pytest.param("pgsql", ["stonith_admin --confirm", "cancel_wait_for_all"], "mailha takeover",
                  marks=pytest.mark.matrix)])
 def test_only_a_mail_pair_is_sent_to_takeover(sandbox: Sandbox, agent: str, named: List[str],
@@ -194,9 +195,11 @@ def test_stonith_enabled_is_not_advised_where_it_changes_nothing(
     ("<cib validate-with='pacemaker-9.0' epoch='1' num_updates='0' admin_epoch='0'><new/></cib>",
      "run this command on a node of that cluster"),
     ("<!DOCTYPE cib []><cib/>", "document type"),
-    ("Dear all,\nplease find attached\n", "/draft is no configuration"),
-    ("pcs resource create x Dummy bundle\n", "line 1: 'pcs resource create x Dummy bundle'"),
-    ("pcs constraint colocation a with b\n", "line 1: 'pcs constraint colocation a with b'"),
+    ("Dear all,\nplease find attached\n", "/draft is not a configuration"),
+    ("pcs resource create x Dummy bundle\n",
+     "line 1: cannot interpret 'pcs resource create x Dummy bundle'"),
+    ("pcs constraint colocation a with b\n",
+     "line 1: cannot interpret 'pcs constraint colocation a with b'"),
     ("if true; then\npcs resource create x Dummy\n", "not a valid shell script: line 3"),
     ("Cluster Name: x\nResources:\n", "is the output of 'pcs config'"), ("\n", "/draft is empty"),
     ("".join(f"pcs resource create p{number} Dummy\n" for number in range(101)), "too many")],
@@ -224,8 +227,9 @@ def test_the_summary_does_not_contradict_the_findings(sandbox: Sandbox) -> None:
     assert "service NEVER STARTS" in said and "recovers" not in said
     said = read(sandbox, SOUND_PAIR, code=0)
     faults = int(said.partition(" ")[0])
-    assert said.count("only alice comes back") == said.count("And 1 like it") == 1
-    assert f"recovers automatically after {faults - 2} of {faults} single failures; see below" in said
+    assert said.count("only alice comes back") == said.count("And 1 similar") == 1
+    assert f"recovers automatically after {faults - 2} of {faults} single failures; see below" \
+        in said
 
 
 def test_what_is_disabled_until_the_cluster_is_built_is_simulated(sandbox: Sandbox) -> None:
@@ -423,7 +427,7 @@ def test_a_person_reads_the_story_and_what_helps(sandbox: Sandbox) -> None:
     sandbox.path("/draft").write_text(SOUND_PAIR + "pcs property set stonith-enabled=false")
     said = sandbox.run(["mailha", "prove", "/draft"], timeout=LIMIT).stdout
     assert "data     NOT SAFE" in said
-    assert "bob starts service while alice still has it" in " ".join(said.split())
+    assert "bob starts service while alice still runs it" in " ".join(said.split())
     assert "Remedy: working fencing" in said
     assert max(map(len, said.splitlines())) <= 80
 
@@ -432,5 +436,5 @@ def test_each_step_after_a_fault_is_shown(sandbox: Sandbox) -> None:
     sandbox.path("/draft").write_text(SOUND_PAIR)
     done = sandbox.run(["mailha", "prove", "/draft", "--trace", "power:alice"], timeout=LIMIT)
     assert done.stdout.splitlines() == [
-        "alice loses power", "    alice is switched off by its fence device",
+        "alice loses power", "    alice is powered off by its fence device",
         "    disk starts on bob", "    db starts on bob", "    => alice: off; bob: db, disk"]

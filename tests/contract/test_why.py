@@ -123,8 +123,8 @@ def test_a_fencing_without_a_recorded_reason_is_not_blamed_on_the_failure_before
 
 def test_a_failure_that_the_cluster_forgets_by_itself_is_nothing_to_do(sandbox: Sandbox) -> None:
     done = told(sandbox, "maintenance")
-    assert "cafe has failed on bob, and the failure counts until Thursday, 02:43:46 (failure-timeout)." \
-        in done.stdout, done.stdout
+    assert "cafe has failed on bob, and the failure counts until Thursday, 02:43:46 " \
+        "(failure-timeout)." in done.stdout, done.stdout
     assert "Left to do" not in done.stdout and done.returncode == 0
 
 

@@ -31,7 +31,8 @@ def test_a_script_is_followed_without_running_it(script, expected):
 
 
 @pytest.mark.parametrize("script, said", [
-    ("for x in a; do\npcs $x\n", "line 1: the matching 'done' is missing"), ("pcs 'a\n", "line 1: unterminated quote"),
+    ("for x in a; do\npcs $x\n", "line 1: the matching 'done' is missing"),
+    ("pcs 'a\n", "line 1: unterminated quote"),
     ("f() { f; }\nf", "line 1: the script never ends"),
     ("pcs\xa0a\n", "line 1: unexpected invisible character U.00A0"),
     ("pcs a \\ \n  b\n", "line 1: a space follows the backslash"),
