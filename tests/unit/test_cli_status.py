@@ -34,7 +34,7 @@ class Pair:
         self.bob_has = {}
         machine.files.put(watch_settings.FILE, SETTINGS)
         self._bob = json.loads(answer_for_bob(machine, addresses=[]))
-        machine.children.answer(records.ATTRIBUTE)
+        machine.children.answer(("/usr/sbin/attrd_updater", "--name", records.ATTRIBUTE_NAME))
         monkeypatch.setattr(probe, "run", lambda *_, **__: probed(machine, *self.tests))
         monkeypatch.setattr(delivery, "send", self._send)
         self.show()

@@ -25,7 +25,6 @@ LEDGER = f"{STATE_DIRECTORY}/ledger.json"
 """A copy of the ledger for the next boot. On a full disk the copy is only out of date."""
 
 ATTRIBUTE_NAME = "mailha-alerts"
-ATTRIBUTE = (pacemaker.ATTRIBUTES, "--name", ATTRIBUTE_NAME)
 TIMEOUT = 5.0
 
 

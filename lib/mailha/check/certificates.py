@@ -20,8 +20,7 @@ WARN = 14 * 24 * 3600.0
 TIMEOUT = 2.0
 """Seconds for openssl, which normally needs a few milliseconds."""
 
-_OPTIONS = "|".join(["ssl_certificate_file", "server_ssl_key_file",       # Kopano
-                     *(option for product in PRODUCTS for option in product.certificate_options)])
+_OPTIONS = "|".join(option for product in PRODUCTS for option in product.certificate_options)
 _NAMED = re.compile(rf"^\s*(?:{_OPTIONS})\s*[:=]\s*<?(/.*)$", re.MULTILINE)
 """A line that names a certificate file."""
 

@@ -13,7 +13,7 @@ from mailha.check.power import PowerReading
 from mailha.cluster import quorum, stonith
 from mailha.cluster.cib import Cib, boolean, property_values
 from mailha.cluster.pacemaker import Status
-from mailha.cluster.witness import Ballot
+from mailha.cluster.quorum import Ballot
 from mailha.node.machine import Machine
 from mailha.site import service
 from mailha.site.service import MailService

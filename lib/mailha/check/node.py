@@ -28,7 +28,7 @@ from mailha.common import errors, text_files
 from mailha.flow import result
 from mailha.flow.result import ProbeResult
 from mailha.node import documents, drbd, mounts, space, systemd
-from mailha.node.disks import EXT4, name_of, text
+from mailha.node.disks import error_count, name_of, text
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
 from mailha.node.space import Space
@@ -309,7 +309,7 @@ def _disks(machine: Machine, cib: Cib, facts: Facts) -> None:
         disk.at_boot = next((line for device, line in table if device == disk.device
                              or disks.device_number(machine, device) == number), "")
         kernel = name_of(machine, number)
-        disk.errors = int(text(machine, f"{EXT4}/{kernel}/errors_count") or 0) if kernel else 0
+        disk.errors = error_count(machine, kernel)
 
 
 def _mirrors(machine: Machine, facts: Facts) -> None:

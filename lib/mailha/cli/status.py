@@ -7,11 +7,11 @@ import argparse
 import json
 
 from mailha.common import errors
+from mailha.console.status_screen import show
 from mailha.console.terminal import Terminal
 from mailha.flow.result import CRITICAL, OK, UNKNOWN, WARNING
 from mailha.node.machine import Machine
-from mailha.status import prometheus, remote, report, text
-from mailha.status.report import StatusReport
+from mailha.status import prometheus, remote, report
 
 DESCRIPTION = """\
 Show which node is active, whether mail flows, and whether the other node can
@@ -29,8 +29,6 @@ With --prometheus it is 0 whenever the metrics were printed.
 
 TROUBLE, MAIL_IS_DOWN = 3, 4
 EXIT_CODES = {OK: 0, WARNING: 1, CRITICAL: 1, UNKNOWN: TROUBLE}
-
-_COLOURS = {OK: "32", UNKNOWN: "36", WARNING: "1;33", CRITICAL: "1;31"}
 
 
 def declare(parser: argparse.ArgumentParser) -> None:
@@ -72,10 +70,3 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
     else:
         show(terminal, result, everything=options.all)
     return MAIL_IS_DOWN if result.is_mail_down else EXIT_CODES[result.state]
-
-
-def show(terminal: Terminal, result: StatusReport, *, everything: bool = False) -> None:
-    """Print the screen. everything: with each test, and each finding's reason."""
-    for line in text.lines(result, lambda state, words: terminal.paint(_COLOURS[state], words),
-                           tests=everything, reasons=everything):
-        terminal.line(line)

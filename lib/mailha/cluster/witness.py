@@ -8,7 +8,7 @@ if a second vote is lost. With a watchdog, the active node then resets itself.
 from __future__ import annotations
 
 from mailha.cluster import quorum, watchdog
-from mailha.cluster.quorum import Ballot as Ballot
+from mailha.cluster.quorum import Ballot
 from mailha.cluster.stonith import COROSYNC
 from mailha.common import errors, text_files
 from mailha.node.machine import Machine

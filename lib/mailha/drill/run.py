@@ -21,9 +21,10 @@ from mailha.drill.report import DrillReport
 from mailha.flow.clients import REFUSED
 from mailha.node.machine import Machine
 from mailha.site import history
-from mailha.status.topics import BLOCKING
 
-RISKY_FINDINGS = (*BLOCKING, "fence-device-failed", "move-left-behind")
+RISKY_FINDINGS = ("fence-device-failed", "node-offline", "node-standby", "move-left-behind",
+                  "not-installed", "masked", "failed-too-often", "disk-missing", "maintenance-mode",
+                  "mirror-behind")
 """With one of these findings the mail may not come back, so the drill does not start."""
 
 TIMEOUT = 900.0

@@ -11,12 +11,12 @@ import base64
 import binascii
 import re
 import shlex
-import time
 from typing import Sequence
 
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
+from mailha.site.access import key_expiry
 from mailha.site.node import local
 from mailha.steps import packages
 from mailha.steps.witness import AUTHORITY, CLUSTER_NAME, SIGN
@@ -85,10 +85,10 @@ def admit(machine: Machine, cluster: str, nodes: Sequence[str], key: str, progra
     machine.files.make_directory(CLUSTERS.rpartition("/")[0])
     machine.files.make_directory(CLUSTERS)
     machine.files.write_atomic(f"{CLUSTERS}/{cluster}", f"{' '.join(sorted(nodes))}\n".encode())
-    end = time.strftime("%Y%m%d%H%M", time.localtime(machine.clock.wall() + LIFETIME))
+    expiry = key_expiry(machine.clock.wall() + LIFETIME)
     command = shlex.join([program, "witness", "--serve", cluster]).replace('"', '\\"')
     peers.authorize(machine, lambda line: line.endswith(_comment(cluster)),
-                    [f'restrict,expiry-time="{end}",command="{command}" {key}{_comment(cluster)}'])
+                    [f'restrict,{expiry},command="{command}" {key}{_comment(cluster)}'])
 
 
 def serve(machine: Machine, cluster: str, request: str, body: str) -> str:

@@ -17,9 +17,6 @@ from mailha.site.render import Patch
 from mailha.steps import cluster
 from mailha.steps.step import Step
 
-ANSWER = "tell"
-"""The name of the answer with the email address for alerts."""
-
 NOBODY = "nobody"
 
 TEST = 120.0

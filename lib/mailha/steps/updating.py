@@ -11,7 +11,7 @@ import contextlib
 import re
 import shlex
 
-from mailha.cluster import pacemaker
+from mailha.cluster import pacemaker, quorum
 from mailha.cluster.cib import Cib
 from mailha.common import errors
 from mailha.node.machine import Machine
@@ -117,9 +117,8 @@ def _require_mail_elsewhere(machine: Machine, service: MailService, name: str) -
 
 def require_spare_vote(node: SiteNode) -> None:
     """Raise errors.Failed if the cluster would lose its quorum with one node."""
-    votes = dict(re.findall(r"(?m)^(Total votes|Quorum): +(\d+)",
-                            node.run("corosync-quorumtool -s || :")))
-    if int(votes.get("Total votes", 0)) <= int(votes.get("Quorum", 0)):
+    votes = quorum.parse_votes(node.run("corosync-quorumtool -s || :"))
+    if votes.total <= votes.needed:
         raise errors.Failed("the reboot of a node would lose the quorum, and stop the mail server",
                             remedy="'corosync-quorumtool -s' shows the votes")
 

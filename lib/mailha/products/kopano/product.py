@@ -90,4 +90,5 @@ PRODUCT = KopanoProduct(
     files=(f"{CONFIGURATION_DIRECTORY}/*.cfg",), directories=(DATA_DIRECTORY,),
     resource="kopano_services",
     new_user="'kopano-admin -c USER -P -e ADDRESS -f NAME' on the active node, as before.",
-    package="kopano-server", keeper="server", needs=(MARIADB,))
+    package="kopano-server", keeper="server", needs=(MARIADB,),
+    certificate_options=("ssl_certificate_file", "server_ssl_key_file"))

@@ -11,4 +11,5 @@ settings      local domains, mailboxes and source addresses
 dependencies  filters, policy services, LMTP servers and lookup tables
 postqueue     the queued messages
 block_lists   DNS block lists that reject every sender
+sync_hooks    rebuilds tables and reloads Postfix after config-sync has changed their files
 """
