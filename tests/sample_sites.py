@@ -6,7 +6,7 @@ from __future__ import annotations
 from dataclasses import replace
 from types import SimpleNamespace
 
-from mailha.node.commands import Finished
+from mailha.node.commands import ChildResult
 from mailha.node.files import Files
 from mailha.node.machine import Clock
 from mailha.products.catalog import MAIL_SERVERS
@@ -32,7 +32,7 @@ FENCING = {"bob": [FencingDevice("fence_ipmi", "bob",
 
 # BlueMind's resources depend on its release.
 INSTALLED = SimpleNamespace(clock=Clock(), files=Files("/nowhere"), children=SimpleNamespace(
-    run=lambda argv, **options: Finished(0, b"installed 4.9.2", b"")))
+    run=lambda argv, **options: ChildResult(0, b"installed 4.9.2", b"")))
 
 
 def site(group="dovecot", mirror="", **changes):

@@ -86,9 +86,10 @@ def _names(folder: str) -> List[str]:
 
 def _options(options: Sequence[FenceOption]) -> str:
     """Return a list of the options of a fence agent, and the names of those without effect."""
-    idle = ", ".join(f"`{each.name}`" for each in options if each.idle)
+    idle = ", ".join(f"`{each.name}`" for each in options if each.why_ignored)
     return _list((each.name, each.default or "", each.short) for each in options
-                 if not each.idle) + (f"\nAccepted without effect: {idle}.\n" if idle else "")
+                 if not each.why_ignored) + (f"\nAccepted without effect: {idle}.\n" if idle
+                                             else "")
 
 
 def _list(parameters: Iterable[Tuple[str, str, str]]) -> str:

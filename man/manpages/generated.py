@@ -8,7 +8,7 @@ from typing import List, Union
 from manpages import roff
 
 from mailha.agent import loading
-from mailha.agent.declaration import OWN_TIMEOUTS, Agent, Parameter
+from mailha.agent.declaration import BUILTIN_TIMEOUTS, Agent, Parameter
 from mailha.fencing.declaration import ACTIONS, FenceAgent, FenceOption
 from mailha.fencing.metadata import form
 
@@ -27,10 +27,10 @@ def parameters(agent: Declared) -> List[str]:
     lines: List[str] = []
     if isinstance(agent, FenceAgent):
         for option in agent.options:
-            lines += _option(option) if not option.idle else []
+            lines += _option(option) if not option.why_ignored else []
         lines += [".SS Accepted without effect", "So that a definition for another agent works."]
         for option in agent.options:
-            lines += _option(option) if option.idle else []
+            lines += _option(option) if option.why_ignored else []
     else:
         for parameter in agent.parameters:
             lines += _parameter(parameter)
@@ -67,7 +67,8 @@ def _option(option: FenceOption) -> List[str]:
         remarks.append("required")
     if option.obsoletes:
         remarks.append("also called " + ", ".join(option.obsoletes))
-    body = roff.paragraphs(f"{option.idle[:1].upper()}{option.idle[1:]}." if option.idle
+    body = roff.paragraphs(f"{option.why_ignored[:1].upper()}{option.why_ignored[1:]}."
+                           if option.why_ignored
                            else option.short + ".")
     if remarks:
         body += roff.paragraphs(_sentence(remarks))
@@ -83,7 +84,7 @@ def actions(agent: Agent) -> List[str]:
             text = f"every {action.interval} s, {text}"
         name = action.name if not action.depth else f"{action.name}, OCF_CHECK_LEVEL={action.depth}"
         lines += roff.item(roff.bold(name), roff.paragraphs(_sentence([text])))
-    for name, timeout in OWN_TIMEOUTS.items():
+    for name, timeout in BUILTIN_TIMEOUTS.items():
         lines += roff.item(roff.bold(name), [f"Timeout {timeout} s."])
     return lines
 

@@ -71,8 +71,8 @@ class Nodes:
         self.reachable = True
         self._told = Told()
         self._thread: threading.Thread | None = None
-        monkeypatch.setattr(sending, "LOOK", 0.01)
-        monkeypatch.setattr(replica, "COLLECT", 0.0)
+        monkeypatch.setattr(sending, "POLL_INTERVAL", 0.01)
+        monkeypatch.setattr(replica, "BATCH_DELAY", 0.0)
         server = start_server()
         monkeypatch.setattr(link, "command", lambda peer, shared="": [
             sys.executable, "-IS", str(PEER), server,
@@ -98,7 +98,7 @@ class Nodes:
 
     def _answers(self) -> bool:
         try:
-            control.ask(self.alice.machine, RESOURCE, {"do": "status"}, LONG)
+            control.query(self.alice.machine, RESOURCE, {"do": "status"}, LONG)
         except control.NoSender:
             return False
         return True
@@ -120,7 +120,7 @@ class Nodes:
 
     def ask(self, what: str, **more: Any) -> Mapping[str, Any]:
         """Ask the sender."""
-        return control.ask(self.alice.machine, RESOURCE, {"do": what, **more}, LONG)
+        return control.query(self.alice.machine, RESOURCE, {"do": what, **more}, LONG)
 
     def peer(self) -> Mapping[str, Any]:
         """Return what the sender says of bob."""
@@ -133,7 +133,7 @@ class Nodes:
 
     def verdict(self) -> tuple[int, str]:
         """Return what a monitor is told."""
-        return control.verdict(self.alice.machine, RESOURCE, LONG)
+        return control.query_monitor(self.alice.machine, RESOURCE, LONG)
 
     def until(self, condition: Callable[[], bool]) -> None:
         """Wait until something holds."""

@@ -24,7 +24,7 @@ from mailha.services.contents import Contents
 from mailha.site import backup, model, render, service
 from mailha.steps import drbd
 from mailha.steps.cluster import MODIFY
-from mailha.steps.corosync import Card, CommonNetwork
+from mailha.steps.corosync import CommonNetwork, NetworkCard
 from test_examples import OF_OLD, load, machine_with_examples, ready, running
 
 PROOF = 300.0
@@ -199,7 +199,7 @@ def test_the_conversion_of_an_earlier_pair_restarts_nothing(machine, server):
 def test_a_converted_pair_fails_over_in_order(machine, server):
     site, cib = converted(machine, server)
     cib = patched(machine, clusterplan.plan(machine, cib).after,
-                  render.dependence(site, old=OF_OLD))
+                  render.mount_constraints(site, old=OF_OLD))
     plan = clusterplan.plan(machine, cib, "--node-fail", "bob")
     assert plan.in_order(*(f"{name}_start_0 alice" for name in (
         site.volumes[0].resource, f"{server}_site_mounts", f"{server}_site_services",
@@ -209,7 +209,7 @@ def test_a_converted_pair_fails_over_in_order(machine, server):
 def test_the_mail_of_a_converted_pair_does_not_start_without_its_directories(machine):
     site, cib = converted(machine, "dovecot")
     cib = patched(machine, clusterplan.plan(machine, cib).after,
-                  render.dependence(site, old=OF_OLD))
+                  render.mount_constraints(site, old=OF_OLD))
     assert not clusterplan.plan(machine, cib).changed()
     plan = clusterplan.plan(machine, cib, "--node-fail", "bob",
                             *["--op-inject", "dovecot_site_mounts_start_0@alice=1"] * 3)
@@ -220,10 +220,11 @@ def test_the_mail_of_a_converted_pair_does_not_start_without_its_directories(mac
 def test_drbdadm_reads_what_setup_writes_for_it(machine, major, drbdadm):
     hosts = [SimpleNamespace(name=name) for name in ("alice", "bob")]
     network = IPv4Network("192.0.2.0/24")
-    link = CommonNetwork(network, tuple(Card("eth1", IPv4Interface(f"192.0.2.{number}/24"))
+    link = CommonNetwork(network, tuple(NetworkCard("eth1", IPv4Interface(f"192.0.2.{number}/24"))
                                         for number in (11, 12)))
     disks = {"alice": ["/dev/sdb1", "/dev/sdb2"], "bob": ["/dev/vg/one", "/dev/disk/by-id/x:1"]}
-    clusterplan.write(machine, drbd.FILE, drbd.text(hosts, link, disks, "secret", major=major))
+    clusterplan.write(machine, drbd.FILE,
+                      drbd.render_resource(hosts, link, disks, "secret", major=major))
     for number, (name, own) in enumerate(disks.items()):
         calls = machine.run(["unshare", "--uts", "sh", "-ec", f"hostname {name}; "
                              f"{drbdadm} --dry-run adjust {drbd.NAME}"], timeout=LIMIT)
@@ -244,7 +245,7 @@ def require_ban_to_stop_only_services(machine, cib):
     parsed = cib_model.parse(cib.encode())
     server = service.find(parsed).server
     services = backup.resources(parsed, server).services
-    following = {resource.identifier for resource in cib_model.every(parsed)
+    following = {resource.identifier for resource in cib_model.all_resources(parsed)
                  if resource.agent in (model.SYNC, model.STORAGE)}
     stop = modified(running(machine, cib), "--allow-create --scope constraints",
                     backup.ban(services, time.time() + 3600))

@@ -23,7 +23,7 @@ def nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Nodes]:
     monkeypatch.setattr("mailha.sync.diff.CIB_TIMEOUT", 0.0)      # there is no cluster
     made = Nodes(tmp_path, monkeypatch)
     # Both nodes are this one process, which fcntl(2) does not show its own lock.
-    monkeypatch.setattr(control, "holder", lambda machine, resource: os.getpid()
+    monkeypatch.setattr(control, "sender_pid", lambda machine, resource: os.getpid()
                         if machine is made.alice.machine else 0)
     yield made
     made.stop()

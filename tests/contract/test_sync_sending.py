@@ -26,7 +26,7 @@ pytestmark = pytest.mark.anywhere
 
 @pytest.fixture
 def nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Nodes]:
-    monkeypatch.setattr(replica, "SETTLED", 0.0)
+    monkeypatch.setattr(replica, "HOOK_DELAY", 0.0)
     made = Nodes(tmp_path, monkeypatch)
     yield made
     made.stop()
@@ -115,7 +115,7 @@ def test_a_monitor_said_degraded_of_a_peer_that_was_back(
 def test_what_changes_again_on_its_way_is_not_acknowledged_with_it(
         nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:
     found, waits = [], threading.Event()
-    carry, changes = link.PeerLink.carry, replica.Replica._changes
+    carry, changes = link.PeerLink.send, replica.Replica._changes
 
     def flush() -> None:
         nodes.flush()
@@ -146,7 +146,7 @@ def test_what_changes_again_on_its_way_is_not_acknowledged_with_it(
 
 def test_a_node_that_is_paired_later_is_sent_to_at_once(
         nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(replica, "EVERY", 1000.0)
+    monkeypatch.setattr(replica, "COMPARE_INTERVAL", 1000.0)
     peers.forget(nodes.alice.machine, "bob")
     nodes.start()
     assert "not paired with any node" in nodes.verdict()[1]
@@ -163,7 +163,7 @@ def test_a_node_that_is_paired_later_is_sent_to_at_once(
 
 def test_a_monitor_hears_of_a_peer_without_room_until_it_has_some(
         nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:
-    carry, verdicts = link.PeerLink.carry, []
+    carry, verdicts = link.PeerLink.send, []
 
     def fail(self, *given):
         verdicts.append(nodes.verdict())

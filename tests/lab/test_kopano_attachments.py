@@ -29,7 +29,7 @@ def test_letters_of_the_last_seconds_are_whole_after_a_power_loss(tmp_path: Path
             letters.path(number).parent.mkdir(parents=True, exist_ok=True)
         subprocess.run(["sync", "-f", place], check=True)
         if flagged:
-            assert synchronous.write_at_once(Machine(), str(place / "attachments"), 2, 60)
+            assert synchronous.enable(Machine(), str(place / "attachments"), 2, 60)
         for number in range(20):
             letters.store(number, b"%d" % number * 5000)
         # What has reached the disk by now is all that a power loss leaves.

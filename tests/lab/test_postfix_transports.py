@@ -83,7 +83,7 @@ def test_new_letters_do_not_wait_for_those_that_were_refused(machine, own, other
     machine.path("/tmp/server.py").write_text(SERVER)
     machine.path("/tmp/send.py").write_text(SEND)
     run("postconf -M 'kopano/unix=kopano unix - - n - - lmtp'; postconf -F '*/unix/chroot=n'\n"
-        + programs.script(programs.POSTFIX.configure, "127.0.0.1", []) + "postfix start")
+        + programs.with_variables(programs.POSTFIX.configure, "127.0.0.1", []) + "postfix start")
     try:
         run("python3 /tmp/send.py 3")
         wait_for("the refusals", lambda: log().count("status=deferred") == 3)

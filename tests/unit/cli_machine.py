@@ -11,7 +11,7 @@ from fake_machine import FakeMachine, FakeUnit, Ran
 from mailha.cli.main import perform
 from mailha.cluster.cib import QUERY
 from mailha.console.terminal import Terminal
-from mailha.node.commands import ChildFailed, Finished
+from mailha.node.commands import ChildFailed, ChildResult
 
 SERVICES = ("server", "spooler", "dagent", "monitor", "gateway", "ical")
 VERSION = "11.0.0-0+1.1"
@@ -62,7 +62,7 @@ def node(*resources: str, version: Optional[str] = VERSION, units: bool = True) 
     else:
         made.children.answer(QUERY, code=102, stderr=b"Could not connect: Not connected")
     if version is not None:
-        made.children.answer(["dpkg-query"], function=lambda ran: Finished(
+        made.children.answer(["dpkg-query"], function=lambda ran: ChildResult(
             0, f"installed {version}\n".encode(), b"") if ran.argv[-1] == "kopano-server"
             else _unknown(ran))
     made.files.directories.add("/etc/systemd/system")
@@ -72,7 +72,7 @@ def node(*resources: str, version: Optional[str] = VERSION, units: bool = True) 
     return made
 
 
-def _unknown(ran: Ran) -> Finished:
+def _unknown(ran: Ran) -> ChildResult:
     """Answer as dpkg-query does for a package that is not there."""
     raise ChildFailed("no packages found", command=ran.argv, exit_code=1)
 

@@ -11,7 +11,7 @@ from fake_machine import FakeMachine, Ran
 from mailha.cluster.cib import QUERY
 from mailha.cluster.devices import FENCER as FENCER_TOOL
 from mailha.cluster.pacemaker import MONITOR, OWN_NAME
-from mailha.node.commands import ChildFailed, ChildTimedOut, Finished
+from mailha.node.commands import ChildFailed, ChildResult, ChildTimedOut
 
 DATA = Path(__file__).parent / "data" / "cib"
 """Configurations written by crmsh and pcs of Pacemaker 2.1.5, and by pcs and tools of 3.0.0."""
@@ -87,24 +87,24 @@ class Pacemaker:
         self.fencer = dict(FENCER[name])
         return self
 
-    def _answer(self, ran: Ran) -> Finished:
+    def _answer(self, ran: Ran) -> ChildResult:
         tool = ran.argv[0].rpartition("/")[2]
         if tool in self.silent:
             self.machine.clock.sleep(ran.timeout)
             raise ChildTimedOut(f"{tool} did not end within {ran.timeout:g} s", command=ran.argv)
         if "--history" in ran.argv:
-            return Finished(0, b"<pacemaker-result/>")
+            return ChildResult(0, b"<pacemaker-result/>")
         if tool == "stonith_admin":
-            return Finished(0, self._devices(ran.argv[ran.argv.index("--list") + 1]))
+            return ChildResult(0, self._devices(ran.argv[ran.argv.index("--list") + 1]))
         if tool == "crm_mon":
-            return Finished(0, self._resources())
+            return ChildResult(0, self._resources())
         if tool == "crm_node":
-            return Finished(0, b"alice\n")
+            return ChildResult(0, b"alice\n")
         if "//node_state" in ran.argv:
-            return Finished(0, self._states())
+            return ChildResult(0, self._states())
         if not self.configuration:
             raise ChildFailed("cibadmin ended with code 102", command=ran.argv, exit_code=102)
-        return Finished(0, self.configuration)
+        return ChildResult(0, self.configuration)
 
     def _devices(self, node: str) -> bytes:
         answer = ElementTree.Element("pacemaker-result")

@@ -12,7 +12,7 @@ from typing import Any, List
 from cyrus_instance import BIN
 from fake_machine import FakeMachine, Ran
 
-from mailha.node.commands import Finished
+from mailha.node.commands import ChildResult
 from mailha.products.cyrus import index
 
 HEADER = (b'\xa1\x02\x8b\rCyrus mailbox header\n"The best thing about this system was that it had '
@@ -22,7 +22,7 @@ HEADER = (b'\xa1\x02\x8b\rCyrus mailbox header\n"The best thing about this syste
 
 def write(path: Path, counted: int, present: int, *, version: int = 17, size: int = 112) -> str:
     """Write an index whose head counts so many letters, and that has records of so many."""
-    start = index.HEADS.get(version, 160)
+    start = index.HEADER_SIZES.get(version, 160)
     head = bytearray(struct.pack(">6I", 1, 0, version, start, size, counted).ljust(start, b"\1"))
     head[-4:] = struct.pack(">I", zlib.crc32(head[:-4]))
     records = b"".join(struct.pack(">I28xI", uid, 0).ljust(size, b"\2")
@@ -73,16 +73,16 @@ class Mailboxes:
 
     def is_closed(self, name: str) -> bool:
         """Tell whether Cyrus would refuse a mailbox."""
-        return index.is_closed(str(self.place(name) / index.NAME))
+        return index.is_damaged(str(self.place(name) / index.NAME))
 
-    def _list(self, ran: Ran) -> Finished:
-        return Finished(0, "".join(f"{name}\t0 default\n" for name in self.listed).encode(), b"")
+    def _list(self, ran: Ran) -> ChildResult:
+        return ChildResult(0, "".join(f"{name}\t0 default\n" for name in self.listed).encode(), b"")
 
-    def _paths(self, ran: Ran) -> Finished:
+    def _paths(self, ran: Ran) -> ChildResult:
         asked = ran.argv[ran.argv.index("--") + 1:]
-        return Finished(0, "".join(f"{self.place(name)}\n" for name in asked
-                                   if name in self.listed).encode(), b"")
+        return ChildResult(0, "".join(f"{self.place(name)}\n" for name in asked
+                                      if name in self.listed).encode(), b"")
 
-    def _reconstruct(self, ran: Ran) -> Finished:
+    def _reconstruct(self, ran: Ran) -> ChildResult:
         self.reconstructed.append(ran.argv[-1])
-        return Finished(0, b"", b"")
+        return ChildResult(0, b"", b"")

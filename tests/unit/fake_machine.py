@@ -33,7 +33,7 @@ from fake_systemd import FakeSystemd, FakeUnit
 
 from mailha.common import errors
 from mailha.node import files as node_files
-from mailha.node.commands import ChildFailed, ChildMissing, ChildTimedOut, Finished
+from mailha.node.commands import ChildFailed, ChildMissing, ChildResult, ChildTimedOut
 
 __all__ = ["FakeChildren", "FakeClock", "FakeConnection", "FakeFiles", "FakeMachine",
            "FakeSystemd", "FakeUnit", "Program", "Running", "Script"]
@@ -232,7 +232,7 @@ class FakeChildren:
 
     def __init__(self, machine: FakeMachine) -> None:
         self._machine = machine
-        self._answers: Dict[tuple[str, ...], Union[_Reply, Callable[[Ran], Finished]]] = {}
+        self._answers: Dict[tuple[str, ...], Union[_Reply, Callable[[Ran], ChildResult]]] = {}
         self.programs: Dict[str, Program] = {}
         self.ran: List[Ran] = []
         self.spawned: List[tuple[List[str], Dict[str, str], Optional[str]]] = []
@@ -240,7 +240,7 @@ class FakeChildren:
 
     def answer(self, prefix: Sequence[str], code: int = 0, stdout: bytes = b"",
                stderr: bytes = b"", takes: float = 0.0,
-               function: Optional[Callable[[Ran], Finished]] = None) -> None:
+               function: Optional[Callable[[Ran], ChildResult]] = None) -> None:
         """Let commands that begin with prefix answer so; the longest prefix wins.
 
         takes: seconds, more than the timeout for a command that hangs. function: computes the
@@ -250,7 +250,7 @@ class FakeChildren:
 
     def run(self, argv: Sequence[str], *, timeout: float, stdin: bytes = b"",
             environment: Optional[Mapping[str, str]] = None,
-            accept: Sequence[int] = (0,)) -> Finished:
+            accept: Sequence[int] = (0,)) -> ChildResult:
         ran = Ran(list(argv), stdin, environment, timeout)
         self.ran.append(ran)
         fitting = [prefix for prefix in self._answers if tuple(argv[:len(prefix)]) == prefix]
@@ -266,7 +266,7 @@ class FakeChildren:
                 raise ChildTimedOut(f"`{' '.join(argv)}` timed out after {timeout:g} s",
                                     command=argv)
             self._machine.clock.sleep(answer.takes)
-            finished = Finished(answer.code, answer.stdout, answer.stderr)
+            finished = ChildResult(answer.code, answer.stdout, answer.stderr)
         if finished.code not in accept:
             raise ChildFailed(f"`{' '.join(argv)}` exited with code {finished.code}: "
                               f"{finished.stderr.decode(errors='replace').strip()}", command=argv,

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Dict, List, Optional, Sequence
 
 from fake_programs import KILL, TERM, Program, Running
 
-from mailha.node.cgroups import usual
+from mailha.node.cgroups import default_path
 from mailha.node.systemd import NoSuchUnit, SystemdUnavailable, Unit, UnitError, UnitMasked
 
 if TYPE_CHECKING:
@@ -55,7 +55,7 @@ class FakeUnit:
     @property
     def cgroup(self) -> str:
         """Where its processes are."""
-        return usual(self.name)
+        return default_path(self.name)
 
 
 class FakeSystemd:

@@ -12,7 +12,7 @@ from fake_machine import FakeMachine, Ran
 
 from mailha.agent import run
 from mailha.cluster import guard
-from mailha.node.commands import ChildFailed, Finished
+from mailha.node.commands import ChildFailed, ChildResult
 
 GROUP = """<group id="mail"><primitive id="guard" class="ocf" provider="mailha"
 type="fencing-guard"/><primitive id="disk" class="ocf" provider="heartbeat" type="Filesystem">
@@ -68,7 +68,7 @@ class GuardNode:
                   b"50 1 8:20 / / rw - ext4 /dev/vda1 rw\n"
                   b"51 50 8:21 / %s rw - ext4 /dev/vdb rw\n" % mount_point.encode())
 
-    def _umount(self, ran: Ran) -> Finished:
+    def _umount(self, ran: Ran) -> ChildResult:
         where = ran.argv[-1]
         if where in self.busy:
             raise ChildFailed(f"umount: {where}: target is busy.", command=ran.argv, exit_code=32)
@@ -81,7 +81,7 @@ class GuardNode:
                 line for line in lines if f" {where} ".encode() not in line))
         else:
             self.machine.unmount(where)
-        return Finished(0)
+        return ChildResult(0)
 
     def call(self, action: str, *, interval: int = 0, timeout: float = 0) -> Answer:
         """Call the agent."""

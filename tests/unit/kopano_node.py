@@ -25,7 +25,7 @@ from kopano_machine import ADDRESS, GREETINGS, NAMES, RESOURCE, program, unit
 
 from mailha.agent import run
 from mailha.agent.declaration import Call
-from mailha.node.commands import Finished
+from mailha.node.commands import ChildResult
 from mailha.node.processes import Process
 from mailha.products.kopano import agent
 from mailha.services import records
@@ -98,11 +98,11 @@ class Node:
         self.machine.systemd.add(f"kopano-{name}.service", FakeUnit(
             program=its, properties={"commands": [arguments]}))
 
-    def _make_run_directory(self, ran: Ran) -> Finished:
+    def _make_run_directory(self, ran: Ran) -> ChildResult:
         """Be install(1); /var/run is /run, which the fake machine does not know."""
         self.machine.files.make_directory("/run/kopano", 0o775)
         self.machine.files.directories.add("/var/run/kopano")
-        return Finished(0)
+        return ChildResult(0)
 
     def _add_database(self) -> Running:
         """Let MariaDB run, on another address of the cluster."""

@@ -6,7 +6,7 @@ from __future__ import annotations
 import itertools
 import signal
 
-from mailha.site.node import CommandFailed, SiteNode, Unreachable
+from mailha.site.node import CommandFailed, NodeUnreachable, SiteNode
 
 
 class ScriptedNode(SiteNode):
@@ -30,7 +30,7 @@ class ScriptedNode(SiteNode):
         self.ran.append(f"{script}\n{stdin}")
         said = next((said for part, said in self.says.items() if part in script), "")
         if isinstance(said, Exception):
-            raise said if isinstance(said, Unreachable) else CommandFailed(str(said))
+            raise said if isinstance(said, NodeUnreachable) else CommandFailed(str(said))
         return said.strip() if isinstance(said, str) else said
 
     def call(self, function, *, timeout=0, **arguments):

@@ -34,7 +34,7 @@ class NoChildren:
 def examine(tree: StorageTree, path: str = "/var/spool/cyrus", *, rule: StorageRule = BLOCK,
             survey: Optional[Survey] = None, **more: Any) -> Verdict:
     """Examine a path, under the strictest rule if none is named."""
-    return storage_check.examine(survey or Survey(tree.machine), StoragePath(path, rule), **more)
+    return storage_check.check_path(survey or Survey(tree.machine), StoragePath(path, rule), **more)
 
 
 def escaped(text: str) -> str:

@@ -16,11 +16,11 @@ from cli_machine import Said
 
 from mailha.node.machine import Machine
 from mailha.sync import link, receiving
-from mailha.sync.kept import Kept
-from mailha.sync.link import Order
+from mailha.sync.kept import KeptCopies
+from mailha.sync.link import SyncRequest
 from mailha.sync.scanning import EVERYTHING, Scanner
 from mailha.sync.selection import Selection
-from mailha.sync.settings import Places
+from mailha.sync.settings import SyncPlaces
 
 RESOURCE = "config"
 
@@ -43,7 +43,7 @@ class SyncNode:
         self.write("/etc/passwd", f"{user}:x:{os.getuid()}:{os.getgid()}::/:/bin/sh\n")
         self.write("/etc/group", f"{group}:x:{os.getgid()}:\n")
         self.machine = Machine(str(root))
-        self.places = Places(RESOURCE)
+        self.places = SyncPlaces(RESOURCE)
 
     def path(self, path: str) -> Path:
         """Return where a path of the node is on this machine."""
@@ -62,7 +62,7 @@ class SyncNode:
     def kept(self) -> list[str]:
         """Return the kept copies: the path each is of, and why it was kept, sorted."""
         return sorted(f"{copy.path} {copy.why}"
-                      for copy in Kept(self.machine, self.places).listing())
+                      for copy in KeptCopies(self.machine, self.places).listing())
 
 
 def bring(source: SyncNode, target: SyncNode, paths: Iterable[str] = (EVERYTHING,), *,
@@ -74,8 +74,8 @@ def bring(source: SyncNode, target: SyncNode, paths: Iterable[str] = (EVERYTHING
     more: of the order.
     """
     selection = more.pop("selection", Selection(["/etc"]))
-    order = Order(RESOURCE, source.root.name, selection, generation, session,
-                  whole=frozenset(paths), **more)
+    order = SyncRequest(RESOURCE, source.root.name, selection, generation, session,
+                        whole=frozenset(paths), **more)
     order.take(Scanner(source.machine, selection).scan(order.whole))
     between()
     if not files:

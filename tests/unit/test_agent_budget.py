@@ -10,7 +10,7 @@ import time
 import pytest
 
 from mailha.agent import budget
-from mailha.agent.budget import Watchdog
+from mailha.agent.budget import ActionAlarm
 from mailha.common import errors
 
 LONG = 30.0
@@ -21,9 +21,9 @@ def test_who_takes_the_alarm_for_an_ordinary_failure_gets_another_one(monkeypatc
     monkeypatch.setattr(budget, "_ALARM_INTERVAL", 0.01)
     deadline = time.monotonic() + LONG
     swallowed = 0
-    watchdog = Watchdog(errors.BudgetSpent)
+    watchdog = ActionAlarm(errors.ActionTimedOut)
     try:
-        watchdog.end_in(0.02)
+        watchdog.arm(0.02)
         while swallowed < 3 and time.monotonic() < deadline:
             try:
                 time.sleep(LONG)
@@ -36,18 +36,18 @@ def test_who_takes_the_alarm_for_an_ordinary_failure_gets_another_one(monkeypatc
 
 def test_the_place_is_the_code_of_the_library_that_was_waiting():
     from mailha.node.machine import Clock
-    watchdog = Watchdog(errors.BudgetSpent)
+    watchdog = ActionAlarm(errors.ActionTimedOut)
     try:
-        with pytest.raises(errors.BudgetSpent, match="^mailha/node/machine.py:"):
-            watchdog.end_in(0.05)
+        with pytest.raises(errors.ActionTimedOut, match="^mailha/node/machine.py:"):
+            watchdog.arm(0.05)
             Clock().sleep(LONG)
     finally:
         watchdog.disarm()
 
 
 def test_a_watchdog_that_is_disarmed_stays_silent():
-    watchdog = Watchdog(errors.BudgetSpent)
-    watchdog.end_in(LONG)
+    watchdog = ActionAlarm(errors.ActionTimedOut)
+    watchdog.arm(LONG)
     watchdog.disarm()
     assert signal.getitimer(signal.ITIMER_REAL) == (0.0, 0.0)
     os.kill(os.getpid(), signal.SIGALRM)        # one that was on its way

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from mailha.agent import loading
-from mailha.agent.declaration import OWN_TIMEOUTS, Agent, Call
+from mailha.agent.declaration import BUILTIN_TIMEOUTS, Agent, Call
 
 NAMES = sorted(path.name for path in (Path(__file__).resolve().parents[2] / "agents").iterdir()
                if path.is_file())
@@ -61,7 +61,7 @@ def test_every_description_is_there_and_short_ones_are_titles(agent: Agent) -> N
 def test_the_actions_are_those_that_pacemaker_needs_with_times_that_it_can_use(
         agent: Agent) -> None:
     names = [action.name for action in agent.actions]
-    assert {"start", "stop", "monitor"} <= set(names) and not set(OWN_TIMEOUTS) & set(names)
+    assert {"start", "stop", "monitor"} <= set(names) and not set(BUILTIN_TIMEOUTS) & set(names)
     monitors = [action for action in agent.actions if action.name == "monitor"]
     assert len({action.interval for action in monitors}) == len(monitors)
     for action in agent.actions:

@@ -34,12 +34,12 @@ def library(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         path.write_text(text)
     monkeypatch.syspath_prepend(str(tmp_path))
     monkeypatch.setattr(loading, "LIBRARY", str(tmp_path / "trialhouse"))
-    monkeypatch.setattr(loading, "ELSEWHERE", {"trial": "trialhouse.agent"})
+    monkeypatch.setattr(loading, "AGENT_MODULES", {"trial": "trialhouse.agent"})
     monkeypatch.setattr(loading, "RUNNERS", ("trialhouse.runner", "trialhouse.runner"))
     monkeypatch.setattr(loading, "_BEGIN", time.monotonic())
-    monkeypatch.delenv(loading.BEGUN, raising=False)
+    monkeypatch.delenv(loading.START_VARIABLE, raising=False)
     monkeypatch.setattr(loading, "_last_change", lambda directory: 0.0)
-    monkeypatch.setattr(loading, "QUIET", 0.1)
+    monkeypatch.setattr(loading, "QUIET_PERIOD", 0.1)
     yield tmp_path / "trialhouse"
     for name in [name for name in sys.modules if name.partition(".")[0] == "trialhouse"]:
         del sys.modules[name]
@@ -79,7 +79,7 @@ def test_a_library_that_changes_is_loaded_anew(library: Path, executed: list[Any
     [(program, arguments, environment)] = executed
     assert program == sys.executable
     assert arguments[1:] == ["-I", "/usr/lib/ocf/resource.d/mailha/trial", "monitor"]
-    assert float(environment[loading.BEGUN]) == loading._BEGIN
+    assert float(environment[loading.START_VARIABLE]) == loading._BEGIN
     assert "trialhouse.runner" not in sys.modules or not sys.modules["trialhouse.runner"].ran
 
 
@@ -95,7 +95,7 @@ def test_a_library_that_changes_while_it_is_looked_at_has_changed(
         library: Path, executed: list[Any], monkeypatch: pytest.MonkeyPatch) -> None:
     """Its change was taken for one in the future, and the monitor said "not installed"."""
     (library / "agent.py").write_text("from trialhouse.runner import not_yet_there")
-    monkeypatch.setattr(loading, "LONGEST_UPGRADE", 0.2)
+    monkeypatch.setattr(loading, "MIN_UPGRADE_WAIT", 0.2)
     change(monkeypatch, again=True)
     with pytest.raises(Executed):
         loading.run("trial")
@@ -114,7 +114,7 @@ def test_a_long_upgrade_is_waited_for_as_long_as_pacemaker_waits_for_the_agent(
     """Else a busy machine had a monitor say "not installed", and the mail left the node."""
     (library / "agent.py").write_text("from trialhouse.runner import not_yet_there")
     monkeypatch.setattr(loading, "_last_change", lambda directory: time.time() - 2)
-    monkeypatch.setenv(loading.BEGUN, str(loading._BEGIN - 10))
+    monkeypatch.setenv(loading.START_VARIABLE, str(loading._BEGIN - 10))
     monkeypatch.setenv("OCF_RESKEY_CRM_meta_timeout", "20000")
     with pytest.raises(Executed):
         loading.run("trial")
@@ -126,7 +126,7 @@ def test_a_long_upgrade_is_waited_for_as_long_as_pacemaker_waits_for_the_agent(
 def test_a_library_that_never_comes_to_rest_is_used_as_it_is(
         library: Path, executed: list[Any], monkeypatch: pytest.MonkeyPatch) -> None:
     change(monkeypatch, again=True)
-    monkeypatch.setenv(loading.BEGUN, str(loading._BEGIN - loading.LONGEST_WAIT))
+    monkeypatch.setenv(loading.START_VARIABLE, str(loading._BEGIN - loading.MAX_WAIT))
     loading.run("trial")
     assert sys.modules["trialhouse.runner"].ran == ["the agent"]
 

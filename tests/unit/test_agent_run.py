@@ -105,7 +105,7 @@ def test_start_refuses_a_contradiction_and_stop_does_not_look_for_one(trial: Tri
 
 @pytest.mark.parametrize("error, code", [
     (errors.Failed("x"), 1), (errors.NotAllowedHere("x"), 5), (errors.NotInstalled("x"), 5),
-    (errors.WrongParameter("x"), 6), (errors.Degraded("x"), 190), (errors.BudgetSpent("x"), 1)])
+    (errors.WrongParameter("x"), 6), (errors.Degraded("x"), 190), (errors.ActionTimedOut("x"), 1)])
 def test_a_failure_has_its_own_code_and_one_reason(
         trial: Trial, error: errors.MailhaError, code: int) -> None:
     trial.fail(error)

@@ -11,8 +11,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mailha.agent.values import (LONGEST, Address, Boolean, Choice, Host, Integer, Invalid, Name,
-                                 Path, Port, Seconds, Type, User, Words, shown)
+from mailha.agent.values import (MAX_LENGTH, Address, Boolean, Choice, Host, Integer, Invalid, Name,
+                                 Path, Port, Seconds, Type, User, Words, quote_value)
 
 TYPES: List[Type] = [Choice("systemd", "direct"), Boolean(),
                      Words(("server", "dagent")), Words(), Path(), Name(), User(), Integer(),
@@ -55,7 +55,8 @@ def test_any_text_is_refused_in_one_line_or_taken_without_anything_dangerous_in_
     ("a\u00a0b", "contains an unprintable character (U+00A0)"),
     (os.fsdecode(b"caf\xe9"), "is not UTF-8"), ("a\ud800", "is not UTF-8"),
     ("it's", "contains a quote"), ('"server"', "contains a quote"), ("`id`", "contains a quote"),
-    ("   ", "the value is blank"), ("x" * (LONGEST + 1), f"is longer than {LONGEST} characters"),
+    ("   ", "the value is blank"),
+    ("x" * (MAX_LENGTH + 1), f"is longer than {MAX_LENGTH} characters"),
 ])
 def test_what_nobody_means_is_refused_by_every_type(text: str, complaint: str) -> None:
     for kind in TYPES:
@@ -187,7 +188,7 @@ def test_a_time_is_its_number_times_its_unit(number: int, unit: str) -> None:
 
 @given(ANYTHING)
 def test_a_text_is_shown_on_one_line_of_bounded_length(text: str) -> None:
-    said = shown(text)
+    said = quote_value(text)
     assert said.isprintable() and said.startswith("'") and said.endswith("'") and len(said) < 800
 
 

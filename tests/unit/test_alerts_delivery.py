@@ -20,7 +20,7 @@ from mailha.alerts.delivery import Alert
 from mailha.cli.main import perform
 from mailha.common import errors
 from mailha.console.terminal import Terminal
-from mailha.node.commands import ChildFailed, Finished
+from mailha.node.commands import ChildFailed, ChildResult
 from mailha.node.machine import Machine
 from mailha.site import watch_settings
 from mailha.site.watch_settings import WatchSettings
@@ -193,7 +193,7 @@ def test_hanging_dns_query_ends_at_the_deadline(machine, monkeypatch):
 
 
 def test_silent_relay_is_reported(machine, monkeypatch):
-    monkeypatch.setattr(delivery, "SILENCE", 0.05)
+    monkeypatch.setattr(delivery, "REPLY_TIMEOUT", 0.05)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         relay = SimpleNamespace(address=f"127.0.0.1:{silent.getsockname()[1]}")
         assert "did not respond within 0.05 s" in failure(machine, by_email(relay))
@@ -291,12 +291,12 @@ def pair(tmp_path, serve, monkeypatch, as_root):
     peers.write(pair.alice, peers.Peer("bob", "192.0.2.2"))
 
     def run(argv, stdin, **_):
-        assert argv[-1] in ssh.QUESTIONS
+        assert argv[-1] in ssh.ALLOWED_COMMANDS
         monkeypatch.setattr("sys.stdin", io.StringIO(stdin.decode()))
         names.append("bob")
         pair.answers.append(mailha(pair.bob, *argv[-1].split()[3:])[1])
         names.pop()
-        return Finished(0, pair.answers[-1].encode())
+        return ChildResult(0, pair.answers[-1].encode())
 
     monkeypatch.setattr(selftest, "own_name", lambda: names[-1])
     pair.alice.children.run = run

@@ -16,7 +16,7 @@ from test_check import CYRUS, GUARD, IP, MAIL, disk, found, group, primitive, si
 import sample_sites
 from mailha.cluster import cib
 from mailha.common import errors
-from mailha.node.commands import Finished
+from mailha.node.commands import ChildResult
 from mailha.node.machine import Machine
 from mailha.operations import backup as operation
 from mailha.operations import roles
@@ -108,7 +108,7 @@ def on_bob(monkeypatch):
     def run(seen, *arguments, members=MAIL):
         where = situation(members, seen=seen)
         monkeypatch.setattr(os, "geteuid", lambda: 0)
-        monkeypatch.setattr(roles, "look", lambda machine: View(where, where.service))
+        monkeypatch.setattr(roles, "read_view", lambda machine: View(where, where.service))
         machine = FakeMachine()
         said = call(machine, "backup", *arguments)
         assert machine.children.ran == []
@@ -178,10 +178,10 @@ def test_a_program_that_succeeds_while_the_disk_leaves_is_no_backup(tmp_path, mo
     machine = Machine(str(tmp_path))
     machine.children, is_guarded = FakeMachine().children, []
     machine.children.answer(["systemctl", "is-active"],
-                            function=lambda ran: Finished(0 if is_guarded else 3))
+                            function=lambda ran: ChildResult(0 if is_guarded else 3))
     for prefix, change in ((["systemd-run", "--quiet"], lambda: is_guarded.append(True)),
                            (["systemctl", "stop"], is_guarded.clear)):
-        machine.children.answer(prefix, function=lambda ran, act=change: act() or Finished(0))
+        machine.children.answer(prefix, function=lambda ran, act=change: act() or ChildResult(0))
     for program in ("systemd-run", "rm", operation.CIBADMIN):
         machine.children.answer([program])
 

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from mailha.agent.values import Invalid, Paths, Release
 from mailha.node import sockets
-from mailha.node.cgroups import usual
+from mailha.node.cgroups import default_path
 from mailha.products.bluemind import configuration, profile, state
 from mailha.services import banners, updating
 from mailha.services.service import Listening, Service
@@ -65,7 +65,7 @@ def core(script: Script, host: str = "127.0.0.1") -> FakeMachine:
 
 def test_core_is_asked_where_it_listens() -> None:
     where = core(Script(answers={b"GET": json_answer('"CORE_STATE_RUNNING"')}), "192.0.2.100")
-    assert state.ask(where, 5.0) == "RUNNING"  # type: ignore[arg-type]
+    assert state.query(where, 5.0) == "RUNNING"  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize("script, words", [
@@ -74,8 +74,8 @@ def test_core_is_asked_where_it_listens() -> None:
     (Script(answers={b"GET": b"220 mail\r\n"}), "220 mail"),
     (Script(answers={b"GET": b"HTTP/1.1 503 no\r\n\r\n"}, mood="closes"), "status 503")])
 def test_a_core_that_does_not_say_its_state(script: Script, words: str) -> None:
-    with pytest.raises(state.Mute, match=words):
-        state.ask(core(script), 5.0)  # type: ignore[arg-type]
+    with pytest.raises(state.CoreUnresponsive, match=words):
+        state.query(core(script), 5.0)  # type: ignore[arg-type]
 
 
 # Elasticsearch
@@ -99,13 +99,13 @@ def test_the_health_is_read(answer: bytes, found: str) -> None:
 def test_no_name_in_the_directory_of_logs_is_taken_for_a_heap(names: list[str]) -> None:
     assert all(f"java_pid{pid}.hprof" in names or f"java_pid0{pid}.hprof" in names
                or any(name.startswith("java_pid") for name in names)
-               for pid in state.dumped(names))
+               for pid in state.heap_dump_pids(names))
 
 
 def test_heaps_are_known_by_their_names() -> None:
-    assert state.dumped(["java_pid12.hprof", "java_pid.hprof", "java_pid7.hprof.gz", "x",
-                         "java_pid-3.hprof", "java_pid99999999999999999999999999999.hprof"]
-                        ) == {12}
+    assert state.heap_dump_pids(["java_pid12.hprof", "java_pid.hprof", "java_pid7.hprof.gz", "x",
+                                 "java_pid-3.hprof", "java_pid99999999999999999999999999999.hprof"]
+                                ) == {12}
 
 
 # The package manager
@@ -113,7 +113,7 @@ def test_heaps_are_known_by_their_names() -> None:
 def test_rpm_knows_both_versions_in_the_middle_of_an_update() -> None:
     where = FakeMachine()
     where.children.answer(["rpm"], stdout=b"bm-core\nbm-node\nbm-core\n")
-    assert where.call(updating.half_done, ["bm-*"], 5.0) == ["bm-core"]
+    assert where.call(updating.incomplete_packages, ["bm-*"], 5.0) == ["bm-core"]
 
 
 # Binary protocols
@@ -135,7 +135,7 @@ class Words:
 
 @given(st.binary(max_size=60))
 def test_no_answer_breaks_a_binary_greeting(said: bytes) -> None:
-    for ask in (banners.postgresql, banners.milter):
+    for ask in (banners.probe_postgresql, banners.probe_milter):
         try:
             assert isinstance(ask(Words(said), lambda: 1.0), str)  # type: ignore[arg-type]
         except sockets.ConnectionFailed:
@@ -144,7 +144,7 @@ def test_no_answer_breaks_a_binary_greeting(said: bytes) -> None:
 
 def test_postgresql_is_greeted_as_a_client_does_and_left_without_a_trace() -> None:
     asked = Words(b"R" + struct.pack(">II", 8, 0))
-    assert banners.postgresql(asked, lambda: 1.0) == ""  # type: ignore[arg-type]
+    assert banners.probe_postgresql(asked, lambda: 1.0) == ""  # type: ignore[arg-type]
     length, version = struct.unpack_from(">II", asked.heard[0])
     assert (length, version) == (len(asked.heard[0]), 196608)
     assert asked.heard[0].endswith(b"\0\0") and b"user\0postgres\0" in asked.heard[0]
@@ -156,7 +156,7 @@ def test_what_speaks_tls_or_who_knows_what_is_not_connected_to(protocol: str, po
     where = FakeMachine()
     service = Service("x", unit="x.service", listens=[Listening(protocol, "any", port)])
     where.call(banners.check, service, 5.0)
-    assert not banners.greets(service) and where.sockets.connected == []
+    assert not banners.has_banner(service) and where.sockets.connected == []
 
 
 # Units and parameters
@@ -188,7 +188,7 @@ def test_no_needed_service_is_optional_and_nothing_goes_in_circles(
      "/system.slice/system-postgresql.slice/postgresql@15-main.service"),
     ("bm-x@0.service", "/system.slice/system-bm\\x2dx.slice/bm-x@0.service")])
 def test_where_systemd_puts_a_unit(unit: str, path: str) -> None:
-    assert usual(unit) == path
+    assert default_path(unit) == path
 
 
 @pytest.mark.parametrize("more, word", [

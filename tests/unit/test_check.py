@@ -126,13 +126,14 @@ def situation(resources=MAIL, *, devices=DEVICES, constraints="", options="", se
     return Situation("bob", parsed, seen or status(),
                      {"bob": bob or facts("bob"), "alice": alice or facts("alice")},
                      links=links, corosync=corosync, fencing=finding or stonith.FencingVerdict([]),
-                     strangers=strangers or {}, tried=tried)
+                     foreign_owners=strangers or {}, tested_devices=tried)
 
 
 def found(where):
     """Return the findings by name, and see that each can be understood and acted on."""
-    all_of_them = [*fencing.examine(where), *disks.examine(where), *services.examine(where),
-                   *nodes.examine(where, {}), *addresses.examine(where)]
+    all_of_them = [*fencing.find_problems(where), *disks.find_problems(where),
+                   *services.find_problems(where),
+                   *nodes.find_problems(where, {}), *addresses.find_problems(where)]
     for each in all_of_them:
         assert each.found and each.why.endswith(".") and each.remedy, each
     return {each.check: each for each in all_of_them}
@@ -419,7 +420,8 @@ def test_a_resource_that_was_started_again_is_no_longer_degraded(start, degraded
 
 def about_resources(shown, **how):
     """Return what is said about the mail server, by the name of the rule."""
-    return {each.check: each for each in services.examine(situation(seen=recorded(shown), **how))
+    return {each.check: each
+            for each in services.find_problems(situation(seen=recorded(shown), **how))
             if each.found.startswith("'imapd'")}
 
 
@@ -508,7 +510,7 @@ def test_postfix_that_follows_a_stopped_group_is_stopped_on_purpose():
     where = situation(MAIL.replace(GUARD, STOPPED + GUARD) + primitive("mta", "ocf:mailha:postfix"),
                       constraints='<rsc_colocation id="c" rsc="mta" with-rsc="ip" '
                                   'score="INFINITY"/>', seen=status(active=""))
-    [finding] = [each for each in services.examine(where) if each.found.startswith("'mta'")]
+    [finding] = [each for each in services.find_problems(where) if each.found.startswith("'mta'")]
     assert (finding.check, finding.remedy) == (
         "stopped", "crm_resource -r mail --meta --delete-parameter target-role")
 
@@ -549,16 +551,16 @@ def test_an_address_that_moves_while_the_nodes_are_asked():
 
 def test_who_else_answers_for_a_floating_address_is_asked_on_the_node_that_has_it():
     node = FakeMachine()
-    assert addresses.ask(node, situation()) == {}, "without arping"
+    assert addresses.find_foreign_owners(node, situation()) == {}, "without arping"
     node.children.answer(["ip"], stdout=b"2: eth0    inet 192.0.2.50/24 scope global eth0\n")
     node.children.answer(["arping"], stdout=b"ARPING 192.0.2.50 from 0.0.0.0 eth0\n"
                          b"Received 0 response(s)\n")
-    assert addresses.ask(node, situation()) == {}
+    assert addresses.find_foreign_owners(node, situation()) == {}
     node.children.answer(["arping"], code=1, stdout=b"ARPING 192.0.2.50 from 0.0.0.0 eth0\n"
                          b"Unicast reply from 192.0.2.50 [8E:E0:82:6B:20:D8]  0.529ms\n")
-    assert addresses.ask(node, situation()) == {"192.0.2.50": "8e:e0:82:6b:20:d8"}
+    assert addresses.find_foreign_owners(node, situation()) == {"192.0.2.50": "8e:e0:82:6b:20:d8"}
     assert node.children.ran[-1].argv[-2:] == ["eth0", "192.0.2.50"]
-    assert addresses.ask(node, situation(seen=status(active="alice"))) == {}
+    assert addresses.find_foreign_owners(node, situation(seen=status(active="alice"))) == {}
 
 
 def test_one_mistake_is_one_finding():
@@ -574,9 +576,9 @@ def test_same_passwords_on_both_nodes_are_somebodys_care():
 
 
 def test_clocks_that_are_apart():
-    names = [each.check for each in nodes.examine(situation(), {"alice": 1060.0})]
+    names = [each.check for each in nodes.find_problems(situation(), {"alice": 1060.0})]
     assert names == ["clock"]
-    assert list(nodes.examine(situation(), {"alice": 1002.0})) == []
+    assert list(nodes.find_problems(situation(), {"alice": 1002.0})) == []
 
 
 def test_another_node_is_understood_though_it_says_more():

@@ -9,7 +9,7 @@ from fake_machine import FakeMachine, FakeUnit, Program, Script
 from test_check import MAIL, facts, found, primitive, situation
 
 from mailha.check import companions, node
-from mailha.check.companions import Neighbour
+from mailha.check.companions import CompanionFacts
 from mailha.cluster import cib
 
 # The units of Debian 12 after its installation, and the cluster's, with systemd's word for each.
@@ -86,7 +86,7 @@ def test_a_filter_that_is_only_on_the_node_with_the_mail_will_be_missing():
     finding = named(machine(), machine("opendkim.service enabled\n", ["opendkim.service"]))
     assert finding.found == "opendkim.service runs on bob but not on alice"
     assert (finding.level, finding.node) == ("warning", "alice")
-    assert companions.STAYS in finding.remedy
+    assert companions.ONE_NODE_FILE in finding.remedy
     # What only the standby node has is missed by nobody.
     assert named(machine("opendkim.service enabled\n", ["opendkim.service"]), machine()) is None
 
@@ -94,7 +94,7 @@ def test_a_filter_that_is_only_on_the_node_with_the_mail_will_be_missing():
 def test_a_cluster_that_setup_has_made_is_settled_by_it():
     made = MAIL + "".join(primitive(name, "ocf:x:y") for name in ("cyrus_ip", "cyrus_config"))
     where = situation(made, alice=facts("alice", neighbours={}),
-                      bob=facts("bob", neighbours={"x.service": Neighbour(True, True)}))
+                      bob=facts("bob", neighbours={"x.service": CompanionFacts(True, True)}))
     assert found(where)["neighbour"].remedy.startswith("mailha setup, and let it convert the pair")
 
 
@@ -158,7 +158,7 @@ def test_a_service_is_known_with_what_it_listens_on():
 
 
 def test_the_other_node_reads_it_and_an_older_release_says_nothing():
-    there = facts("bob", neighbours={"a.service": Neighbour(True, True, ["port 1"])})
+    there = facts("bob", neighbours={"a.service": CompanionFacts(True, True, ["port 1"])})
     assert node.parse(there.to_json()) == there
     assert named(None, there.neighbours) is None
     assert "secret" not in facts("bob", neighbours=machine(

@@ -131,7 +131,7 @@ def said_by(node):
 
 
 def named(**nodes):
-    return [each.found for each in logins.examine(nodes)]
+    return [each.found for each in logins.find_problems(nodes)]
 
 
 def test_saslauthd_that_does_not_run_and_users_who_are_on_one_node_alone():

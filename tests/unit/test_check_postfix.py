@@ -57,8 +57,8 @@ def test_a_postfix_for_the_letters_of_cron_is_left_alone(address):
 
 def test_a_postfix_that_is_to_stay_is_left_alone():
     made = FakeMachine()
-    made.files.put(companions.STAYS, b"# on one node\npostfix.service\n")
-    seen = said(beside(), beside(""), settled=companions.settled(made))
+    made.files.put(companions.ONE_NODE_FILE, b"# on one node\npostfix.service\n")
+    seen = said(beside(), beside(""), settled=companions.read_one_node_list(made))
     assert "postfix" not in seen and "neighbour" not in seen
 
 

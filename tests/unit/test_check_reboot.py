@@ -44,7 +44,7 @@ def test_boot_delay_includes_the_wait_for_the_watchdog(is_enabled, disks, timeou
 
 @pytest.mark.parametrize("delay, is_named", [(False, True), (True, False), (None, False)])
 def test_check_names_a_node_without_the_delay(delay, is_named):
-    findings = reboot.examine(situation(alice=facts("alice", boot_delay=delay)))
+    findings = reboot.find_problems(situation(alice=facts("alice", boot_delay=delay)))
     assert [(finding.node, finding.remedy) for finding in findings] \
         == [("alice", f"systemctl enable {boot.UNIT}")] * is_named
 
@@ -54,5 +54,6 @@ def test_check_names_a_node_without_the_delay(delay, is_named):
     ("fence_vmware_rest", {"pcmk_reboot_action": "off"}, ""), ("fence_libvirt", {}, "")])
 def test_check_warns_of_a_device_that_resumes_a_suspended_machine(agent, parameters, remedy):
     device = primitive("fence_bob", f"stonith:{agent}", **parameters)
-    assert [remedy in finding.remedy for finding in reboot.examine(situation(devices=device))] \
+    assert [remedy in finding.remedy
+            for finding in reboot.find_problems(situation(devices=device))] \
         == [True] * bool(remedy)

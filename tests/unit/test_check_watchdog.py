@@ -51,7 +51,8 @@ def findings(resources=MAIL, *, ballot="all", on_alice={}, everywhere={}, boot_d
         "alice": facts("alice", sbd=SbdFacts(**{**sound, **on_alice}), boot_delay=boot_delay),
         **more})
     where.ballot = witness.parse(votes(ballot)) if ballot else None
-    found = [*rules.of_cluster(where), *rules.of_nodes(where), *reboot.examine(where)]
+    found = [*rules.cluster_findings(where), *rules.node_findings(where),
+             *reboot.find_problems(where)]
     assert all(finding.why.endswith(".") and finding.remedy for finding in found)
     assert len({finding.found for finding in found}) == len(found)
     return {finding.check: finding for finding in found}
@@ -167,8 +168,8 @@ def test_a_witness_that_is_away_sends_one_alert_and_one_all_clear(witnessed, mon
     assert said.code == 0 and "fence_ipmilan, watchdog; the witness 203.0.113.9 votes" in " ".join(
         said.out.split())
     vote(witnessed, "away")
-    reason = watchdog.witness_away(WITNESSED).reason
-    shown = pacemaker.ask(witnessed, pacemaker.MONITOR, 1).replace(b"</resources>", (
+    reason = watchdog.no_vote_finding(WITNESSED).reason
+    shown = pacemaker.run_tool(witnessed, pacemaker.MONITOR, 1).replace(b"</resources>", (
         '</resources><failures><failure op_key="guard_monitor_30000" node="alice" exitcode="190" '
         f'exitreason="{reason}"/></failures>').encode())
     witnessed.children.answer(pacemaker.MONITOR, stdout=shown)

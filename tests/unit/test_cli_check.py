@@ -18,7 +18,7 @@ from mailha.cluster.cib import QUERY
 from mailha.flow import result
 from mailha.flow.result import MESSAGE, SMTP, Outcome, ProbeResult
 from mailha.node import documents, space
-from mailha.node.commands import Children, ChildTimedOut, Finished
+from mailha.node.commands import Children, ChildResult, ChildTimedOut
 from mailha.prove import proof
 from mailha.prove.proof import Proof, ProofFinding
 from mailha.site import watch_settings
@@ -157,7 +157,8 @@ def test_a_nearly_full_disk_was_ok(node, monkeypatch, free, inodes, words):
 def fill(monkeypatch, free, inodes=900):
     """Let the mail disk of 500 MiB and 1000 inodes have so much left."""
     numbers = os.statvfs_result((1, 1, 500 << 20, free, free, 1000, inodes, inodes, 0, 255))
-    monkeypatch.setattr(space, "measure", lambda *_: [space._of("/var/lib/cyrus", numbers)])
+    monkeypatch.setattr(space, "measure",
+                        lambda *_: [space._from_statvfs("/var/lib/cyrus", numbers)])
 
 
 @pytest.mark.parametrize("option, words", [
@@ -165,7 +166,7 @@ def fill(monkeypatch, free, inodes=900):
     (["--nagios"], "MAILHA CRITICAL")])
 def test_a_device_that_says_off_of_a_node_that_runs_is_for_another_machine(node, option, words):
     def power(ran):
-        return Finished(2 if b"ip=192.0.2.2\n" in ran.stdin else 0)
+        return ChildResult(2 if b"ip=192.0.2.2\n" in ran.stdin else 0)
 
     node.children.answer(["/usr/sbin/fence_ipmilan"], function=power)
     said = call(node, "check", *option)
@@ -176,7 +177,7 @@ def test_a_node_that_dies_while_it_is_looked_at_is_no_wrong_device(node):
     def power(ran):
         node.children.answer(pacemaker.MONITOR, stdout=CRM_MON.format("").replace(
             '"bob" online="true"', '"bob" online="false"').encode())
-        return Finished(2 if b"ip=192.0.2.2\n" in ran.stdin else 0)
+        return ChildResult(2 if b"ip=192.0.2.2\n" in ran.stdin else 0)
 
     node.children.answer(["/usr/sbin/fence_ipmilan"], function=power)
     assert "[fence-power]" not in call(node, "check").out
@@ -185,7 +186,7 @@ def test_a_node_that_dies_while_it_is_looked_at_is_no_wrong_device(node):
 @pytest.mark.parametrize("silent, named", [("192.0.2.2", True), ("192.0.2.1", False)])
 def test_only_a_device_that_this_node_uses_has_to_answer_it(node, silent, named):
     def power(ran):
-        return Finished(1 if f"ip={silent}\n".encode() in ran.stdin else 0, b"", b"no answer")
+        return ChildResult(1 if f"ip={silent}\n".encode() in ran.stdin else 0, b"", b"no answer")
 
     node.children.answer(["/usr/sbin/fence_ipmilan"], function=power)
     running = '<resource id="st-alice"><node name="bob"/></resource>' \

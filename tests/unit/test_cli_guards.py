@@ -220,7 +220,7 @@ def test_the_database_is_guarded_again_after_its_guard_was_taken_off() -> None:
                 "</instance_attributes></primitive>")
     where = node(resource)
     where.systemd.add("mysql.service", FakeUnit())
-    guards.set_up(where, Service("mariadb", "mysql.service"), "mysqld")
+    guards.install(where, Service("mariadb", "mysql.service"), "mysqld")
     off = call(where, "guards", "off", "mysqld")
     assert off.code == 0 and "\n    mailha guards on mysqld\n" in off.out and guarded(where) == {}
     said = call(where, "guards", "on", "mysqld")

@@ -18,7 +18,7 @@ def standby(monkeypatch):
     """
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
     made = node()
-    guards.set_up(made, Service("server", "kopano-server.service"), "mail")
+    guards.install(made, Service("server", "kopano-server.service"), "mail")
     return made
 
 
@@ -31,7 +31,7 @@ def test_only_the_node_with_the_mail_says_yes(standby, asked):
 
 
 def test_of_two_mail_servers_each_is_asked_by_its_name(standby):
-    guards.set_up(standby, Service("cyrus", "mailha-cyrus@other.service"), "other")
+    guards.install(standby, Service("cyrus", "mailha-cyrus@other.service"), "other")
     activate(standby, "mail")
     assert [call(standby, "here", name).code for name in ("mail", "other")] == [0, 1]
 

@@ -151,7 +151,7 @@ def test_a_mending_that_was_stopped_after_the_index_goes_on(node):
     node.mailboxes.repair_commands()
     assert mend(node).code == 0 and node.mailboxes.reconstructed == ["user.anna"]
     [copy] = copies(node)
-    assert f"{copy.name}.begun" == begun.name and index.is_closed(str(copy / index.NAME))
+    assert f"{copy.name}.begun" == begun.name and index.is_damaged(str(copy / index.NAME))
 
 
 def test_a_mending_that_was_stopped_while_it_copied_makes_a_whole_copy(node):

@@ -13,7 +13,7 @@ import pytest
 from cyrus_node import IMAPD_CONF, CyrusNode
 
 from mailha.node import paths
-from mailha.node.commands import Finished
+from mailha.node.commands import ChildResult
 
 
 @pytest.fixture
@@ -104,14 +104,14 @@ def test_the_rules_are_explained_where_they_are_shown(node: CyrusNode) -> None:
 
 def test_a_path_of_which_nothing_is_known_takes_no_other_one_along(
         node: CyrusNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    real = paths.touch
+    real = paths.access_in_child
 
     def touch(machine: Any, path: str, work: Any, timeout: float) -> bytes:
         if path.startswith("/var/spool"):
-            raise paths.DiskSilent(f"'{path}' did not answer within 5 s", remedy="look for it")
+            raise paths.DiskTimedOut(f"'{path}' did not answer within 5 s", remedy="look for it")
         return real(machine, path, work, timeout)
 
-    monkeypatch.setattr(paths, "touch", touch)
+    monkeypatch.setattr(paths, "access_in_child", touch)
     said = storage(node)
     assert said.code == 3 and "/var/spool/cyrus/mail" in said.err
     [row] = [line for line in said.out.splitlines() if line.endswith("UNKNOWN")]
@@ -163,8 +163,8 @@ class Answers:
         self._configuration = configuration
         self.bounded = node.machine.children.bounded
 
-    def run(self, argv: Any, **more: Any) -> Finished:
-        return Finished(0, self._configuration)
+    def run(self, argv: Any, **more: Any) -> ChildResult:
+        return ChildResult(0, self._configuration)
 
 
 def primitive(name: str, kind: str = "cyrus-storage", **parameters: str) -> str:
@@ -207,8 +207,8 @@ def test_a_disk_that_the_other_node_uses_is_unfit_here(node: CyrusNode, where: s
                "crm_node": b"alice\n"}
     node.put("/usr/sbin/cibadmin", "")
     node.machine.children = Answers(b"", node)      # type: ignore[assignment]
-    node.machine.children.run = lambda argv, **more: Finished(  # type: ignore
-        0, answers[argv[0].rpartition("/")[2]])
+    node.machine.children.run = lambda argv, **more: ChildResult(  # type: ignore
+           0, answers[argv[0].rpartition("/")[2]])
     said = storage(node)
     assert said.code == code
     assert ("is in use on bob (mail_fs)" in " ".join(said.out.split())) is bool(code)

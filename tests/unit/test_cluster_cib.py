@@ -91,7 +91,7 @@ def test_every_configuration_gets_a_verdict(trees: object) -> None:
     machine = FakeMachine()
     Pacemaker(machine).fencer = {"bob": "a"}
     information = cib.parse(f"<configuration><nodes>{NODES}</nodes>{text}</configuration>".encode())
-    found = machine.call(stonith.examine, information, "alice", "b", 9.0)
+    found = machine.call(stonith.check_fencing, information, "alice", "b", 9.0)
     assert {"alice", "bob"} <= set(found.nodes)
     assert bool(found.reason) == bool(found.remedy)
     machine.call(disks.conflict, information, "b")

@@ -80,14 +80,14 @@ def test_no_letter_is_acknowledged_on_one_disk_before_the_lost_node_is_off(clust
     cluster.bob, cluster.answers = ONLINE, False        # as Pacemaker sees it at first
     cluster.machine.clock.after(5, lambda: setattr(cluster, "bob", LOST))
     cluster.machine.clock.after(30, lambda: setattr(cluster, "bob", OFF))
-    assert cluster.fence() == drbd_handler.SWITCHED_OFF
+    assert cluster.fence() == drbd_handler.POWERED_OFF
     assert cluster.machine.clock.slept >= 30 and "alice" in cluster.constraints
 
 
 def test_a_dead_node_holds_the_mail_up_no_longer_than_its_fencing_takes(cluster):
     cluster.machine.children.answer(["/usr/sbin/crmadmin"], takes=60)
     cluster.machine.clock.after(12, lambda: setattr(cluster, "bob", OFF))
-    assert cluster.fence() == drbd_handler.SWITCHED_OFF
+    assert cluster.fence() == drbd_handler.POWERED_OFF
     assert cluster.machine.clock.slept < 20
 
 

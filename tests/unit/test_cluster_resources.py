@@ -26,7 +26,8 @@ def test_resources_are_found_wherever_they_are() -> None:
         FILESYSTEM, f'<group id="g">{kopano("one")}{kopano("two")}</group>',
         f'<clone id="c"><group id="cg">{kopano("three")}</group></clone>',
         f'<master id="m">{kopano("four")}</master>', f'<bundle id="b">{kopano("five")}</bundle>'))
-    assert [(each.identifier, each.agent, each.containers) for each in cib.every(parsed)] == [
+    assert [(each.identifier, each.agent, each.containers)
+            for each in cib.all_resources(parsed)] == [
         ("fs", "ocf:heartbeat:Filesystem", []), ("one", "ocf:mailha:kopano", ["g"]),
         ("two", "ocf:mailha:kopano", ["g"]), ("three", "ocf:mailha:kopano", ["c", "cg"]),
         ("four", "ocf:mailha:kopano", ["m"]), ("five", "ocf:mailha:kopano", ["b"])]

@@ -63,9 +63,9 @@ def test_facts_that_went_through_windows_are_read(saved):
 def test_the_list_of_services_on_one_node_is_read(saved):
     machine = FakeMachine()
     machine.files.make_directory("/etc/mailha")
-    machine.files.write_atomic(companions.STAYS, saved(
+    machine.files.write_atomic(companions.ONE_NODE_FILE, saved(
         'a.service\n#b.service\n"c.service"  # backup\n').read_bytes())
-    assert companions.settled(machine) == ["a.service", "c.service"]
+    assert companions.read_one_node_list(machine) == ["a.service", "c.service"]
 
 
 @pytest.mark.parametrize("written, meant", [

@@ -14,7 +14,7 @@ from cyrus_instance import BIN, MASTER, VERSION, Node, prepare
 from fake_machine import Program, Script
 from fake_programs import KILL
 
-from mailha.node.cgroups import usual
+from mailha.node.cgroups import default_path
 from mailha.node.packages import Version
 from mailha.products.cyrus import cyrusconf, monitor, profile
 from mailha.services import records, release
@@ -78,7 +78,7 @@ def test_a_monitor_at_depth_0_asks_nobody_and_has_no_child(node: Node) -> None:
 def test_a_monitor_reads_the_master_and_not_its_thousands_of_children(node: Node) -> None:
     node.started()
     for _ in range(50):
-        node.machine.processes.run(node.one.child("imapd"), usual(node.one.unit))
+        node.machine.processes.run(node.one.child("imapd"), default_path(node.one.unit))
     read: list[int] = []
     original = node.machine.processes.read
 
@@ -580,7 +580,7 @@ def test_a_service_with_all_processes_in_use_is_degraded_and_not_restarted(node:
     node.started()
     node.one.scripts["imap"].mood = "mute"
     for _ in range(2):
-        node.machine.processes.run(node.one.child("imapd"), usual(node.one.unit))
+        node.machine.processes.run(node.one.child("imapd"), default_path(node.one.unit))
     answer = node.monitor(level=10)
     assert answer.code == 190 and "all 3 processes of imap are in use" in answer.reason
     assert "line 5: maxchild" in answer.reason
@@ -596,7 +596,7 @@ def test_the_processes_of_the_buddy_do_not_fill_a_service(node: Node) -> None:
     node.started()
     node.one.scripts["imap"].mood = "mute"
     for _ in range(9):
-        node.machine.processes.run(node.two.child("imapd"), usual(node.two.unit))
+        node.machine.processes.run(node.two.child("imapd"), default_path(node.two.unit))
     assert node.monitor(level=10).code == 1
 
 

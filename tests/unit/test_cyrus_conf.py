@@ -81,8 +81,8 @@ def test_entries_are_read_with_section_line_and_arguments() -> None:
     imap = entries[1]
     assert imap.place == f"{PATH} line 6"
     assert imap.words == ["imapd", "-C", IMAPD, "-U", "30"]
-    assert imap.configuration == IMAPD and imap.most_children == 100
-    assert entries[2].most_children == -1
+    assert imap.configuration == IMAPD and imap.max_children == 100
+    assert entries[2].max_children == -1
 
 
 def test_each_service_is_known_by_its_program_and_place() -> None:
@@ -299,7 +299,7 @@ def test_the_configuration_of_a_command_is_found(command: str, expected: str) ->
     assert entry.configuration == expected
 
 
-def claimed(number: int, more: str = "", *, unix: str = "") -> List[conflicts.Claim]:
+def claimed(number: int, more: str = "", *, unix: str = "") -> List[conflicts.PathClaim]:
     """Return what an instance claims."""
     root = f"/srv/server{number}"
     text = (f"configdirectory: {root}/data/conf\npartition-default: {root}/data/partition1\n"
@@ -341,7 +341,7 @@ def test_temporary_files_may_be_in_one_directory() -> None:
 
 
 def test_names_that_begin_alike_are_not_shared() -> None:
-    mine, its = [conflicts.Claim("/srv/a", "x")], [conflicts.Claim("/srv/ab", "y")]
+    mine, its = [conflicts.PathClaim("/srv/a", "x")], [conflicts.PathClaim("/srv/ab", "y")]
     assert conflicts.conflict(mine, its, "server2") is None
 
 

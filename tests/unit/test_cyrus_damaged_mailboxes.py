@@ -46,7 +46,8 @@ def test_a_mailbox_that_stays_closed_degrades_cyrus_and_never_more(node, tmp_pat
     assert node.start().code == 0
     path = tmp_path / index.NAME
     write(path, 4, 3)
-    damaged_mailboxes.remember(node.machine, "server1", {str(tmp_path): "user/anna: it is a test"})
+    damaged_mailboxes.save_unrepaired(node.machine, "server1",
+                                      {str(tmp_path): "user/anna: it is a test"})
     assert node.monitor().code == 0
     answer = node.monitor(level=10)
     assert answer.code == 190 and "user/anna: it is a test" in answer.reason
@@ -55,11 +56,11 @@ def test_a_mailbox_that_stays_closed_degrades_cyrus_and_never_more(node, tmp_pat
     assert node.monitor(level=10).code == 0
 
 
-@pytest.mark.parametrize("version", index.HEADS)
+@pytest.mark.parametrize("version", index.HEADER_SIZES)
 def test_a_head_that_counts_too_much_is_corrected(tmp_path, version):
     path = write(tmp_path / "index", 5, 3, version=version)
     whole = write(tmp_path / "whole", 3, 3, version=version)
-    assert index.is_closed(path) and not index.is_closed(whole)
+    assert index.is_damaged(path) and not index.is_damaged(whole)
     with open(path, "ab") as file:
         file.write(b"a part of a record")
     with LockedIndex(path) as locked:
@@ -81,8 +82,8 @@ def test_what_is_no_index_or_damaged_otherwise_is_left_alone(tmp_path):
         assert path.read_bytes() == content
     for content in (b"", b"short", bytes(200)):
         path.write_bytes(content)
-        assert not index.is_closed(str(path))
-    assert not index.is_closed(str(tmp_path / "gone"))
+        assert not index.is_damaged(str(path))
+    assert not index.is_damaged(str(tmp_path / "gone"))
 
 
 def test_the_list_of_mailboxes_of_old_and_new_releases():
@@ -93,7 +94,7 @@ def test_the_list_of_mailboxes_of_old_and_new_releases():
 
 def test_check_names_closed_mailboxes_and_the_command_for_them():
     state = MailboxState([f"user/{number}" for number in range(7)], ["user/anna"])
-    bad, mended = findings.examine({"bob": {"cyrus_imapd": state}, "alice": {}})
+    bad, mended = findings.find_problems({"bob": {"cyrus_imapd": state}, "alice": {}})
     assert (bad.level, bad.check, bad.node) == ("critical", "closed-mailbox", "bob")
     assert "'user/4' and 2 more" in bad.found
     assert bad.remedy == "mailha mailboxes --mend cyrus_imapd"

@@ -12,7 +12,7 @@ from failover.products import buddies
 
 from mailha.products import programs
 from mailha.products.cyrus import conflicts, cyrusconf, imapd
-from mailha.products.cyrus.conflicts import Claim
+from mailha.products.cyrus.conflicts import PathClaim
 
 FOLDER = EXAMPLES / "cyrus-buddies"
 ROOT = "/usr/local/cyrus-server1"
@@ -35,7 +35,7 @@ def findings(imapd_conf: str, cyrus_conf: str, root: str, address: str) -> List[
     return [*found, *warnings, *configuration.warnings]
 
 
-def claimed(imapd_conf: str, cyrus_conf: str) -> List[Claim]:
+def claimed(imapd_conf: str, cyrus_conf: str) -> List[PathClaim]:
     """Return what an instance with these files has for itself."""
     entries, _ = cyrusconf.parse(cyrus_conf.encode(), "cyrus.conf")
     configuration = imapd.read(lambda path: imapd_conf.encode(), "imapd.conf")

@@ -9,7 +9,7 @@ from cyrus_instance import BIN, USER, Node, prepare
 
 from mailha.check import settings
 from mailha.cluster import cib
-from mailha.node.commands import Finished
+from mailha.node.commands import ChildResult
 from mailha.products.cyrus.product import PRODUCT
 
 
@@ -31,7 +31,7 @@ def checked(node):
         f'<primitive id="{node.one.resource}" class="ocf" provider="mailha" type="cyrus">'
         f'<instance_attributes id="a">{pairs}</instance_attributes></primitive>'))
     found = settings.collect(node.machine, cib.read(node.machine, 5.0), [PRODUCT])
-    return list(settings.examine({"alice": found}))
+    return list(settings.find_problems({"alice": found}))
 
 
 @pytest.mark.parametrize("active", [True, False])
@@ -58,7 +58,7 @@ def test_check_names_an_imapd_conf_that_cyrus_itself_refuses(node):
 def test_check_names_a_misspelt_option_that_switches_tls_off(node):
     def cyr_info(ran):
         known = b"tls_server_cert: x\n" if "conf-all" in ran.argv else b""
-        return Finished(0, known + b"tls_sever_cert: /etc/ssl/mail.pem\n")
+        return ChildResult(0, known + b"tls_sever_cert: /etc/ssl/mail.pem\n")
 
     assert node.start().code == 0
     node.machine.children.answer([f"{BIN}/cyr_info"], function=cyr_info)

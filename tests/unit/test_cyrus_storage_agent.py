@@ -14,7 +14,7 @@ import pytest
 from cyrus_node import IMAPD_CONF, PARTITIONS, SPLIT_CONF, CyrusNode
 
 from mailha.common import errors
-from mailha.node.paths import DiskSilent
+from mailha.node.paths import DiskTimedOut
 from mailha.products.cyrus import config_reader
 from mailha.products.cyrus.storage_agent import AGENT
 from mailha.services import data, disk_hang
@@ -348,7 +348,7 @@ def test_a_configuration_that_does_not_answer_is_no_fault_of_what_runs(
     serving(node)
 
     def hang(*arguments: object) -> bytes:
-        raise DiskSilent("'/etc/imapd.conf' did not answer within 12 s")
+        raise DiskTimedOut("'/etc/imapd.conf' did not answer within 12 s")
 
     monkeypatch.setattr(config_reader, "read_imapd", hang)
     said = node.monitor(level=10)
@@ -690,7 +690,7 @@ def test_a_disk_that_does_not_answer_fails_inside_the_budget(
 
     def hang(machine: object, directory: str, *, timeout: float, mount_point: str) -> str:
         waited.append(timeout)
-        raise DiskSilent(f"'{directory}' did not answer", remedy="look for it")
+        raise DiskTimedOut(f"'{directory}' did not answer", remedy="look for it")
 
     serving(node)
     monkeypatch.setattr(data, "probe_write", hang)

@@ -348,15 +348,15 @@ def test_a_path_that_is_too_long_is_refused(mounted: StorageTree, place: str, re
 
 def touches(monkeypatch: pytest.MonkeyPatch, dead: str = "") -> List[str]:
     """Return a list of what children are made for from now on; for a dead directory they hang."""
-    real, asked = node_paths.touch, []
+    real, asked = node_paths.access_in_child, []
 
     def touch(machine: Any, path: str, work: Callable[[], bytes], timeout: float) -> bytes:
         asked.append(path)
         if dead and path.startswith(dead):
-            raise node_paths.DiskSilent(f"'{path}' did not answer")
+            raise node_paths.DiskTimedOut(f"'{path}' did not answer")
         return real(machine, path, work, timeout)
 
-    monkeypatch.setattr(node_paths, "touch", touch)
+    monkeypatch.setattr(node_paths, "access_in_child", touch)
     return asked
 
 
@@ -383,7 +383,7 @@ def test_a_dead_disk_says_nothing_of_another_one_and_is_waited_for_once(
     survey.follow([SPOOL + "/a", "/srv/two/a", SPOOL + "/b"])
     assert survey.real("/srv/two/a") == "/srv/two/a"
     for path in (SPOOL + "/a", SPOOL + "/b"):
-        with pytest.raises(node_paths.DiskSilent):
+        with pytest.raises(node_paths.DiskTimedOut):
             survey.real(path)
     assert children == [SPOOL + "/a", "/srv/two/a"]
 

@@ -58,7 +58,7 @@ def checked(node):
     found = findings.collect(node.machine, cib.read(node.machine, 5.0), [PRODUCT], unknown)
     node.answer_cib("crm_two_devices.xml")
     assert not unknown
-    return list(findings.examine({"alice": found}))
+    return list(findings.find_problems({"alice": found}))
 
 
 def drop_carl(node):

@@ -8,7 +8,7 @@ from fake_machine import FakeMachine
 
 from mailha.cluster import cib
 from mailha.common import errors
-from mailha.node.sockets import ANYWHERE
+from mailha.node.sockets import ANY_ADDRESS
 from mailha.products.dovecot import doveconf, places
 from mailha.products.dovecot.doveconf import Certificate, Settings
 from mailha.products.dovecot.mailserver import disk_of
@@ -174,7 +174,7 @@ def test_a_certificate_that_stands_in_the_configuration_itself_is_no_file():
     ("", "inet_listener_haproxy = yes", "", "tcp", "*"),
     ("inet_listener_haproxy = yes", "", "haproxy = no", "imap", "*"),
     ("listen = *", "listen = 127.0.0.1", "", "imap", "127.0.0.1"),
-    ("listen = mail.town.example", "", "", "imap", ANYWHERE),
+    ("listen = mail.town.example", "", "", "imap", ANY_ADDRESS),
     ("listen = [::1]", "", "", "imap", "::1")])
 def test_no_address_or_banner_is_expected_that_the_configuration_rules_out(
         top, service, listener, protocol, host):

@@ -23,10 +23,10 @@ from mailha.cli import drill
 from mailha.cluster import cib
 from mailha.common import errors
 from mailha.drill import failover, final_check, mail, probe_messages, report
-from mailha.drill.failover import Event
-from mailha.drill.final_check import Visit
+from mailha.drill.failover import TimelineEvent
+from mailha.drill.final_check import PathResult
 from mailha.drill.mail import DrillAccount, DrillMailbox, DrillSender, Imap
-from mailha.drill.reasons import Reasons
+from mailha.drill.reasons import RefusalPrinter
 from mailha.drill.run import require_login
 
 
@@ -79,7 +79,8 @@ def test_the_timeline_tells_how_long_it_took_to_find_the_node_dead_and_how_long_
     machine.children.answer(["/usr/sbin/cibadmin"], stdout=b"<xpath-query/>")
     group = failover.MovingGroup("mail", [], "bob", "")
     assert failover.events(machine, group, 1000.0) == [
-        Event("bob found dead", 1000.0, 1006.5), Event("bob fenced", 1006.5, 1008.0)]
+        TimelineEvent("bob found dead", 1000.0, 1006.5),
+        TimelineEvent("bob fenced", 1006.5, 1008.0)]
 
 
 NAME = 'cyrus "<script>alert(1)</script>" & \x01\udcff'
@@ -87,7 +88,8 @@ NAME = 'cyrus "<script>alert(1)</script>" & \x01\udcff'
 
 def test_the_timeline_as_text_and_as_a_page_whatever_a_name_has_in_it():
     found = report.DrillReport(f"the power of bob is cut, which has '{NAME}'", 1000.0,
-                               [Event("bob fenced", 1000.0, 1003.4), Event(NAME, 1004.0, 1006.0)],
+                               [TimelineEvent("bob fenced", 1000.0, 1003.4),
+                                TimelineEvent(NAME, 1004.0, 1006.0)],
                                6.2, 40, 1)
     assert report.text(found)[1:] == [
         "    3 s  bob fenced", f"    6 s  {NAME}", "no message was accepted for 6 s",
@@ -193,7 +195,7 @@ def account(server, name="anna", password="secret", **more):
 
 def missing(server, taken):
     return probe_messages.missing(FakeMachine(), DrillMailbox(account(server)), taken,
-                                  Reasons(FakeMachine().clock, print), 10)
+                                  RefusalPrinter(FakeMachine().clock, print), 10)
 
 
 def test_each_acknowledged_message_is_looked_for_and_an_outage_is_noticed(server, monkeypatch):
@@ -243,7 +245,7 @@ def test_letters_go_to_the_first_address_that_leads_to_the_mailbox(server, postf
     assert told[:2] == ["550 5.1.1 unknown", "451 4.7.1 Greylisted, come back later"]
     assert b"From: <anna@town.example>" in server[1].messages.pop()
     # What has arrived is removed, and no loss.
-    reasons = Reasons(machine.clock, print)
+    reasons = RefusalPrinter(machine.clock, print)
     assert machine.call(probe_messages.missing, arrived, [found.taken[0][0]], reasons, 10) == 0
 
 
@@ -262,13 +264,13 @@ def test_a_letter_that_waits_in_the_queue_is_missed_and_its_reason_told(server):
 {"sender": "MAILER-DAEMON", "recipients": [{"address": "a", "delay_reason": "Permission denied"}]}
 """)
     assert machine.call(probe_messages.missing, DrillMailbox(account(server)), ["smtp-1"],
-                        Reasons(machine.clock, told.append), 40) == 1
+                        RefusalPrinter(machine.clock, told.append), 40) == 1
     assert told == ["Accepted messages are not in the mailbox yet: Permission denied"]
 
 
 def test_a_reason_is_told_after_half_a_minute_and_when_it_changes():
     machine, told = FakeMachine(), []
-    reasons = Reasons(machine.clock, told.append)
+    reasons = RefusalPrinter(machine.clock, told.append)
     for second in range(200):
         reasons.tell({"Letters": "refused" if second < 100 else "451 later"})
         machine.clock.sleep(1)
@@ -280,7 +282,7 @@ def test_a_reason_is_told_after_half_a_minute_and_when_it_changes():
 def test_the_node_that_is_back_logs_in_and_sends_a_letter(server, postfix):
     postfix["anna@town.example"] = ["554 5.7.1 Relay access denied"]
     given = account(server, letters_to="anna@town.example")
-    login, letter = [Visit(**each) for each in json.loads(
+    login, letter = [PathResult(**each) for each in json.loads(
         final_check.answer(json.dumps(given._asdict())))]
     assert login.taken and not login.failed
     assert letter.failed and letter.refusal == "554 5.7.1 Relay access denied"

@@ -34,7 +34,7 @@ BEHIND_BMCS = pair(DISKLESS, BOTH, "st-bob", "watchdog")
     (BEHIND_BMCS, False, {1: ["st-bob"]}),
     (pair("", BOTH + SBD, "st-bob", "a,b", "sbd"), False, {1: ["st-bob"], 2: ["a", "b"]})])
 def test_the_levels_before_the_watchdog_are_left_out(cluster, is_default, skipped):
-    assert watchdog.is_only_way(cluster, "bob") == is_default
+    assert watchdog.is_only_fencing(cluster, "bob") == is_default
     assert watchdog.earlier_levels(cluster, "bob") == skipped
 
 

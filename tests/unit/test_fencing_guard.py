@@ -102,7 +102,7 @@ def test_a_start_without_an_answer_ends_in_its_time(guard: GuardNode, tool: str,
     answer = guard.start(timeout=timeout)
     assert answer.code == 1 and "cannot check whether STONITH protects" in answer.reason
     assert "no result was recorded since this node booted" in answer.reason
-    assert answer.seconds <= cluster_guard.LONGEST_QUESTION + 2
+    assert answer.seconds <= cluster_guard.QUERY_TIMEOUT + 2
     assert guard.probe().code == 7
 
 
@@ -242,7 +242,7 @@ def test_validate_all_finds_what_a_start_would_be_refused_for(guard: GuardNode) 
 def test_validate_all_does_not_wait_for_a_cluster_that_is_not_there(guard: GuardNode) -> None:
     guard.pacemaker.silent = {"cibadmin"}
     answer = guard.call("validate-all")
-    assert answer.code == 0 and answer.seconds <= cluster_guard.SHORT_QUESTION
+    assert answer.code == 0 and answer.seconds <= cluster_guard.VALIDATE_TIMEOUT
 
 
 # A disk of the group is mounted by something else

@@ -13,7 +13,7 @@ from guard_node import GuardNode
 from test_cluster_watchdog import AWAY, COROSYNC, PRESENT, SBD
 
 from mailha.cluster import absence, devices, drbd_handler, pacemaker, watchdog
-from mailha.node.commands import Finished
+from mailha.node.commands import ChildResult
 
 OPTIONS = {"have_watchdog": "true", **watchdog.PROPERTIES}
 EXAMPLE = Path(__file__).resolve().parents[2] / "examples/fencing"
@@ -30,12 +30,12 @@ class Bob:
         machine.files.read = lambda path, *more: b"%.2f 0" % self.clock.monotonic() \
             if path == "/proc/uptime" else read(path, *more)
         machine.files.put(absence.RECORD, b"")
-        answer(absence.MEMBERS, function=lambda ran: Finished(0, self._members("\n")))
+        answer(absence.MEMBERS, function=lambda ran: ChildResult(0, self._members("\n")))
         answer([devices.FENCER, "--output-as=xml", "--history", "bob", "--verbose"],
-               function=lambda ran: Finished(0, f"<x>{self.fencings}</x>".encode()))
+               function=lambda ran: ChildResult(0, f"<x>{self.fencings}</x>".encode()))
         answer([*pacemaker.NODE_STATES[:-1], "//node_state[@id='2']/lrm"],
-               function=lambda ran: Finished(0 if self.has_history else 105))
-        answer(["journalctl"], function=lambda ran: Finished(0, self.log.encode()))
+               function=lambda ran: ChildResult(0 if self.has_history else 105))
+        answer(["journalctl"], function=lambda ran: ChildResult(0, self.log.encode()))
 
     def _members(self, separator):
         return separator.join([
@@ -165,8 +165,8 @@ def test_level_watchdog_without_sbd_is_named(guard):
 
 
 @pytest.mark.parametrize("story, answer, seconds", [
-    ("-20 leaves, 0 fenced", drbd_handler.SWITCHED_OFF, 0),
-    (f"{STALL}, 7 leaves", drbd_handler.SWITCHED_OFF, 27),
+    ("-20 leaves, 0 fenced", drbd_handler.POWERED_OFF, 0),
+    (f"{STALL}, 7 leaves", drbd_handler.POWERED_OFF, 27),
     (STALL, drbd_handler.GONE, drbd_handler.FENCING)])
 def test_drbd_hears_off_only_after_the_absence(monkeypatch, story, answer, seconds):
     monkeypatch.setattr(test_cluster_drbd_handler, "CIB", test_cluster_drbd_handler.CIB.replace(

@@ -13,11 +13,11 @@ from hypothesis import strategies as st
 from mailha.fencing import failures, fence_ipmi, ipmi, values
 from mailha.fencing.declaration import FenceSettings
 
-LOGIN = ipmi.Login("192.0.2.7", 623, b"fence", b"s3cret")
+LOGIN = ipmi.IpmiLogin("192.0.2.7", 623, b"fence", b"s3cret")
 STATUS = bytes([0x61, 0, 0x40])
 
 
-class Script(ipmi.Session):
+class Script(ipmi.IpmiSession):
     """A session that answers as told, and in the end with the last answer for ever."""
 
     def __init__(self, *answers):
@@ -25,7 +25,7 @@ class Script(ipmi.Session):
         self.answers = list(answers)
         self.asked = []
 
-    def ask(self, function, command, data=b""):
+    def request(self, function, command, data=b""):
         self.asked.append((function, command, list(data)))
         return self.answers.pop(0) if len(self.answers) > 1 else self.answers[0]
 
@@ -45,7 +45,8 @@ def test_no_answer_but_a_good_one_is_a_reading(code, data):
 @pytest.mark.parametrize("code, look", [(0xd5, True), (0xcc, True), (0xff, True), (0xc1, False),
                                         (0xd6, False)])
 def test_a_refused_order_is_never_a_success(code, look):
-    with pytest.raises(failures.OrderRefused, match=f"192.0.2.7 refused.*{code:#x}") as caught:
+    with pytest.raises(failures.PowerCommandRefused,
+                       match=f"192.0.2.7 refused.*{code:#x}") as caught:
         Script((code, b"")).set_power(False)
     assert caught.value.maybe_done is look
 
@@ -57,7 +58,7 @@ def test_a_refused_order_is_never_a_success(code, look):
     (0x01, failures.SessionsExhausted), (0x0b, failures.SessionsExhausted),
     (0x09, failures.PrivilegeTooLow), (0x0a, failures.PrivilegeTooLow),
     (0x0d, failures.LoginRefused), (0x12, failures.LoginRefused), (0x0f, failures.LoginRefused),
-    (0x77, failures.BadAnswer)])
+    (0x77, failures.BadResponse)])
 def test_each_status_has_its_class(status, kind):
     assert type(LOGIN.refused(status)) is kind
 
@@ -72,13 +73,13 @@ def test_no_reason_of_a_login_has_a_secret_or_the_word_of_another_class(status):
 
 
 def test_a_user_may_have_any_name():
-    assert ipmi.Login("h", 623, b"\xff\n", b"").user_label == r"user '\\xff\n'"
-    assert ipmi.Login("h", 623, b"", b"").user_label == "the null user"
+    assert ipmi.IpmiLogin("h", 623, b"\xff\n", b"").user_label == r"user '\\xff\n'"
+    assert ipmi.IpmiLogin("h", 623, b"", b"").user_label == "the null user"
 
 
 def test_an_unusual_port_is_named():
-    assert ipmi.Login("h", 623, b"", b"").name == "h"
-    assert ipmi.Login("h", 6230, b"", b"").name == "h port 6230"
+    assert ipmi.IpmiLogin("h", 623, b"", b"").name == "h"
+    assert ipmi.IpmiLogin("h", 6230, b"", b"").name == "h port 6230"
 
 
 # The address
@@ -101,6 +102,6 @@ def test_a_name_that_is_none_is_unknown(name):
 @pytest.mark.parametrize("text, key", [
     ("00ff", b"\x00\xff"), ("0x00FF", b"\x00\xff"), (" 00ff ", b"\x00\xff"), ("0000", b"")])
 def test_a_key_is_taken_as_it_may_be_written(monkeypatch, text, key):
-    monkeypatch.setattr(ipmi, "Session", lambda login, deadline: login)
+    monkeypatch.setattr(ipmi, "IpmiSession", lambda login, deadline: login)
     settings = FenceSettings(fence_ipmi.AGENT, {"ip": "192.0.2.7", "hexadecimal_kg": text})
     assert settings.problems == [] and ipmi.connect(settings).key == key

@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 
 from mailha.fencing import fence_racadm, ssh
 from mailha.fencing.declaration import FenceSettings
-from mailha.fencing.failures import (BadAnswer, FencingFailed, LoginRefused, NameUnknown, NoAnswer,
-                                     NoCommonCipher, OrderRefused, PrivilegeTooLow, SessionLost,
-                                     SessionsExhausted, Unreachable, WrongKey)
+from mailha.fencing.failures import (BadResponse, BmcUnreachable, FencingFailed, LoginRefused,
+                                     NameUnknown, NoCommonCipher, NoResponse, PowerCommandRefused,
+                                     PrivilegeTooLow, SessionLost, SessionsExhausted, WrongKey)
 
 SECRET = "s3cret"
 
@@ -51,14 +51,14 @@ def test_the_line_of_an_idrac_is_the_power(answer, on):
     "The server power status: OFF", "Server power status: OFF\nServer power status: OFF",
     "Server power status: OFF Server power status: ON", "racadm serveraction powerstatus"])
 def test_what_is_not_the_line_is_no_reading(answer):
-    with pytest.raises(BadAnswer):
+    with pytest.raises(BadResponse):
         controller(answer).is_on()
 
 
 @pytest.mark.parametrize("answer, failure", [
     ("Server power operation successful", None), ("", None),
-    ("Server is already powered OFF.", OrderRefused),
-    ("ERROR: the command was successfully parsed, but failed", OrderRefused),
+    ("Server is already powered OFF.", PowerCommandRefused),
+    ("ERROR: the command was successfully parsed, but failed", PowerCommandRefused),
     ("ERROR: RAC1000: User does not have the required privilege.", PrivilegeTooLow),
     ("RAC0218: The maximum number of user sessions is reached", SessionsExhausted)])
 def test_what_an_answer_to_an_order_means(answer, failure):
@@ -97,10 +97,10 @@ REFUSED = "Unable to negotiate with 192.0.2.1 port 22: no matching "
 @pytest.mark.parametrize("said, failure, reason", [
     ("ssh: Could not resolve hostname idrac: Name or service not known", NameUnknown,
      "cannot resolve"),
-    ("ssh: connect to host 192.0.2.1 port 22: Connection refused", Unreachable, "refused"),
-    ("ssh: connect to host 192.0.2.1 port 22: Connection timed out", Unreachable, "no response"),
-    ("Connection timed out during banner exchange", NoAnswer, "does not respond"),
-    ("Bad packet length 1397966893.", BadAnswer, "is not an SSH server"),
+    ("ssh: connect to host 192.0.2.1 port 22: Connection refused", BmcUnreachable, "refused"),
+    ("ssh: connect to host 192.0.2.1 port 22: Connection timed out", BmcUnreachable, "no response"),
+    ("Connection timed out during banner exchange", NoResponse, "does not respond"),
+    ("Bad packet length 1397966893.", BadResponse, "is not an SSH server"),
     (REFUSED + "key exchange method found. Their offer: diffie-hellman-group1-sha1,x",
      NoCommonCipher, "-o KexAlgorithms=+diffie-hellman-group1-sha1"),
     (REFUSED + "host key type found. Their offer: ssh-rsa,ssh-dss", NoCommonCipher,
@@ -111,8 +111,9 @@ REFUSED = "Unable to negotiate with 192.0.2.1 port 22: no matching "
      WrongKey, "does not match"),
     ("fencer@192.0.2.1: Permission denied (publickey,password).", LoginRefused, "password"),
     ("Connection closed by 192.0.2.1 port 22", SessionLost, "out of sessions"),
-    ("command-line: line 0: Bad configuration option: iqd", BadAnswer, "before the login: \"comm"),
-    ("", BadAnswer, "without a message")])
+    ("command-line: line 0: Bad configuration option: iqd", BadResponse,
+     "before the login: \"comm"),
+    ("", BadResponse, "without a message")])
 def test_why_ssh_gave_up_is_told_from_its_words(said, failure, reason):
     found = ssh.login_error(said + "\nTransferred: sent 3000, received 4000 bytes\n", settings())
     assert type(found) is failure and reason in str(found), found

@@ -84,7 +84,7 @@ def test_a_controller_that_is_silent_is_waited_for_and_then_ordered(pacemaker: P
 def test_both_are_not_switched_off_when_a_cut_network_is_back(pacemaker: Pacemaker) -> None:
     """Their wait was over while neither reached a controller, and nobody was left to order "on"."""
     node = Node()
-    silent = failures.Unreachable("192.0.2.7 does not answer")
+    silent = failures.BmcUnreachable("192.0.2.7 does not answer")
 
     def answer_after_a_while() -> None:
         if node.clock.now < 1005:
@@ -98,7 +98,7 @@ def test_both_are_not_switched_off_when_a_cut_network_is_back(pacemaker: Pacemak
 def test_who_does_not_reach_the_controller_leaves_the_first_order_to_the_other_one(
         pacemaker: Pacemaker) -> None:
     node = Node()
-    node.login_failures = [failures.Unreachable("192.0.2.7 does not answer")] * 1000
+    node.login_failures = [failures.BmcUnreachable("192.0.2.7 does not answer")] * 1000
     done = off(node, race_delay="8")
     assert done.code == 1 and "192.0.2.7 does not answer" in done.stderr
     assert "off" not in node.names() and node.clock.now - 1000 < 10

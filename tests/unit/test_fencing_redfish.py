@@ -10,9 +10,9 @@ import pytest
 from mailha.agent.values import Invalid
 from mailha.fencing import fence_bmc_redfish
 from mailha.fencing.declaration import FenceSettings
-from mailha.fencing.failures import (BadAnswer, FencingFailed, OrderRefused, PrivilegeTooLow,
-                                     SessionLost)
-from mailha.fencing.https import RedfishAnswer
+from mailha.fencing.failures import (BadResponse, FencingFailed, PowerCommandRefused,
+                                     PrivilegeTooLow, SessionLost)
+from mailha.fencing.https import RedfishResponse
 
 RESET = {"target": "/reset"}
 
@@ -33,7 +33,7 @@ class RedfishConnection:
         found = Message()
         for name, value in (more[0] if more else {}).items():
             found[name] = value
-        return RedfishAnswer(status, found, body)
+        return RedfishResponse(status, found, body)
 
     def begin_closing(self):
         pass
@@ -60,7 +60,7 @@ def test_every_state_of_the_standard_is_known(state, is_on):
 @pytest.mark.parametrize("state", [None, "", "off", "OFF", " Off", "Unknown", 0, False, [], ["Off"],
                                    {"Off": "Off"}])
 def test_nothing_else_is_a_reading(state):
-    with pytest.raises(BadAnswer, match="does not report the power state") as failed:
+    with pytest.raises(BadResponse, match="does not report the power state") as failed:
         controller((200, {**SYSTEM, "PowerState": state})).is_on()
     assert failed.value.transient
 
@@ -87,7 +87,7 @@ def test_only_a_collection_of_one_has_the_node(collection, reason):
     ({"error": {"@Message.ExtendedInfo": {}}}, "HTTP 400"), ({}, "HTTP 400"),
     ({"error": {"message": "x" * 5000}}, r"x{160}\.\.\. \(")])
 def test_a_refusal_is_quoted_however_it_is_wrapped(body, said):
-    with pytest.raises(OrderRefused, match=f"refused ForceOff: {said}") as refused:
+    with pytest.raises(PowerCommandRefused, match=f"refused ForceOff: {said}") as refused:
         controller((200, SYSTEM), (400, body)).set_power(False)
     assert refused.value.maybe_done
 
@@ -107,7 +107,7 @@ def test_a_redirect_is_followed_at_the_same_controller():
 
 
 def test_a_redirect_without_an_end():
-    with pytest.raises(BadAnswer, match="too many times"):
+    with pytest.raises(BadResponse, match="too many times"):
         controller(*[(308, {}, {"Location": "/system"})] * 9)
 
 

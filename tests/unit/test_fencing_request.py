@@ -9,7 +9,7 @@ import pytest
 from fencing_node import GOOD, Node, call
 
 from mailha.fencing import fence_ipmi, fence_racadm, request
-from mailha.fencing.failures import WrongInput
+from mailha.fencing.failures import InvalidOption
 
 OPTIONS = fence_ipmi.AGENT.options
 
@@ -92,12 +92,12 @@ def test_the_name_of_the_node_is_no_unknown_option() -> None:
 
 
 def test_a_password_line_without_its_equals_sign_is_refused() -> None:
-    with pytest.raises(WrongInput):
+    with pytest.raises(InvalidOption):
         lines(b"password\n")
 
 
 def test_endless_input_is_refused() -> None:
-    with open("/dev/zero", "rb") as endless, pytest.raises(WrongInput, match="bytes"):
+    with open("/dev/zero", "rb") as endless, pytest.raises(InvalidOption, match="bytes"):
         request.read_all(endless.fileno())
 
 
@@ -135,14 +135,14 @@ def test_no_letter_and_no_name_means_two_options() -> None:
     (("-n", "1"), "no plugs"), (("--=x",), "unknown option")])
 def test_a_command_line_that_cannot_be_meant_is_refused(arguments: tuple[str, ...],
                                                         complaint: str) -> None:
-    with pytest.raises(WrongInput, match=complaint) as caught:
+    with pytest.raises(InvalidOption, match=complaint) as caught:
         words(*arguments)
     assert "\n" not in str(caught.value)
 
 
 def test_a_refused_argument_is_not_shown_because_it_may_be_a_password() -> None:
     for arguments in (("hunter2",), ("-p", "x", "hunter2"), ("--hunter2 is it=1",)):
-        with pytest.raises(WrongInput) as caught:
+        with pytest.raises(InvalidOption) as caught:
             words(*arguments)
         assert "hunter2" not in str(caught.value)
 

@@ -15,7 +15,7 @@ from mailha.agent import values as agent_values
 from mailha.fencing import checks, failures, fence_ipmi, values
 from mailha.fencing.deadline import Phases
 from mailha.fencing.declaration import FenceSettings
-from mailha.fencing.failures import TimeUp
+from mailha.fencing.failures import FenceTimedOut
 
 HERE = os.uname().nodename
 
@@ -112,10 +112,10 @@ def test_only_a_timeout_has_the_words_by_which_pacemaker_knows_one(name: str) ->
     assert "timed out" in str(_time_up(Node()))
 
 
-def _time_up(node: Node) -> TimeUp:
+def _time_up(node: Node) -> FenceTimedOut:
     from mailha.fencing.deadline import Deadline
     deadline = Deadline(1, node.clock, node.clock.sleep)
-    with pytest.raises(TimeUp) as caught:
+    with pytest.raises(FenceTimedOut) as caught:
         deadline.pause(2)
     return caught.value
 

@@ -11,11 +11,11 @@ from hypothesis import given
 from hypothesis import strategies as some
 
 from mailha.fencing import deadline, failures, transition
-from mailha.fencing.failures import (BadAnswer, LoginRefused, NameUnknown, NoAnswer, OrderRefused,
-                                     PrivilegeTooLow, SessionLost, SessionsExhausted, TimeUp,
-                                     Unreachable)
+from mailha.fencing.failures import (BadResponse, BmcUnreachable, FenceTimedOut, LoginRefused,
+                                     NameUnknown, NoResponse, PowerCommandRefused, PrivilegeTooLow,
+                                     SessionLost, SessionsExhausted)
 
-LIMIT = deadline.WHOLE
+LIMIT = deadline.ACTION_TIMEOUT
 """Seconds in which an action has to have ended."""
 
 
@@ -90,7 +90,7 @@ def test_a_new_session_begins_the_two_readings_anew() -> None:
     assert second - first >= transition.SPACING
 
 
-@pytest.mark.parametrize("kind", [NoAnswer, SessionLost, BadAnswer, SessionsExhausted])
+@pytest.mark.parametrize("kind", [NoResponse, SessionLost, BadResponse, SessionsExhausted])
 def test_an_order_that_may_have_been_lost_is_given_again_in_a_new_session(
         kind: type[failures.FencingFailed]) -> None:
     node = Node()
@@ -100,7 +100,7 @@ def test_an_order_that_may_have_been_lost_is_given_again_in_a_new_session(
 
 
 def test_a_refusal_in_the_present_state_is_a_reason_to_look_and_no_success() -> None:
-    already = OrderRefused("192.0.2.7 refuses: 0xd5", maybe_done=True)
+    already = PowerCommandRefused("192.0.2.7 refuses: 0xd5", maybe_done=True)
     node = Node(is_on=False)
     node.order_failures = [already]
     assert off(node).code == 0 and node.count("read") == 2
@@ -112,7 +112,8 @@ def test_a_refusal_in_the_present_state_is_a_reason_to_look_and_no_success() -> 
 
 
 @pytest.mark.parametrize("failure", [
-    OrderRefused("192.0.2.7 refuses to power off"), PrivilegeTooLow("192.0.2.7: not allowed")])
+    PowerCommandRefused("192.0.2.7 refuses to power off"),
+    PrivilegeTooLow("192.0.2.7: not allowed")])
 def test_a_refusal_of_the_order_fails_at_once(failure: failures.FencingFailed) -> None:
     node = Node()
     node.order_failures = [failure]
@@ -133,7 +134,7 @@ def test_what_no_second_try_can_change_is_not_tried_again(
     assert node.names() == ["login failed"]
 
 
-@pytest.mark.parametrize("kind", [NameUnknown, Unreachable, SessionsExhausted, BadAnswer])
+@pytest.mark.parametrize("kind", [NameUnknown, BmcUnreachable, SessionsExhausted, BadResponse])
 def test_who_does_not_answer_at_first_is_tried_again(kind: type[failures.FencingFailed]) -> None:
     node = Node()
     node.login_failures = [kind("192.0.2.7 did not answer")] * 3
@@ -143,25 +144,26 @@ def test_who_does_not_answer_at_first_is_tried_again(kind: type[failures.Fencing
 
 def test_who_has_never_answered_is_given_up_soon_so_that_there_is_time_for_a_second_way() -> None:
     node = Node()
-    node.login_failures = [Unreachable("192.0.2.7 does not answer")] * 100
+    node.login_failures = [BmcUnreachable("192.0.2.7 does not answer")] * 100
     said = off(node)
     assert said.code == 1 and "192.0.2.7 does not answer" in said.stderr
-    assert 5 < node.clock.now - 1000 <= deadline.CONTACT
+    assert 5 < node.clock.now - 1000 <= deadline.CONTACT_TIMEOUT
     assert node.count("login failed") < 12
 
 
 def test_who_has_answered_once_is_waited_for_until_the_deadline() -> None:
     node = Node()
-    node.read_failures = [NoAnswer("192.0.2.7 answers no more")]
-    node.login_failures = [None] + [Unreachable("192.0.2.7 does not answer")] * 100
+    node.read_failures = [NoResponse("192.0.2.7 answers no more")]
+    node.login_failures = [None] + [BmcUnreachable("192.0.2.7 does not answer")] * 100
     said = off(node)
     assert said.code == 1 and "192.0.2.7 does not answer" in said.stderr
-    assert deadline.CONTACT + 5 < node.clock.now - 1000 <= LIMIT
+    assert deadline.CONTACT_TIMEOUT + 5 < node.clock.now - 1000 <= LIMIT
 
 
 def test_a_try_that_the_deadline_cut_short_does_not_hide_the_reason_of_the_one_before() -> None:
     node = Node()
-    node.read_failures = [NoAnswer("192.0.2.7 says nothing sensible"), TimeUp("there was no time")]
+    node.read_failures = [NoResponse("192.0.2.7 says nothing sensible"),
+                          FenceTimedOut("there was no time")]
     said = off(node)
     assert said.code == 1 and "says nothing sensible" in said.stderr
     assert "no time" not in said.stderr
@@ -199,8 +201,8 @@ def test_reboot_of_a_node_that_stays_on_fails_and_never_orders_it_on() -> None:
 
 
 @pytest.mark.parametrize("failure, answer", [
-    (OrderRefused("192.0.2.7 refuses to power on"), "Powered OFF"),
-    (SessionLost("gone"), "Rebooted"), (NoAnswer("no answer"), "Rebooted"),
+    (PowerCommandRefused("192.0.2.7 refuses to power on"), "Powered OFF"),
+    (SessionLost("gone"), "Rebooted"), (NoResponse("no answer"), "Rebooted"),
     (ValueError("a defect"), "Powered OFF")])
 def test_what_goes_wrong_with_on_does_not_make_a_fenced_node_unfenced(failure: Exception,
                                                                       answer: str) -> None:
@@ -214,9 +216,10 @@ def test_what_goes_wrong_with_on_does_not_make_a_fenced_node_unfenced(failure: E
     assert (said.code, said.stdout) == (0, f"Success: {answer}\n")
 
 
-@pytest.mark.parametrize("answer", [None, OrderRefused("192.0.2.7 refuses: 0xd5", maybe_done=True)])
+@pytest.mark.parametrize("answer",
+                         [None, PowerCommandRefused("192.0.2.7 refuses: 0xd5", maybe_done=True)])
 def test_a_controller_that_ignores_on_at_first_is_told_again_until_the_node_is_on(
-        answer: Optional[OrderRefused]) -> None:
+        answer: Optional[PowerCommandRefused]) -> None:
     node = Node()
     happens = node.happens
 
@@ -257,7 +260,7 @@ def test_a_controller_that_is_silent_after_off_holds_a_reboot_for_some_seconds_o
     def fall_silent() -> None:
         if node.count("read") >= 2 and (order_fails or node.count("on")):
             node.takes = 0.5
-            raise NoAnswer("192.0.2.7 answers no more")
+            raise NoResponse("192.0.2.7 answers no more")
     node.after = fall_silent
     said = reboot(node)
     assert said.code == 0 and "answers no more" in said.stderr
@@ -287,9 +290,9 @@ def test_only_off_and_reboot_are_delayed(action: str) -> None:
 
 
 def test_a_larger_power_timeout_raises_the_deadline_and_a_smaller_one_does_not_shorten_it() -> None:
-    assert deadline.seconds("off", 20) == deadline.seconds("off", 1) == 25
-    assert deadline.seconds("off", 0) == 25
-    assert deadline.seconds("reboot", 120) == 125
+    assert deadline.time_limit("off", 20) == deadline.time_limit("off", 1) == 25
+    assert deadline.time_limit("off", 0) == 25
+    assert deadline.time_limit("reboot", 120) == 125
     for power_timeout, least, most in (("60", 60, 65), ("2", 20, 25), ("0", 20, 25)):
         node = Node()
         node.obeys = False
@@ -299,8 +302,8 @@ def test_a_larger_power_timeout_raises_the_deadline_and_a_smaller_one_does_not_s
 
 def test_a_second_try_of_pacemaker_fits_into_its_default_timeout() -> None:
     # Of 60 s it must not have used 70 %, or there is none (services of Pacemaker, st_actions.c).
-    assert deadline.WHOLE < 0.7 * 60 and 2 * deadline.WHOLE + 1 < 60
-    assert deadline.LOOK < 20
+    assert deadline.ACTION_TIMEOUT < 0.7 * 60 and 2 * deadline.ACTION_TIMEOUT + 1 < 60
+    assert deadline.READ_TIMEOUT < 20
 
 
 @given(readings=some.lists(some.booleans(), max_size=60),

@@ -11,11 +11,11 @@ from fake_machine import FakeMachine
 
 from mailha.flow import queue, smtp
 from mailha.flow.dependencies import tests as dependency_tests
+from mailha.node.commands import ChildResult
 from mailha.products.postfix import dependencies as postfix
 from mailha.products.postfix import instances
 from mailha.products.postfix.dependencies import Dependency
-from mailha.products.postfix.postqueue import Waiting
-from mailha.node.commands import Finished
+from mailha.products.postfix.postqueue import QueuedMail
 
 DEFAULTS = """\
 command_directory = /usr/sbin
@@ -86,7 +86,7 @@ def test_only_tables_that_postfix_reads_are_opened(main, tables):
     (b"postmap: fatal: open database /a.db: No such file or directory\n", "critical")])
 def test_not_found_is_no_failed_lookup(stderr, state):
     machine = FakeMachine()
-    machine.children.answer(["/usr/sbin/postmap"], function=lambda _: Finished(1, b"", stderr))
+    machine.children.answer(["/usr/sbin/postmap"], function=lambda _: ChildResult(1, b"", stderr))
     [test] = dependency_tests(machine, instance("transport_maps = hash:/a"))
     assert test().state == state
 
@@ -138,7 +138,7 @@ def serve(monkeypatch, replies):
     ("EHLO", "250-mail\r\n250 STARTTLS", "warning")])
 def test_only_a_reply_that_every_sender_gets_is_an_outage(monkeypatch, command, reply, state):
     commands = serve(monkeypatch, {command: reply, "STARTTLS": "454 4.7.0 TLS not available"})
-    session = smtp.Session("127.0.0.1")
+    session = smtp.SmtpSession("127.0.0.1")
     outcome = session.offer("a@example.com")
     session.close()
     assert outcome.state == state and (state != "critical" or reply in outcome.text)
@@ -150,7 +150,7 @@ REFUSED = "connect to localhost[127.0.0.1]:2003: Connection refused"
 
 
 def waiting(recipient, age=100, reason=REFUSED, place="deferred"):
-    return Waiting("A1", place, 1000 - age, "x@example.net", recipient, reason)
+    return QueuedMail("A1", place, 1000 - age, "x@example.net", recipient, reason)
 
 
 @pytest.mark.parametrize("other, state", [
@@ -165,8 +165,8 @@ def waiting(recipient, age=100, reason=REFUSED, place="deferred"):
     (waiting("b@elsewhere.example"), "ok")])
 def test_mail_is_stuck_if_two_local_mailboxes_have_waited_past_their_retry(other, state):
     machine, site = FakeMachine(), instance("virtual_mailbox_domains = example.com hash:/domains")
-    machine.children.answer(["/usr/sbin/postmap"], function=lambda ran: Finished(
+    machine.children.answer(["/usr/sbin/postmap"], function=lambda ran: ChildResult(
         int("in-a-table.example" not in ran.argv)))
-    outcome = queue.judge(site, queue.local(machine, site, [waiting("a@example.com"),
-                                                            other]), 1000)
+    outcome = queue.evaluate(site, queue.local(machine, site, [waiting("a@example.com"),
+                                                               other]), 1000)
     assert outcome.state == state and (state == "ok" or REFUSED in outcome.text)

@@ -60,7 +60,7 @@ def multipath(size, *paths):
 
 
 def titles(alice, bob, size="", volumes=(MIRRORED,)):
-    plan = grow.plan([bob, alice], volumes, grow.Request.parse(size) if size else None)
+    plan = grow.plan([bob, alice], volumes, grow.SizeRequest.parse(size) if size else None)
     return [f"{step.node.name}: {step.title}" for step in plan.steps]
 
 
@@ -159,7 +159,7 @@ def test_two_disks_in_one_volume_group_need_a_size():
 
 
 def test_a_disk_is_named_by_any_directory_on_it():
-    both, size = [SHARED, MIRRORED], grow.Request.parse("+1G")
+    both, size = [SHARED, MIRRORED], grow.SizeRequest.parse("+1G")
     for directory in ("/mail", "/mail/", "/var/vmail/town.example"):
         assert grow.choose(both, directory, size) == [MIRRORED]
     with pytest.raises(errors.Failed, match="the site has /san and /mail"):

@@ -9,7 +9,7 @@ import pytest
 from fake_machine import Ran
 from kopano_node import Node
 
-from mailha.node.commands import Finished
+from mailha.node.commands import ChildResult
 
 UNSYNCED, SYNCED = b"--------------e------- /x/.\n", b"--S---------e------- /x/.\n"
 
@@ -17,10 +17,10 @@ UNSYNCED, SYNCED = b"--------------e------- /x/.\n", b"--S---------e------- /x/.
 @pytest.fixture
 def unsynced(node: Node) -> Node:
     """Return a node whose attachments are not written at once, as Kopano makes them."""
-    def chattr(ran: Ran) -> Finished:
+    def chattr(ran: Ran) -> ChildResult:
         assert ran.argv == ["chattr", "+S", f"{node.data}/attachments/."]
         node.machine.children.answer(["lsattr"], stdout=SYNCED)
-        return Finished(0)
+        return ChildResult(0)
 
     node.machine.children.answer(["lsattr"], stdout=UNSYNCED)
     node.machine.children.answer(["find"])
@@ -66,10 +66,10 @@ def test_where_attachments_are_files(unsynced: Node, storage: str, version: str,
 
 
 def test_a_directory_that_kopano_makes_at_its_first_start(unsynced: Node) -> None:
-    answers = [Finished(0, UNSYNCED)]
+    answers = [ChildResult(0, UNSYNCED)]
 
-    def lsattr(ran: Ran) -> Finished:
-        return answers.pop() if unsynced.alive() else Finished(
+    def lsattr(ran: Ran) -> ChildResult:
+        return answers.pop() if unsynced.alive() else ChildResult(
             1, b"", b"lsattr: No such file or directory while trying to stat /x/.\n")
 
     unsynced.machine.children.answer(["lsattr"], function=lsattr)

@@ -14,7 +14,7 @@ from kopano_machine import ADDRESS, NAMES, RESOURCE, unit
 from kopano_node import Node
 
 from mailha.products.kopano import agent, validation
-from mailha.products.kopano.profile import SERVICES, USUAL
+from mailha.products.kopano.profile import DEFAULT_SERVICES, SERVICES
 from mailha.services import data
 
 # Who calls, and what for
@@ -52,7 +52,7 @@ def test_an_empty_parameter_is_one_that_is_not_set(node: Node) -> None:
     empty = {parameter.name: "" for parameter in agent.AGENT.parameters
              if parameter.name != "data_dir"}
     node.started(**empty)
-    assert sorted(node.launched()) == sorted(USUAL)
+    assert sorted(node.launched()) == sorted(DEFAULT_SERVICES)
 
 
 # validate-all: the same findings, and never a ban

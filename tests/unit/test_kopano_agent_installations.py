@@ -12,7 +12,7 @@ from kopano_machine import ADDRESS, NAMES, unit
 from kopano_node import LMTP, NO_SESSION, Node
 
 from mailha.node import paths
-from mailha.node.commands import Finished
+from mailha.node.commands import ChildResult
 from mailha.products.kopano.profile import SERVICES
 from mailha.services import records
 
@@ -153,7 +153,7 @@ def test_a_listener_on_one_interface_is_watched_and_not_asked(node: Node) -> Non
 def test_nodes_that_have_the_gateway_alone(make_node: Callable[..., Node]) -> None:
     """Their server is elsewhere, and so is its package."""
     node = make_node(names=("gateway", "ical"))
-    node.machine.children.answer(["dpkg-query"], function=lambda ran: Finished(
+    node.machine.children.answer(["dpkg-query"], function=lambda ran: ChildResult(
         0, b"installed 8.7.25-1\n" if "kopano-gateway" in ran.argv else b"not-installed \n"))
     assert node.started().monitor(10).code == 0
 

@@ -10,14 +10,14 @@ from fake_machine import Ran
 from kopano_machine import unit
 from kopano_node import ADDRESS, LMTP, SOCKET, Node, soap
 
-from mailha.node.commands import Finished
+from mailha.node.commands import ChildResult
 
 
 def forbid(node: Node, path: str) -> None:
     """Let kopano's user not be able to read a file."""
-    def setpriv(ran: Ran) -> Finished:
+    def setpriv(ran: Ran) -> ChildResult:
         assert ran.argv[1:4] == ["--reuid=kopano", "--regid=kopano", "--init-groups"]
-        return Finished(0, f"{path}\n".encode() if path in ran.argv else b"")
+        return ChildResult(0, f"{path}\n".encode() if path in ran.argv else b"")
 
     node.machine.children.answer(["setpriv"], function=setpriv)
 

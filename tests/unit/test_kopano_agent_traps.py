@@ -189,7 +189,7 @@ def test_a_stop_does_not_wait_for_ever_for_a_start_that_hangs(node: Node) -> Non
 def test_a_start_that_waits_for_its_database_gives_way_to_a_stop(node: Node) -> None:
     """One by hand went on after the stop had succeeded and the other node had taken over."""
     node.lose_database()
-    wanted = f"{records.WANTED_DIRECTORY}/{RESOURCE}"
+    wanted = f"{records.STOP_REQUEST_DIRECTORY}/{RESOURCE}"
     node.machine.clock.after(20.0, lambda: node.machine.files.put(wanted, b""))
     answer = node.start()
     assert answer.code == 1 and "aborted because a stop was requested" in answer.reason

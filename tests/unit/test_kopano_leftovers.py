@@ -15,7 +15,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mailha.common import errors
-from mailha.node.commands import Finished
+from mailha.node.commands import ChildResult
 from mailha.node.machine import Machine
 from mailha.products.kopano import files, logs
 from mailha.services import managers
@@ -310,11 +310,12 @@ def test_the_journal_has_what_a_unit_prints() -> None:
 
 
 def test_the_reason_of_a_talkative_unit_was_one_of_its_first_lines() -> None:
-    def journalctl(ran: Ran) -> Finished:
+    def journalctl(ran: Ran) -> ChildResult:
         """As systemd 252 with --since: --lines counts from the end only with --reverse."""
         said = [f"line {number}" for number in range(1000)] + ["Config error: the last one"]
         most = next(int(word.partition("=")[2]) for word in ran.argv if word.startswith("--lines="))
-        return Finished(0, "\n".join(said[::-1 if "--reverse" in ran.argv else 1][:most]).encode())
+        return ChildResult(0,
+                           "\n".join(said[::-1 if "--reverse" in ran.argv else 1][:most]).encode())
 
     machine: Any = FakeMachine()
     machine.children.answer(["journalctl"], function=journalctl)

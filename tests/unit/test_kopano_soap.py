@@ -112,7 +112,7 @@ def test_an_upgrading_or_stopped_server_takes_connections_and_is_mute() -> None:
     machine = machine_that_answers()
     process = next(iter(machine.processes.table.values()))
     process.state = "T"
-    with pytest.raises(soap.ServerMute, match="does not reply to logon"):
+    with pytest.raises(soap.ServerUnresponsive, match="does not reply to logon"):
         log_on(machine)
     assert machine.clock.slept <= 10.5
 
@@ -121,7 +121,7 @@ def test_a_server_that_hangs_in_the_store_still_ends_in_time() -> None:
     machine = machine_that_answers()
     script = next(iter(machine.processes.table.values())).program.listens[PIPE]
     del script.answers[b"<ns:getStore>"]
-    with pytest.raises(soap.ServerMute, match="does not reply to getStore"):
+    with pytest.raises(soap.ServerUnresponsive, match="does not reply to getStore"):
         log_on(machine)
     assert machine.clock.slept <= 10.5
 

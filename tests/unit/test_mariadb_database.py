@@ -11,12 +11,12 @@ from fake_machine import FakeMachine, Program, Script
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mailha.node.commands import Finished
+from mailha.node.commands import ChildResult
 from mailha.products.mariadb import database
-from mailha.products.mariadb.database import Database
+from mailha.products.mariadb.database import DatabaseAddress
 
-TCP = Database("192.0.2.2", 3306, "", "kopano", "kopano")
-LOCAL = Database("localhost", 3306, "", "kopano", "kopano")
+TCP = DatabaseAddress("192.0.2.2", 3306, "", "kopano", "kopano")
+LOCAL = DatabaseAddress("localhost", 3306, "", "kopano", "kopano")
 SOCKET = "/run/mysqld/mysqld.sock"
 DENIED = b"\xff\x15\x04#28000Access denied for user 'mailha-probe'@'a' (using password: NO)"
 
@@ -49,10 +49,10 @@ def sent(machine: Any) -> list[bytes]:
     return said[:len(said) // 2]
 
 
-def reason(machine: Any, where: Database = TCP) -> str:
+def reason(machine: Any, where: DatabaseAddress = TCP) -> str:
     """Return why the database cannot be reached."""
     with pytest.raises(database.DatabaseUnreachable) as caught:
-        database.reach(machine, where, 10.0)
+        database.probe(machine, where, 10.0)
     text = str(caught.value)
     assert text.startswith("database 'kopano' at ") and text.isprintable()
     assert caught.value.code == 1
@@ -62,7 +62,7 @@ def reason(machine: Any, where: Database = TCP) -> str:
 def test_the_probe_goes_on_to_be_refused_because_breaking_off_bans_the_node() -> None:
     """Measured on MariaDB 10.11; tests/lab/test_kopano_probes.py repeats it."""
     machine = machine_with(greeting(), {b"mailha-probe": packet(DENIED, 2)})
-    database.reach(machine, TCP, 10.0)
+    database.probe(machine, TCP, 10.0)
     introduction, = sent(machine)
     assert introduction[3] == 1
     capabilities, _, character_set = struct.unpack_from("<IIB", introduction, 4)
@@ -75,21 +75,21 @@ def test_another_plugin_is_asked_for_and_refused_too() -> None:
     machine = machine_with(greeting(b"caching_sha2_password\0"), {
         b"mailha-probe": packet(b"\xfesha256_password\0salt", 2),
         packet(b"", 3): packet(b"\x01\x04", 4), packet(b"", 5): packet(DENIED, 6)})
-    database.reach(machine, TCP, 10.0)
+    database.probe(machine, TCP, 10.0)
     assert sent(machine)[0].endswith(b"\0\0caching_sha2_password\0")
     assert sent(machine)[1:] == [packet(b"", 3), packet(b"", 5)]
 
 
 def test_whoever_is_let_in_says_goodbye() -> None:
     machine = machine_with(greeting(), {b"mailha-probe": packet(b"\0\0\0\2\0\0\0", 2)})
-    database.reach(machine, TCP, 10.0)
+    database.probe(machine, TCP, 10.0)
     assert sent(machine)[-1] == packet(b"\x01", 0)
 
 
 def test_a_server_that_never_comes_to_an_end_is_left_after_some_rounds() -> None:
     machine = machine_with(greeting(), {b"mailha-probe": packet(b"\xfex\0", 2),
                                         b"\0\0\0": packet(b"\xfex\0", 4)})
-    database.reach(machine, TCP, 10.0)
+    database.probe(machine, TCP, 10.0)
     assert len(sent(machine)) < 10
 
 
@@ -105,7 +105,7 @@ def test_all_places_are_taken_but_the_administrators() -> None:
 
 def test_silence_after_the_greeting_is_no_fault_of_the_database() -> None:
     machine = machine_with(greeting())
-    database.reach(machine, TCP, 10.0)
+    database.probe(machine, TCP, 10.0)
     assert machine.clock.slept <= 10.5
 
 
@@ -153,7 +153,7 @@ def test_something_else_answers(data: bytes) -> None:
 def test_no_greeting_makes_the_probe_fall(data: bytes) -> None:
     machine = machine_with(data, mood="closes")
     try:
-        database.reach(machine, TCP, 10.0)
+        database.probe(machine, TCP, 10.0)
     except database.DatabaseUnreachable as error:
         assert str(error).isprintable()
 
@@ -162,7 +162,7 @@ def test_no_greeting_makes_the_probe_fall(data: bytes) -> None:
 
 def test_localhost_is_the_unix_socket_to_mysqls_library() -> None:
     machine = machine_with(greeting(), {b"mailha-probe": packet(DENIED, 2)}, endpoint=SOCKET)
-    database.reach(machine, LOCAL, 10.0)
+    database.probe(machine, LOCAL, 10.0)
     assert set(machine.sockets.connected) == {SOCKET}
     other: Any = FakeMachine()
     assert "no MySQL socket" in reason(other, LOCAL)
@@ -170,7 +170,7 @@ def test_localhost_is_the_unix_socket_to_mysqls_library() -> None:
 
 def test_the_configured_socket_counts_for_localhost_only() -> None:
     machine = machine_with(greeting(), {b"mailha-probe": packet(DENIED, 2)}, endpoint="/run/my.s")
-    database.reach(machine, LOCAL._replace(socket="/run/my.s"), 10.0)
+    database.probe(machine, LOCAL._replace(socket="/run/my.s"), 10.0)
     assert "192.0.2.2:3306 cannot" in reason(machine, TCP._replace(socket="/run/my.s"))
     assert "at /run/gone cannot be reached" in reason(machine, LOCAL._replace(socket="/run/gone"))
 
@@ -179,7 +179,7 @@ def test_a_name_is_resolved_in_a_child() -> None:
     machine = machine_with(greeting(), {b"mailha-probe": packet(DENIED, 2)})
     machine.children.answer(["getent", "ahosts", "--", "db"], stdout=(
         b"2001:db8::2     STREAM db\n2001:db8::2     DGRAM\n192.0.2.2 STREAM\n"))
-    database.reach(machine, TCP._replace(host="db"), 10.0)
+    database.probe(machine, TCP._replace(host="db"), 10.0)
     assert list(dict.fromkeys(machine.sockets.connected)) == [("2001:db8::2", 3306),
                                                               ("192.0.2.2", 3306)]
 
@@ -190,14 +190,14 @@ def test_a_silent_first_address_leaves_time_for_the_second() -> None:
     machine.processes.run(Program("/usr/bin/mute", listens={
         ("192.0.2.3", 3306): Script(mood="mute")}))
     machine.children.answer(["getent"], stdout=b"192.0.2.3 STREAM db\n192.0.2.2 STREAM\n")
-    database.reach(machine, TCP._replace(host="db"), 10.0)
+    database.probe(machine, TCP._replace(host="db"), 10.0)
     assert machine.clock.slept <= 6
 
 
 def test_names_that_cannot_be_resolved() -> None:
     where = TCP._replace(host="db")
     machine: Any = FakeMachine()
-    machine.children.answer(["getent"], function=lambda ran: Finished(2))
+    machine.children.answer(["getent"], function=lambda ran: ChildResult(2))
     assert "unknown host name" in reason(machine, where)
     assert "set mysql_host in server.cfg" in reason(machine, where)
     machine.children.answer(["getent"], stdout=b"\n")

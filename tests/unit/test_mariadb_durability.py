@@ -29,8 +29,8 @@ def node(settings, **files):
 
 
 def found(machine, shared=()):
-    return [each.found for each in durability.examine(machine, durability.configured(machine),
-                                                      shared)]
+    return [each.found for each in durability.find_dangers(machine, durability.configured(machine),
+                                                           shared)]
 
 
 @pytest.mark.parametrize("settings, expected", [

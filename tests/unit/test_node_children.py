@@ -49,7 +49,7 @@ def test_much_input_and_much_output_on_both_do_not_block_each_other() -> None:
 
 
 def test_program_that_never_stops_printing_is_killed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(commands, "LARGEST_OUTPUT", 1 << 20)
+    monkeypatch.setattr(commands, "MAX_OUTPUT", 1 << 20)
     with pytest.raises(ChildTimedOut, match="`yes` printed more than 1 MB"):
         RUN(["yes"], timeout=600)
 

@@ -164,10 +164,10 @@ def test_a_disk_in_memory_is_refused_for_what_lasts_and_fit_for_what_does_not(
 def test_more_devices_on_each_other_than_anybody_builds_end(tree: StorageTree) -> None:
     tree.disk("sdb", "8:16")
     below = "sdb"
-    for number in range(disks.DEEPEST + 2):
+    for number in range(disks.MAX_DEPTH + 2):
         tree.mapped(f"dm-{number}", f"253:{number}", [below])
         below = f"dm-{number}"
-    mount(tree, f"253:{disks.DEEPEST + 1}", "/dev/mapper/tower")
+    mount(tree, f"253:{disks.MAX_DEPTH + 1}", "/dev/mapper/tower")
     assert "are stacked" in examine(tree).reason
 
 

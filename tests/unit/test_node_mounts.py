@@ -84,17 +84,17 @@ def test_a_removed_mount_point_is_told_apart() -> None:
 
 
 def test_below_a_path_only_the_visible_mounts_count() -> None:
-    table = node_mounts.Table(line(1, 0, "/") + line(2, 1, "/a", "outer")
-                              + line(3, 2, "/a/b", "hidden") + line(4, 2, "/a", "top")
-                              + line(5, 4, "/a/c") + line(6, 5, "/a/c/d")
-                              + line(7, 1, "/ab"))
+    table = node_mounts.MountTable(line(1, 0, "/") + line(2, 1, "/a", "outer")
+                                   + line(3, 2, "/a/b", "hidden") + line(4, 2, "/a", "top")
+                                   + line(5, 4, "/a/c") + line(6, 5, "/a/c/d")
+                                   + line(7, 1, "/ab"))
     assert [mount.identifier for mount in table.below("/a")] == [5, 6]
     assert [mount.identifier for mount in table.below("/")] == [4, 5, 6, 7]
 
 
 def test_the_way_names_every_mount_that_is_passed() -> None:
-    table = node_mounts.Table(line(1, 0, "/") + line(2, 1, "/a", "autofs")
-                              + line(3, 2, "/a", "nfs4") + line(4, 3, "/a/b", "ext4"))
+    table = node_mounts.MountTable(line(1, 0, "/") + line(2, 1, "/a", "autofs")
+                                   + line(3, 2, "/a", "nfs4") + line(4, 3, "/a/b", "ext4"))
     assert [mount.fstype for mount in table.way("/a/b/c")] == ["ext4", "autofs", "nfs4", "ext4"]
     assert [mount.fstype for mount in table.passed("/a/b/c")] == ["ext4", "nfs4", "ext4"]
     assert [mount.identifier for mount in table.way("/")] == [1]
@@ -103,15 +103,15 @@ def test_the_way_names_every_mount_that_is_passed() -> None:
 
 
 def test_a_source_that_looks_like_the_mount_point_is_none() -> None:
-    table = node_mounts.Table(line(1, 0, "/") + b"2 1 0:9 /a /b rw - overlay /a rw\n"
-                              + b"3 2 0:9 /a /b/c rw - /a /a rw\n")
+    table = node_mounts.MountTable(line(1, 0, "/") + b"2 1 0:9 /a /b rw - overlay /a rw\n"
+                                   + b"3 2 0:9 /a /b/c rw - /a /a rw\n")
     assert table.at("/a") == [] and table.find("/a/x").identifier == 1
     assert [mount.mount_point for mount in table.below("/a")] == []
     assert [mount.mount_point for mount in table.below("/b")] == ["/b/c"]
 
 
 def test_a_line_that_no_path_leads_to_need_not_be_understood() -> None:
-    table = node_mounts.Table(line(1, 0, "/") + b"7 garbage\n" + line(2, 1, "/a"))
+    table = node_mounts.MountTable(line(1, 0, "/") + b"7 garbage\n" + line(2, 1, "/a"))
     assert table.find("/a/b").identifier == 2
     with pytest.raises(node_mounts.MountTableDamaged):
         list(table)
@@ -168,7 +168,7 @@ def test_any_path_survives_the_kernels_escapes(parts: List[bytes]) -> None:
     point = b"/" + b"/".join(parts)
     table = line(1, 0, "/")
     table += b"2 1 8:2 / " + escaped(point) + b" rw - xfs " + escaped(point) + b" rw\n"
-    mounts = node_mounts.Table(table)
+    mounts = node_mounts.MountTable(table)
     [_, mount] = mounts
     assert os.fsencode(mount.mount_point) == point
     assert mounts.find(os.fsdecode(point)).identifier == 2
@@ -177,7 +177,7 @@ def test_any_path_survives_the_kernels_escapes(parts: List[bytes]) -> None:
 @given(st.binary(max_size=200))
 def test_no_bytes_at_all_raise_anything_but_a_reason(table: bytes) -> None:
     try:
-        node_mounts.Table(table).find("/srv")
+        node_mounts.MountTable(table).find("/srv")
     except node_mounts.MountTableDamaged as error:
         assert str(error)
 
@@ -207,8 +207,8 @@ def test_the_walk_agrees_with_a_simulated_kernel(actions: List[Tuple[str, str]])
             next_id += 1
         elif mounted[here][1] == path and here not in [parent for parent, _ in mounted.values()]:
             del mounted[here]
-    table = node_mounts.Table(b"".join(line(number, parent, point)
-                                       for number, (parent, point) in mounted.items()))
+    table = node_mounts.MountTable(b"".join(line(number, parent, point)
+                                            for number, (parent, point) in mounted.items()))
     for path in ("/", "/a", "/a/b", "/a/b/c", "/a/b/c/x", "/d"):
         expected = visible(path) if path != "/" else 1
         assert table.find(path).identifier == expected

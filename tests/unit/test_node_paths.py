@@ -15,7 +15,7 @@ from mailha.common import errors
 from mailha.node import mounts, paths
 from mailha.node.machine import Machine
 
-TABLE = mounts.Table(b"""\
+TABLE = mounts.MountTable(b"""\
 1 0 8:1 / / rw - ext4 /dev/vda1 rw
 2 1 8:2 / /srv rw - xfs /dev/vdb1 rw
 3 1 0:9 / /net rw - nfs4 filer:/export rw
@@ -55,7 +55,7 @@ def test_links_lead_where_the_kernel_leads(target: str, result: str) -> None:
 @pytest.mark.parametrize("target, mount", [("/net/mail", "nfs4"), ("/auto/mail", "autofs")])
 def test_nothing_below_a_dead_server_is_ever_looked_at(target: str, mount: str) -> None:
     readlink: Any = links(var__lib__kopano=target)
-    with pytest.raises(paths.NotAccepted) as caught:
+    with pytest.raises(paths.MountRejected) as caught:
         follow("/var/lib/kopano/x", readlink)
     assert caught.value.mount.fstype == mount
     assert not [path for path in readlink.asked if path.startswith(("/net", "/auto"))]
@@ -96,17 +96,17 @@ def test_who_may_not_read_is_told_to_ask_as_root(monkeypatch: pytest.MonkeyPatch
 def test_a_silent_disk_is_named() -> None:
     machine: Any = FakeMachine()
     machine.children.hanging.add("*")
-    with pytest.raises(paths.DiskSilent) as caught:
+    with pytest.raises(paths.DiskTimedOut) as caught:
         paths.resolve(machine, "/var/lib/kopano", timeout=3)
     assert caught.value.reason == "'/var/lib/kopano' did not respond within 3 s"
 
 
 def test_what_is_left_of_a_refused_path_is_known(tmp_path: Path) -> None:
-    with pytest.raises(paths.NotAccepted) as caught:
+    with pytest.raises(paths.MountRejected) as caught:
         follow("/var/x", links(var__x="/net/a/../b"))
     assert (caught.value.path, caught.value.rest) == ("/net", "a/../b")
     (tmp_path / "link").symlink_to("/proc/self/cwd")
-    with pytest.raises(paths.NotAccepted) as caught:
+    with pytest.raises(paths.MountRejected) as caught:
         paths.resolve(Machine(), str(tmp_path / "link"), timeout=20, accept=lambda mount:
                       mount.fstype != "proc")
     assert (caught.value.path, caught.value.rest) == ("/proc", "self/cwd")

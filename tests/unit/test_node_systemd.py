@@ -9,7 +9,7 @@ from typing import Any, List
 
 import pytest
 
-from mailha.node.commands import ChildFailed, ChildMissing, Finished
+from mailha.node.commands import ChildFailed, ChildMissing, ChildResult
 from mailha.node.systemd import (NoSuchUnit, Systemd, SystemdUnavailable, UnitError, UnitMasked,
                                  _is_loadable)
 
@@ -49,12 +49,12 @@ def command(monkeypatch: pytest.MonkeyPatch, *results: Any) -> List[List[str]]:
     ran: List[List[str]] = []
     left = list(results)
 
-    def run(_: Any, argv: List[str], **__: Any) -> Finished:
+    def run(_: Any, argv: List[str], **__: Any) -> ChildResult:
         ran.append(argv[3:])
         result = left.pop(0) if len(left) > 1 else left[0]
         if isinstance(result, Exception):
             raise result
-        return Finished(0, result)
+        return ChildResult(0, result)
 
     monkeypatch.setattr("mailha.node.commands.Children.run", run)
     return ran

@@ -16,10 +16,10 @@ from mailha.node import commands
 from mailha.node.machine import Machine
 from mailha.operations import move
 from mailha.site.model import Pair
-from mailha.site.node import SiteNode, Unreachable
+from mailha.site.node import NodeUnreachable, SiteNode
 from mailha.steps import cluster, data, watch_timer
 
-PLAN = move.Plan(sample_sites.site("cyrus"), "192.0.2.12", "192.0.2.11", "AAAA", [])
+PLAN = move.MigrationPlan(sample_sites.site("cyrus"), "192.0.2.12", "192.0.2.11", "AAAA", [])
 
 
 def scripted(says=()):
@@ -57,9 +57,9 @@ def test_what_belongs_to_the_machine_is_not_copied(tmp_path):
 def test_check_reports_that_the_mail_is_off_during_the_move():
     machine = FakeMachine()
     machine.files.put(move.PLAN, PLAN.to_json().encode())
-    assert move.Plan.read(machine) == PLAN and not move.examine(machine)
+    assert move.MigrationPlan.read(machine) == PLAN and not move.check_migration(machine)
     machine.files.put(move.STOPPED, b"")
-    [found] = move.examine(machine)
+    [found] = move.check_migration(machine)
     assert found.level == "critical" and "Cyrus is stopped" in found.found
 
 
@@ -84,7 +84,7 @@ def test_an_interruption_does_not_leave_a_plan_whose_unit_was_not_started():
 
 def test_a_lost_connection_leaves_no_plan_without_its_unit():
     """Each later call would have tried to start a unit that is not there."""
-    node = scripted({"systemctl enable": Unreachable("connection lost")}).active
+    node = scripted({"systemctl enable": NodeUnreachable("connection lost")}).active
     with pytest.raises(errors.Failed):
         move.begin(node, PLAN, debug=False)
     assert PLAN.mark not in node.log
@@ -125,11 +125,11 @@ def test_ctrl_c_takes_the_move_back_only_before_the_commit(original, marks, word
 def test_the_single_server_starts_again_only_before_the_commit(monkeypatch, is_committed):
     """The standby is dead, and the way back does not need it."""
     machine, pair = FakeMachine(), scripted({f"cat {move.STOPPED}": "redis.service"})
-    pair.standby.says[""] = Unreachable("alice does not answer")
-    monkeypatch.setattr(move.Plan, "pair", lambda plan, machine: pair)
-    monkeypatch.setattr(move, "STANDBY_RETURNS", -1)
+    pair.standby.says[""] = NodeUnreachable("alice does not answer")
+    monkeypatch.setattr(move.MigrationPlan, "pair", lambda plan, machine: pair)
+    monkeypatch.setattr(move, "STANDBY_TIMEOUT", -1)
     for path in (move.PLAN, move.STOPPED, *[move.COMMITTED] * is_committed):
         machine.files.put(path, PLAN.to_json().encode())
-    move.put_back(machine, print)
+    move.roll_back(machine, print)
     assert not pair.active.ran if is_committed else \
         "systemctl start -- redis.service" in pair.active.log

@@ -10,7 +10,7 @@ import pytest
 from fake_machine import FakeMachine
 
 from mailha.common import errors
-from mailha.node.sockets import ANYWHERE
+from mailha.node.sockets import ANY_ADDRESS
 from mailha.node.systemd import Unit
 from mailha.products.postfix import listeners, ownership, queue
 from mailha.products.postfix.agent import INSTANCE, PLAIN, unit_name
@@ -173,4 +173,4 @@ SMTPD = "{} inet n - y - - smtpd\n"
     (SMTPD.format(25) + SMTPD.format(2525), "master_service_disable = 25.inet", "smtp", 2525)])
 def test_no_port_or_banner_is_expected_that_the_configuration_rules_out(
         master, settings, protocol, port):
-    assert listeners.choose(master, settings) == [Listening(protocol, ANYWHERE, port)]
+    assert listeners.choose(master, settings) == [Listening(protocol, ANY_ADDRESS, port)]

@@ -47,7 +47,7 @@ def test_the_commands_can_ask_each_product(product: Product) -> None:
     # Check compares these, and config-sync, setup and guards keep them.
     assert product.users and product.files and product.directories
     assert all(path.startswith("/") for path in (*product.files, *product.directories))
-    assert product.keeper in product.services
+    assert product.version_service in product.services
     assert product.package or type(product).installed_version is not Product.installed_version
     assert not product.has_mailboxes or product.resource != product.agent.name, "the group's name"
     # Guards, accept-version and check ask for the units and the data of a resource.
@@ -57,8 +57,8 @@ def test_the_commands_can_ask_each_product(product: Product) -> None:
         where.systemd.add(service.unit, FakeUnit())
         assert not service.unit or any(fnmatch(service.unit, each) for each in
                                        (*product.units, *product.other_units))
-    found = product.units_of(where, [product.keeper], 5.0, resource)
-    assert found[product.keeper].name.endswith(".service")
+    found = product.units_of(where, [product.version_service], 5.0, resource)
+    assert found[product.version_service].name.endswith(".service")
     if product.has_mailboxes:
         assert product.new_user.format(address="192.0.2.50", realm="alice")
         assert len(product.data_directories(where, resource)) < 2

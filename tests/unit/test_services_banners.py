@@ -45,7 +45,7 @@ def test_a_working_service_is_recognised(protocol: str, script: Script) -> None:
     ("imap", LMTP), ("lmtp", IMAP),
 ])
 def test_what_another_greeting_says_is_in_the_reason(protocol: str, greeting: bytes) -> None:
-    with pytest.raises(banners.BadGreeting) as caught:
+    with pytest.raises(banners.BadBanner) as caught:
         check(machine(Script(greeting=greeting)), protocol)
     assert f"it at 127.0.0.1:24 replies '{greeting.decode().strip()}'" in caught.value.reason
     assert caught.value.cause == "answer"
@@ -57,7 +57,7 @@ def test_what_another_greeting_says_is_in_the_reason(protocol: str, greeting: by
 def test_a_service_that_does_not_answer_is_told_apart(mood: str, cause: str) -> None:
     where = machine(Script(mood=mood))
     begin = where.clock.monotonic()
-    with pytest.raises(banners.BadGreeting) as caught:
+    with pytest.raises(banners.BadBanner) as caught:
         check(where, "lmtp", timeout=3.0)
     assert caught.value.cause == cause
     assert where.clock.monotonic() - begin <= 3.5
@@ -96,16 +96,16 @@ def test_the_service_is_left_politely(protocol: str, script: Script, farewell: b
 
 
 def test_what_a_broken_service_sends_is_made_fit_for_one_line() -> None:
-    with pytest.raises(banners.BadGreeting) as caught:
+    with pytest.raises(banners.BadBanner) as caught:
         check(machine(Script(greeting=b"\x00\x1b[2Jocf-exit-reason:\xff" * 40 + b"\r\n")), "imap")
     assert caught.value.reason.isprintable() and len(caught.value.reason) <= 250
 
 
 def test_a_web_server_is_no_mail_filter() -> None:
-    with pytest.raises(banners.BadGreeting, match="not reply in the milter protocol"):
+    with pytest.raises(banners.BadBanner, match="not reply in the milter protocol"):
         check(machine(Script(answers={b"O": b"HTTP/1.1 400 Bad Request\r\n"})), "milter")
 
 
 def test_a_flood_without_an_end_is_cut() -> None:
-    with pytest.raises(banners.BadGreeting):
+    with pytest.raises(banners.BadBanner):
         check(machine(Script(greeting=b"x" * 200_000, mood="closes")), "imap")

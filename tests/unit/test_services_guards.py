@@ -64,7 +64,7 @@ def test_a_drop_in_that_systemd_has_not_read_yet_is_read() -> None:
 def test_a_guard_that_is_not_in_force_is_said(change: Dict[str, Any], what: str) -> None:
     where = machine()
     unit(where, "server").properties = change
-    with pytest.raises(guards.GuardNotInForce, match=f"{what}.*systemctl cat {SERVER}"):
+    with pytest.raises(guards.GuardNotInEffect, match=f"{what}.*systemctl cat {SERVER}"):
         prepare(where)
 
 
@@ -82,7 +82,7 @@ def test_a_later_drop_in_may_take_the_condition_away(text: str, what: str) -> No
     if not what:
         prepare(where)
         return
-    with pytest.raises(guards.GuardNotInForce, match=f"{what}.*systemctl cat {SERVER}"):
+    with pytest.raises(guards.GuardNotInEffect, match=f"{what}.*systemctl cat {SERVER}"):
         prepare(where)
 
 
@@ -103,8 +103,8 @@ def test_a_file_of_that_name_by_somebody_else_is_seen_as_such() -> None:
 def test_taking_a_guard_down() -> None:
     where = machine()
     prepare(where)
-    assert where.call(guards.take_down, SERVER)
-    assert not where.call(guards.take_down, SERVER)
+    assert where.call(guards.uninstall, SERVER)
+    assert not where.call(guards.uninstall, SERVER)
     assert PATH not in where.files.content
 
 
@@ -124,17 +124,17 @@ def test_a_full_etc_is_a_failure_that_says_so() -> None:
 
 def test_one_start_or_stop_at_a_time() -> None:
     where = machine()
-    held = where.call(records.take, RESOURCE, 5.0)
+    held = where.call(records.lock, RESOURCE, 5.0)
     begin = where.clock.monotonic()
     with pytest.raises(records.Busy, match="lslocks"):
-        where.call(records.take, RESOURCE, 5.0)
+        where.call(records.lock, RESOURCE, 5.0)
     assert 5.0 <= where.clock.monotonic() - begin < 6.0
     held.release()
-    where.call(records.take, RESOURCE, 5.0).release()
+    where.call(records.lock, RESOURCE, 5.0).release()
 
 
 def test_whoever_waits_gets_the_lock_when_it_is_free() -> None:
     where = machine()
-    held = where.call(records.take, RESOURCE, 5.0)
+    held = where.call(records.lock, RESOURCE, 5.0)
     where.clock.after(2.0, held.release)
-    where.call(records.take, RESOURCE, 5.0).release()
+    where.call(records.lock, RESOURCE, 5.0).release()

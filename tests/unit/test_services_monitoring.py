@@ -12,8 +12,8 @@ from kopano_machine import NAMES, RESOURCE, Log, group, machine, program, unit
 
 from mailha.common import errors
 from mailha.node.sockets import TcpListener
-from mailha.services import evidence, monitor, records
-from mailha.services.launch import Start
+from mailha.services import health, monitor, records
+from mailha.services.launch import Launcher
 from mailha.services.mailserver import MailServer
 from mailha.services.managers import manager_of
 from mailha.services.service import DIRECT, Group, Listening, Service
@@ -25,8 +25,8 @@ def running(manager: str = "systemd", names: Any = NAMES) -> FakeMachine:
     what = group(names, manager=manager)
     its: Any = where.call(manager_of, what, dict)
     its.prepare(10.0)
-    Start(where, what, its, deadline=where.clock.monotonic() + 540.0,  # type: ignore[arg-type]
-          log=Log(), explain=lambda service: "").run()
+    Launcher(where, what, its, deadline=where.clock.monotonic() + 540.0,  # type: ignore[arg-type]
+             log=Log(), explain=lambda service: "").run()
     where.sockets.connected.clear()
     return where
 
@@ -37,8 +37,8 @@ def judge(where: FakeMachine, what: Optional[Group] = None) -> None:
     record = records.read(where, RESOURCE)  # type: ignore[arg-type]
     if record is not None:
         what = what._replace(processes=record.processes)
-    seen = where.call(evidence.look, what, timeout=5.0)
-    where.call(monitor.judge_services, what, seen)
+    seen = where.call(health.read_states, what, timeout=5.0)
+    where.call(monitor.check_services, what, seen)
 
 
 def main(where: FakeMachine, name: str) -> Any:
@@ -171,12 +171,12 @@ def test_a_listener_that_was_made_in_the_unit_s_control_group_is_the_unit_s(
     owned = where.sockets.owned_inodes
     monkeypatch.setattr(where.sockets, "owned_inodes", lambda pid, wanted: (
         asked.append(pid), owned(pid, wanted))[1])
-    assert evidence.whole(where.call(evidence.look, group(), timeout=5.0))
+    assert health.all_ready(where.call(health.read_states, group(), timeout=5.0))
     server = unit(where, "server").main
     assert server is not None and set(asked) <= {server.pid}, "only for its unix socket"
     of = {inode: 99 for inode in of}
     del asked[:]
-    assert evidence.whole(where.call(evidence.look, group(), timeout=5.0))
+    assert health.all_ready(where.call(health.read_states, group(), timeout=5.0))
     assert asked, "made elsewhere, as by socket activation: then its processes are asked"
 
 
@@ -185,11 +185,11 @@ def test_a_product_without_words_of_its_own_has_its_greetings_read() -> None:
     call = SimpleNamespace(left=lambda: 60.0)
     server = MailServer(call, where)  # type: ignore[arg-type]
     what = group(optional=["ical"])
-    seen = where.call(evidence.look, what, timeout=5.0)
-    server.check_answers(what, seen)
+    seen = where.call(health.read_states, what, timeout=5.0)
+    server.check_responses(what, seen)
     main(where, "ical").state = "T"
     with pytest.raises(errors.Degraded, match="optional services do not respond: ical"):
-        server.check_answers(what, seen)
+        server.check_responses(what, seen)
     main(where, "dagent").state = "T"
     with pytest.raises(errors.Failed, match="dagent"):
-        server.check_answers(what, seen)
+        server.check_responses(what, seen)

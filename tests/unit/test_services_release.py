@@ -183,7 +183,7 @@ def test_a_missing_directory_is_a_reason(tmp_path: Path) -> None:
 def test_a_silent_disk_is_named() -> None:
     machine: Any = FakeMachine()
     machine.children.hanging.add("*")
-    with pytest.raises(paths.DiskSilent) as caught:
+    with pytest.raises(paths.DiskTimedOut) as caught:
         services_release.read(machine, "/srv/kopano", 4)
     assert "/srv/kopano" in str(caught.value) and "4 s" in str(caught.value)
 

@@ -10,8 +10,8 @@ from fake_machine import FakeMachine
 from kopano_machine import NAMES, Log, group, machine, program, unit
 
 from mailha.common import errors
-from mailha.services import evidence
-from mailha.services.launch import Start
+from mailha.services import health
+from mailha.services.launch import Launcher
 from mailha.services.managers import manager_of
 from mailha.services.service import Group
 
@@ -22,8 +22,9 @@ def start(where: FakeMachine, what: Group, *, budget: float = 540.0, last_words:
     log = log or Log()
     manager: Any = where.call(manager_of, what, dict)
     manager.prepare(10.0)
-    Start(where, what, manager, deadline=where.clock.monotonic() + budget,  # type: ignore[arg-type]
-          log=log, explain=lambda service: last_words).run()
+    Launcher(where, what, manager, deadline=where.clock.monotonic()
+             + budget,  # type: ignore[arg-type]
+             log=log, explain=lambda service: last_words).run()
     return log
 
 
@@ -34,7 +35,7 @@ def started(where: FakeMachine) -> List[str]:
 
 
 def serves(where: FakeMachine, what: Group) -> bool:
-    return evidence.whole(where.call(evidence.look, what, timeout=5.0))
+    return health.all_ready(where.call(health.read_states, what, timeout=5.0))
 
 
 def test_the_server_comes_first_and_the_others_together() -> None:
@@ -61,7 +62,8 @@ def test_a_process_outside_its_unit_that_cannot_touch_the_data_is_ended_first(
 def test_a_process_outside_its_unit_that_sigkill_does_not_end_is_named_at_the_deadline() -> None:
     where = machine()
     where.processes.run(program("spooler", unkillable=True), cgroup="/user.slice")
-    with pytest.raises(errors.BudgetSpent, match="spooler is already running.* and does not exit"):
+    with pytest.raises(errors.ActionTimedOut,
+                       match="spooler is already running.* and does not exit"):
         start(where, group(), budget=60.0)
     assert "spooler" not in started(where)
 

@@ -15,7 +15,7 @@ import pytest
 from fake_programs import KILL, Running
 from kopano_node import Node
 
-from mailha.node.cgroups import usual
+from mailha.node.cgroups import default_path
 
 
 @pytest.fixture
@@ -82,7 +82,7 @@ def test_what_upgrades_or_recovers_the_data_of_bluemind_has_all_the_time(
 def worker(cyrus: cyrus_instance.Node, program: str = "imapd") -> Running:
     """Return a process of the first instance."""
     return next(each for each in cyrus.machine.processes.table.values()
-                if each.cgroup == usual(cyrus.one.unit)
+                if each.cgroup == default_path(cyrus.one.unit)
                 and each.program.executable.endswith("/" + program))
 
 

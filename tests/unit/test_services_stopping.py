@@ -8,7 +8,7 @@ from typing import Any, Dict, List, Optional
 from fake_machine import FakeMachine, Program
 from kopano_machine import NAMES, Log, group, machine, unit
 
-from mailha.services.launch import Start
+from mailha.services.launch import Launcher
 from mailha.services.managers import manager_of
 from mailha.services.service import DIRECT, Group
 from mailha.services.stop import Stop
@@ -22,8 +22,8 @@ def running(manager: str = "systemd", **habits: Dict[str, Any]) -> FakeMachine:
     what = group(manager=manager)
     its: Any = where.call(manager_of, what, dict)
     its.prepare(10.0)
-    Start(where, what, its, deadline=where.clock.monotonic() + 540.0,  # type: ignore[arg-type]
-          log=Log(), explain=lambda service: "").run()
+    Launcher(where, what, its, deadline=where.clock.monotonic() + 540.0,  # type: ignore[arg-type]
+             log=Log(), explain=lambda service: "").run()
     where.known = its.processes()  # type: ignore[attr-defined]
     return where
 

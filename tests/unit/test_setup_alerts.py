@@ -63,7 +63,7 @@ class Running:
         self.active, self.standby = Node("bob", "192.0.2.12"), Node("alice", "192.0.2.11")
         self.nodes = self.active, self.standby
         monkeypatch.setattr(model, "read", lambda node: replace(SITE, recipient=self.recipient))
-        monkeypatch.setattr(cluster, "has", lambda node, name: bool(self.recipient))
+        monkeypatch.setattr(cluster, "has_element", lambda node, name: bool(self.recipient))
 
     def has(self, settings):
         for node in self.nodes:
@@ -88,7 +88,7 @@ class Running:
         return self.said
 
     def goes_on(self, answers, can_log_in=False):
-        return self._call(alert_questions.is_wanted, answers, self.active, lambda: can_log_in)
+        return self._call(alert_questions.needs_update, answers, self.active, lambda: can_log_in)
 
     def ran(self, words):
         return [words in node.log for node in self.nodes]

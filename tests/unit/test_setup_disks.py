@@ -36,13 +36,14 @@ def test_a_disk_with_data_and_no_signature_is_not_empty(tmp_path):
     shell, path = Shell(), tmp_path / "disk"
     with open(path, "wb") as file:
         file.truncate(64 << 20)
-    assert disk.content(shell, str(path), "") == disk.content(shell, str(path), "", 60) == ""
+    assert disk.describe_contents(shell, str(path),
+                                  "") == disk.describe_contents(shell, str(path), "", 60) == ""
     # A disk that was not read as a whole is not called empty.
-    assert "the rest was not read" in disk.content(shell, str(path), "", 1e-9)
+    assert "the rest was not read" in disk.describe_contents(shell, str(path), "", 1e-9)
     with open(path, "r+b") as file:
         file.seek(4 << 20)
         file.write(b"message" * (3 << 20))
-    assert disk.content(shell, str(path), "") == "data of an unknown kind"
+    assert disk.describe_contents(shell, str(path), "") == "data of an unknown kind"
 
 
 def test_one_disk_that_both_machines_see_is_not_taken_for_two(tmp_path):
@@ -51,8 +52,8 @@ def test_one_disk_that_both_machines_see_is_not_taken_for_two(tmp_path):
         each.write_bytes(bytes(8192))
     disks[2].symlink_to(disks[0])
     one, other, link = map(str, disks)
-    assert disk.is_one([Shell(), Shell()], [one, link])
-    assert not disk.is_one([Shell(), Shell()], [one, other])
+    assert disk.is_same_disk([Shell(), Shell()], [one, link])
+    assert not disk.is_same_disk([Shell(), Shell()], [one, other])
 
 
 class Bare:
@@ -68,8 +69,8 @@ class Bare:
 def test_without_a_disk_setup_says_what_to_do_and_ends(monkeypatch, capsys):
     monkeypatch.setattr("sys.stdin", io.StringIO("\n"))
     machine = FakeMachine()
-    disks = disk_questions.Disks(terminal.standard(), questions.Questions(machine, None),
-                                 [Bare("alice"), Bare("bob")], [None], "")
+    disks = disk_questions.DiskQuestions(terminal.standard(), questions.Questions(machine, None),
+                                         [Bare("alice"), Bare("bob")], [None], "")
     with pytest.raises(errors.Failed, match="nothing was changed.*free space in a volume group"):
         disks.choose(Bare("alice"), "cyrus", ["/var/spool/cyrus"], [], reuse=False)
     assert "no free disk, partition or volume group on alice and bob" in " ".join(
@@ -86,7 +87,7 @@ class WithSan(Bare):
         return script == "[ -b /dev/san ]"
 
     def call(self, function, **arguments):
-        return blocks.Blocks(64 << 20, 0, True)
+        return blocks.BlockScan(64 << 20, 0, True)
 
 
 @pytest.mark.parametrize("answers, typed, trouble", [
@@ -97,8 +98,9 @@ class WithSan(Bare):
 def test_a_disk_with_data_takes_a_second_answer(monkeypatch, answers, typed, trouble):
     monkeypatch.setattr("sys.stdin", io.StringIO(typed))
     hosts = [WithSan("alice"), WithSan("bob")]
-    disks = disk_questions.Disks(terminal.standard(), questions.Questions(FakeMachine(), answers),
-                                 hosts, [None], "")
+    disks = disk_questions.DiskQuestions(terminal.standard(),
+                                         questions.Questions(FakeMachine(), answers),
+                                         hosts, [None], "")
 
     def choose():
         return disks.choose(hosts[0], "cyrus", ["/var/lib/cyrus"], [], reuse=False)
@@ -131,13 +133,13 @@ def test_what_is_free_on_a_machine_is_listed():
                 return "/dev/sdc"
             return "/dev/disk/by-id/ata-1\n/dev/sda2"
 
-    assert disk.free(Machine("alice"), ["/dev/disk/by-id/san"]) == {
+    assert disk.free_disks(Machine("alice"), ["/dev/disk/by-id/san"]) == {
         "/dev/disk/by-id/ata-1": "900.0 GiB, disk /dev/sdb",
         "/dev/sda2": "20.0 GiB, partition /dev/sda2",
         "vg0": "50.0 GiB, free in this volume group, in which setup makes a volume"}
-    assert disk.room(Machine("alice"), "vg0:20G") == 20 << 30
+    assert disk.capacity(Machine("alice"), "vg0:20G") == 20 << 30
     with pytest.raises(errors.Failed, match="vg0 of alice has 51200 MiB free"):
-        disk.room(Machine("alice"), "vg0:1T")
+        disk.capacity(Machine("alice"), "vg0:1T")
 
 
 class WithDisks:
@@ -161,7 +163,7 @@ def test_a_disk_of_the_san_is_proposed_by_the_name_that_both_machines_have_for_i
                       links.format("/dev/sdb", "/dev/sdb"))
     bob = WithDisks([disk_of("/dev/sda", "0x1"), disk_of("/dev/sdc", "0x5")],
                     links.format("/dev/sdc", "/dev/sdc"))
-    assert disk.shared([alice, bob]) == {"/dev/disk/by-id/scsi-35": "2T"}
+    assert disk.shared_disks([alice, bob]) == {"/dev/disk/by-id/scsi-35": "2T"}
 
 
 def test_of_a_disk_with_two_ways_to_it_the_device_that_unites_them_is_proposed():
@@ -169,4 +171,4 @@ def test_of_a_disk_with_two_ways_to_it_the_device_that_unites_them_is_proposed()
            "size": "2T"}
     host = WithDisks([disk_of(name, "0x5", children=[way]) for name in ("/dev/sdb", "/dev/sdc")],
                      "/dev/disk/by-id/wwn-0x5 /dev/dm-0")
-    assert disk.shared([host, host]) == {"/dev/mapper/mail": "2T"}
+    assert disk.shared_disks([host, host]) == {"/dev/mapper/mail": "2T"}

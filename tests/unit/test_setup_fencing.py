@@ -12,13 +12,13 @@ import pytest
 from fake_machine import FakeMachine
 
 import sample_sites
-from mailha.cluster.fence_agents import (CONTROLLER, KEY, SETUP_OFFERS, SetupOffer, method_of,
+from mailha.cluster.fence_agents import (BMC_DEVICE, KEY, SETUP_OFFERS, SetupOffer, method_of,
                                          setup_offer)
 from mailha.common import errors
 from mailha.console import questions
 from mailha.console.terminal import Terminal
 from mailha.fencing.failures import missing_library
-from mailha.fencing.ipmi import WRONG_PROOF, Login
+from mailha.fencing.ipmi import WRONG_PROOF, IpmiLogin
 from mailha.node.machine import Machine
 from mailha.operations.setup import fencing_steps
 from mailha.setup.fencing_questions import FencingQuestions
@@ -95,7 +95,7 @@ class Site:
         self._said = ""
         self.belongs("alice", "101")
         self.belongs("bob", "102")
-        monkeypatch.setattr(fencing, "boots", lambda hosts: {
+        monkeypatch.setattr(fencing, "read_boot_ids", lambda hosts: {
             name: self._read(f"boots-{name}") + "1" for name in hosts})
 
     def _read(self, name):
@@ -204,7 +204,7 @@ def test_exchanged_machines_are_found_and_not_restarted_twice(site):
     site.install("fence_pve")
     site.belongs("bob", "101")
     site.belongs("alice", "102")
-    with pytest.raises(fencing.Swapped, match="102 is for alice, and not for bob"):
+    with pytest.raises(fencing.SwappedDevices, match="102 is for alice, and not for bob"):
         site.set_up(PROXMOX)
     site.set_up(PROXMOX.replace(".bob: 102", ".bob: 101").replace(".alice: 101", ".alice: 102"))
     assert [each["plug"] for each in site.asked if each["action"] == "off"] == ["102", "101"]
@@ -268,7 +268,7 @@ def test_an_optional_user_name_is_asked_for(site, monkeypatch):
     for node, ip in (("alice", "192.0.2.101"), ("bob", "192.0.2.102")):
         site.belongs(node, "", ip)
     monkeypatch.setattr("sys.stdin", io.StringIO("fence_ilo4\nfencer\n192.0.2.101\n192.0.2.102\n"))
-    monkeypatch.setattr(questions, "secret", lambda prompt, otherwise: "s3cret")
+    monkeypatch.setattr(questions, "read_secret", lambda prompt, otherwise: "s3cret")
     assert site.questions().choose()["bob"][0].parameters["username"] == "fencer"
 
 
@@ -298,14 +298,14 @@ def test_quotes_around_a_password_are_named_when_the_device_fails(site):
 
 def test_who_has_nothing_that_fences_learns_what_to_get_and_nothing_is_changed(site, monkeypatch):
     monkeypatch.setattr("sys.stdin", io.StringIO("ssh\nfence_scsi\nnone\n"))
-    with pytest.raises(questions.Hopeless,
+    with pytest.raises(questions.FatalError,
                        match="Nothing was changed; on physical servers, enable the BMC"):
         site.questions().choose()
     assert site.said.count("that method is unknown") == 2
     assert not list((site.root / "etc/mailha").iterdir())
     # And the next call asks again.
     monkeypatch.setattr("sys.stdin", io.StringIO(""))
-    with pytest.raises(questions.NobodyAnswers):
+    with pytest.raises(questions.EndOfInput):
         site.questions().choose()
 
 
@@ -314,7 +314,7 @@ def test_who_has_nothing_that_fences_learns_what_to_get_and_nothing_is_changed(s
 def test_the_usual_device_is_proposed(site, monkeypatch, virtual, usual):
     site.hosts[0].virtual = virtual
     monkeypatch.setattr("sys.stdin", io.StringIO(""))
-    with pytest.raises(questions.NobodyAnswers):
+    with pytest.raises(questions.EndOfInput):
         site.questions().choose()
     assert f"[{usual}]:" in site.said
 
@@ -335,13 +335,13 @@ def test_a_file_of_answers_from_before_there_was_a_choice_means_bmcs(site):
 
 def test_a_wrong_password_is_tried_once(site):
     """Controllers lock a user out after a few."""
-    said = Login("192.0.2.101", 623, b"fencing", b"x").refused(WRONG_PROOF).reason
+    said = IpmiLogin("192.0.2.101", 623, b"fencing", b"x").refused(WRONG_PROOF).reason
     site.install(bmc.IPMI)
     path = site.root / "usr/sbin" / bmc.IPMI
     path.write_text(f"#!/bin/sh\ncat >>{site.root}/asked\necho >>{site.root}/asked\n"
                     f"echo \"{said}; check password\" >&2\nexit 1\n")
     with pytest.raises(errors.Failed, match="has another password for user 'fencing'"):
-        bmc.reach(site.hosts[0], "bob", "192.0.2.101", "fencing")
+        bmc.probe(site.hosts[0], "bob", "192.0.2.101", "fencing")
     assert len(site.asked) == 1
 
 
@@ -352,7 +352,7 @@ def test_a_library_that_the_other_machine_lacks_is_not_blamed_on_the_password(si
     path.write_text(f"#!/bin/sh\necho '{said}' >&2\nexit 1\n")
     path.chmod(0o755)
     with pytest.raises(errors.Failed, match="on bob: .*cryptography is not installed") as failure:
-        bmc.reach(site.hosts[1], "alice", "192.0.2.101", "fencing")
+        bmc.probe(site.hosts[1], "alice", "192.0.2.101", "fencing")
     assert failure.value.remedy == "install the package python3-cryptography"
 
 
@@ -360,9 +360,9 @@ def test_a_bmc_is_compared_with_the_machine_in_every_order_of_bytes():
     machine = "00112233-4455-6677-8899-aabbccddeeff"
     for sent in ("00112233445566778899aabbccddeeff", "33221100554477668899aabbccddeeff",
                  "ffeeddccbbaa99887766554433221100"):
-        assert bmc.is_of(sent, machine)
-    assert not bmc.is_of("a123456789abcdefa123456789abcd01", machine)
-    assert not bmc.is_of("00112233445566778899aabbccddeeff", "Not Settable")
+        assert bmc.matches_uuid(sent, machine)
+    assert not bmc.matches_uuid("a123456789abcdefa123456789abcd01", machine)
+    assert not bmc.matches_uuid("00112233445566778899aabbccddeeff", "Not Settable")
 
 
 # What agents say about themselves
@@ -384,4 +384,4 @@ def test_only_what_switches_a_machine_off_can_be_named():
     for wrong in ("fence_scsi", "fence_dummy", "fence_ssh", "fence_sbd", "rm -r", ""):
         assert setup_offer(wrong) is None
     for answer, offer in SETUP_OFFERS.items():
-        assert answer == "bmc" or offer.plug and method_of(offer.agent).kind != CONTROLLER
+        assert answer == "bmc" or offer.plug and method_of(offer.agent).kind != BMC_DEVICE

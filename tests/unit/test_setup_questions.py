@@ -176,7 +176,7 @@ def test_questions_are_cut_between_words(monkeypatch, capsys):
     """Questions of more than a line were cut at the 80th column: "or 'd / rbd'"."""
     monkeypatch.setattr("sys.stdin", io.StringIO("y\n"))
     text = "disk for the mail, which both machines see; or 'drbd', and DRBD mirrors a disk of each"
-    assert questions.agrees(text, "")
+    assert questions.ask_yes_no(text, "")
     said = capsys.readouterr().out
     assert " ".join(said.split()) == f"? {text} [y/n]:" and said.endswith(": ")
     assert max(map(len, said.splitlines())) < 80
@@ -202,14 +202,14 @@ def test_a_step_with_a_wrong_answer_asks_again_and_proposes_it_no_more(monkeypat
             raise errors.Failed("/dev/full holds mail")
         return name
 
-    assert asked.until_right(step, "disk") == "/dev/san"
+    assert asked.retry(step, "disk") == "/dev/san"
     said = capsys.readouterr().out
     assert "/dev/full holds mail" in said and "[/dev/full]" not in said
     with pytest.raises(errors.Failed, match="end of file"):
-        asked.until_right(lambda: asked.ask("address", "address"))
+        asked.retry(lambda: asked.ask("address", "address"))
     asked = questions.Questions(FakeMachine(), {"disk": "/dev/full"})
     with pytest.raises(errors.Failed, match="holds mail"):
-        asked.until_right(step)
+        asked.retry(step)
 
 
 def test_the_next_call_does_not_propose_what_was_refused(monkeypatch):
@@ -221,5 +221,5 @@ def test_the_next_call_does_not_propose_what_was_refused(monkeypatch):
         raise errors.Failed(f"{asked.ask('disk', 'disk')} holds mail")
 
     with pytest.raises(errors.Failed, match="end of file"):
-        asked.until_right(step, "disk")
+        asked.retry(step, "disk")
     assert questions.Questions(machine, None).known("disk") == ""

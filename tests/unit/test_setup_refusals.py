@@ -20,7 +20,7 @@ from mailha.operations import preflight
 from mailha.setup import inventory_screen
 from mailha.site.inventory import Inventory
 from mailha.site.model import Pair
-from mailha.site.units import FoundUnit
+from mailha.site.units import InventoryUnit
 from mailha.steps import configuration, drbd
 
 NO = errors.Failed("no")
@@ -76,7 +76,8 @@ def test_a_service_that_is_bound_to_the_address_of_one_node_is_refused(socket, f
     pair = Pair(sample_sites.site(), addressed("bob", "203.0.113.12", {"bound_files": files}),
                 addressed("alice", "203.0.113.11"))
     with refused(words):
-        preflight.require_unbound(pair, Inventory([FoundUnit("slapd.service", listens=[socket])]))
+        preflight.require_unbound(pair,
+                                  Inventory([InventoryUnit("slapd.service", listens=[socket])]))
 
 
 @pytest.mark.parametrize("text, is_bound", [
@@ -107,7 +108,8 @@ def test_a_network_mount_that_the_standby_lacks_is_refused(of_standby, stays, wo
 
 def exceptions(text):
     """Return what stays, what runs on both nodes and what also moves, by a file of answers."""
-    units = [FoundUnit(f"{name}.service", package=name.lower()) for name in ("rspamd", "Backup")]
+    units = [InventoryUnit(f"{name}.service", package=name.lower())
+             for name in ("rspamd", "Backup")]
     return tuple(inventory_screen.ask(answers(text), ScriptedNode("bob", {"/gone": NO}),
                                       Inventory(units), reuse=False))
 
@@ -142,4 +144,4 @@ def test_a_typo_in_an_exception_is_refused(text, words):
     ("apache2.service", "mail /var/lib/a b", False), ("apache2.service", "mail ../x/y", False),
     ("apache2.service", "both /var/lib/web", False), ("backup.timer", "mail /var/lib/x", False)])
 def test_an_earlier_answer_may_name_the_directory_of_a_service(name, answer, right):
-    assert (inventory_screen.earlier_trouble(name, answer) == "") is right
+    assert (inventory_screen.validate_service_answer(name, answer) == "") is right

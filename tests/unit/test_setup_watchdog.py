@@ -21,7 +21,7 @@ from mailha.common import errors
 from mailha.console import questions
 from mailha.console.terminal import Terminal
 from mailha.operations import change, roles, watchdog
-from mailha.operations.watchdog import Watchdog
+from mailha.operations.watchdog import WatchdogConfig
 from mailha.services.contents import Contents
 from mailha.setup import watchdog_questions
 from mailha.setup.fencing_questions import FencingQuestions
@@ -29,7 +29,7 @@ from mailha.site import model, render
 from mailha.site.model import Pair
 from mailha.steps import corosync, witness
 from mailha.steps.step import Step
-from mailha.steps.watchdog import MODULES, TRIAL, trial_trouble
+from mailha.steps.watchdog import MODULES, TRIAL, trial_error
 
 NO = errors.Failed("no")
 CONF = f"totem {{\n    cluster_name: mail\n}}\n{corosync.TWO_NODES}logging {{\n}}\n"
@@ -55,7 +55,7 @@ def asked(text, site=None, agreed=(), **says):
 
 
 def test_the_price_is_said(capsys):
-    assert asked(WITH_WITNESS).choose() == Watchdog("witness", "192.0.2.13")
+    assert asked(WITH_WITNESS).choose() == WatchdogConfig("witness", "192.0.2.13")
     assert "resets itself, even if its mail services are healthy" in " ".join(
         capsys.readouterr().out.split())
 
@@ -116,7 +116,7 @@ def test_a_file_without_these_answers_asks_no_node():
     (f"{PASSED}survived\n", "has not reset it"), ("100.0\n101.2\n", "after 1 s"),
     ("100.0\n115.0\n", "after 15 s")])
 def test_only_a_reset_at_the_right_time_counts(record, trouble):
-    assert trouble in trial_trouble(record) and bool(trouble) == bool(trial_trouble(record))
+    assert trouble in trial_error(record) and bool(trouble) == bool(trial_error(record))
 
 
 def test_only_the_quorum_of_corosync_changes():
@@ -136,28 +136,28 @@ def order(monkeypatch, planned, active={}, standby={}):
     """Return the steps that matter for safety. The mail, and setup, run on bob."""
     pair = Pair(sample_sites.site(), node("bob", **active), node("alice", **standby))
     pair.standby.address = "alice"
-    monkeypatch.setattr(roles, "look", lambda machine: None)
+    monkeypatch.setattr(roles, "read_view", lambda machine: None)
     monkeypatch.setattr(roles, "switchover", lambda *_: [Switchover(pair.standby)])
     return [f"{type(step).__name__} {step.node.name}"
-            for step in change.steps(None, pair, change.Change(watchdog=planned))
+            for step in change.steps(None, pair, change.PairChange(watchdog=planned))
             if not type(step).__name__.startswith(("Wait", "Install", "Write", "Delay", "Get"))]
 
 
 def test_pacemaker_relies_on_the_watchdogs_last_and_sbd_follows_the_witness(monkeypatch):
-    assert order(monkeypatch, Watchdog("witness", "carol")) == [
+    assert order(monkeypatch, WatchdogConfig("witness", "carol")) == [
         "TryWatchdog alice", "AddVote alice", "StartSbd alice", "Switchover alice", "HandOver bob",
         "TryWatchdog bob", "StartSbd bob", "RelyOnWatchdog bob"]
 
 
 def test_switching_off_has_the_opposite_order(monkeypatch):
-    assert order(monkeypatch, Watchdog(), ARMED, ARMED)[:5] == [
+    assert order(monkeypatch, WatchdogConfig(), ARMED, ARMED)[:5] == [
         "ForgetWatchdog bob", "StopSbd alice", "Switchover alice", "StopSbd bob",
         "RemoveVote alice"]
 
 
 def test_a_resumed_switch_does_not_move_the_mail_again(monkeypatch):
-    assert "Switchover alice" not in order(monkeypatch, Watchdog("witness", "carol"), ARMED)
-    assert "Switchover alice" not in order(monkeypatch, Watchdog(), standby=ARMED)
+    assert "Switchover alice" not in order(monkeypatch, WatchdogConfig("witness", "carol"), ARMED)
+    assert "Switchover alice" not in order(monkeypatch, WatchdogConfig(), standby=ARMED)
 
 
 @pytest.mark.parametrize("kind, disk, last", [("witness", "", "watchdog"),
@@ -184,6 +184,6 @@ def test_the_watchdog_is_the_last_level_behind_the_devices(kind, disk, last):
 
 def test_the_watchdog_alone_needs_no_level():
     running = configuration(watchdog.with_watchdog(sample_sites.site(fencing={}),
-                                                   Watchdog("witness", "carol")))
+                                                   WatchdogConfig("witness", "carol")))
     assert devices.uses_watchdog(running) and not running.section("fencing-topology")
     assert not devices.devices(running)

@@ -17,7 +17,7 @@ from mailha.node.machine import Machine
 from mailha.services import contents, records
 from mailha.site import inventory, packages, places, unit_guards, units
 from mailha.site.packages import BASE, MACHINE, SITE, PackageDatabase
-from mailha.site.units import FoundUnit
+from mailha.site.units import InventoryUnit
 
 PLUGINS = "/usr/share/roundcube/plugins"
 
@@ -70,7 +70,7 @@ class Server:
                      of_system=packages.kind_of(name, name) != SITE)
 
     def run(self, name, **more):
-        self.units.append(FoundUnit(f"{name}.service", **{
+        self.units.append(InventoryUnit(f"{name}.service", **{
             "file": f"/etc/systemd/system/{name}.service", "enabled": True, "active": True,
             "daemon": True, **more}))
 
@@ -78,7 +78,7 @@ class Server:
         database = PackageDatabase(self.machine)
         database.packages = {name: package._replace(installed=0)        # long ago
                              for name, package in database.packages.items()}
-        return inventory.take(self.machine, database, self.units, **answers)
+        return inventory.collect(self.machine, database, self.units, **answers)
 
 
 @pytest.fixture
@@ -197,7 +197,8 @@ def test_the_resolver_of_the_machine_stays(server):
     (f"{PLUGINS}/archive/archive.php", "patched", [f"{PLUGINS}/archive/archive.php"]),
     (f"{PLUGINS}/archive/archive.php", "", []), (f"{PLUGINS}/archive/x.pyc", "", [])])
 def test_plugins_and_patched_files_are_copied(server, monkeypatch, path, text, copied):
-    monkeypatch.setattr(places.Places, "_is_service_directory", lambda *_: False)   # all is root's
+    monkeypatch.setattr(places.SitePaths, "_is_service_directory",
+                        lambda *_: False)   # all is root's
     server.put(path, text)
     assert server.take().files == copied
 
@@ -234,7 +235,7 @@ def active(server, monkeypatch):
 
 def findings(node, **others):
     facts = check.collect(node.machine, cib.parse(configuration()), "bob")
-    return [(found.check, found.found) for found in check.examine({"bob": facts, **others})]
+    return [(found.check, found.found) for found in check.find_problems({"bob": facts, **others})]
 
 
 def test_check_is_silent_about_ordinary_changes(active):

@@ -13,7 +13,7 @@ from mailha.common import errors
 from mailha.node import commands
 from mailha.node.machine import Machine
 from mailha.site import devices, node, survey
-from mailha.site.node import CommandFailed, SiteNode, Unreachable
+from mailha.site.node import CommandFailed, NodeUnreachable, SiteNode
 from mailha.sync import peers
 
 
@@ -28,7 +28,7 @@ def answering(**reply):
 @pytest.mark.parametrize("reply", [{"code": 255, "stderr": b"No route to host"}, {"takes": 999}],
                          ids=["ssh fails", "timeout"])
 def test_an_unreachable_node_has_not_answered_no(method, reply):
-    with pytest.raises(Unreachable, match="bob does not answer"):
+    with pytest.raises(NodeUnreachable, match="bob does not answer"):
         getattr(answering(**reply), method)("/etc/imapd.conf")
 
 
@@ -44,10 +44,10 @@ def test_a_request_of_another_release_is_refused():
         return json.dumps({"function": f"{survey.__name__}:{name}",
                            "arguments": {"directories": []}})
 
-    assert node.answer(FakeMachine(), request("amount")) == "[0, 0]"
+    assert node.serve_request(FakeMachine(), request("amount")) == "[0, 0]"
     for wrong in (request("product"), request("gone"), '{"do": "move"}', ""):
         with pytest.raises(errors.Failed, match="install the same release"):
-            node.answer(FakeMachine(), wrong)
+            node.serve_request(FakeMachine(), wrong)
 
 
 def test_the_reason_of_a_mount_that_fails_is_shown():
@@ -61,13 +61,13 @@ def test_the_reason_of_a_mount_that_fails_is_shown():
 def test_only_the_key_of_a_setup_is_let_in():
     for key in ("", "ssh-ed25519 AAAA somebody", "ssh-ed25519 AAAA mailha-setup\nssh-rsa BBBB x"):
         with pytest.raises(errors.Failed, match="not a key from 'mailha setup'"):
-            node.admit(FakeMachine(), key)
+            node.authorize_key(FakeMachine(), key)
 
 
 def test_a_key_that_a_terminal_has_broken_in_two_lines_is_let_in():
     machine = FakeMachine()
     machine.children.answer(["sh"], stdout=b"SHA256:x")
-    assert node.admit(machine, "ssh-ed25519 AAAA\nBBBB mailha-\nsetup") == "SHA256:x"
+    assert node.authorize_key(machine, "ssh-ed25519 AAAA\nBBBB mailha-\nsetup") == "SHA256:x"
     assert "ssh-ed25519 AAAABBBB mailha-setup" in str(machine.children.ran)
 
 
@@ -84,11 +84,11 @@ def test_setup_has_keys_where_fips_forbids_ed25519(tmp_path, monkeypatch, fips, 
     monkeypatch.setattr(devices, "KEY", f"{tmp_path}/etc/key")
     alice, bob = SiteNode(Machine(), "alice"), FakeMachine()
     bob.children.answer(["sh"])
-    node.introduce(alice, SiteNode(bob, "bob"))
+    node.authorize_peer(alice, SiteNode(bob, "bob"))
     key = node.public_key(Machine())
     assert key.startswith(f"{kind} ") and key in bob.children.ran[-1].argv[-1]
     bob.children.ran.clear()
-    node.admit(bob, key)
+    node.authorize_key(bob, key)
     assert key in bob.children.ran[0].argv[-1]
     assert devices.share_key([alice]).startswith(f"{kind} ")
 

@@ -9,7 +9,7 @@ import pytest
 from fake_machine import FakeMachine, FakeUnit, Program, Script
 
 from mailha.agent import run
-from mailha.node.commands import Finished
+from mailha.node.commands import ChildResult
 from mailha.services import contents, updating
 from mailha.services.contents import MAILSERVER, MTA, SERVICES, Contents, SiteUnit
 from mailha.site import services_agent
@@ -34,12 +34,12 @@ class Node:
     def _systemctl(self, ran):
         verb, names = ran.argv[1], ran.argv[ran.argv.index("--") + 1:]
         if verb == "list-units":
-            return Finished(0, "".join(f"{name} loaded {self.units[name].active} x\n"
-                                       for name in names).encode(), b"")
+            return ChildResult(0, "".join(f"{name} loaded {self.units[name].active} x\n"
+                                          for name in names).encode(), b"")
         for name in names:
             if self.units[name].load == "loaded":
                 getattr(self.machine.systemd, verb.replace("-", "_"))(name)
-        return Finished(0, b"", b"")
+        return ChildResult(0, b"", b"")
 
     def call(self, action, interval=0):
         return run.perform(services_agent.AGENT, ["site-services", action], {

@@ -42,9 +42,9 @@ class Said:
 def test_corosync_talks_over_each_common_network():
     hosts = [Said("alice", eth0="192.0.2.11", eth1="198.51.100.11", eth2="203.0.113.11"),
              Said("bob", eth0="192.0.2.12", eth5="198.51.100.12")]
-    links = corosync.common(hosts)
+    links = corosync.common_networks(hosts)
     assert [str(link.network) for link in links] == ["192.0.2.0/24", "198.51.100.0/24"]
-    text = corosync.text(hosts, links)
+    text = corosync.render_config(hosts, links)
     assert "name: bob\n        nodeid: 2\n        ring0_addr: 192.0.2.12\n" \
         "        ring1_addr: 198.51.100.12\n" in text
     assert "two_node: 1" in text
@@ -59,7 +59,7 @@ def test_a_virtual_machine_may_stand_still_for_seconds():
 def two_links():
     hosts = [Said("alice", eth0="192.0.2.11", eth1="198.51.100.11"),
              Said("bob", eth0="192.0.2.12", eth1="198.51.100.12")]
-    return corosync.text(hosts, corosync.common(hosts))
+    return corosync.render_config(hosts, corosync.common_networks(hosts))
 
 
 def test_a_node_timeout_replaces_the_one_before_it_and_nothing_else():
@@ -72,7 +72,7 @@ def test_a_node_timeout_replaces_the_one_before_it_and_nothing_else():
     assert re.findall(r"linknumber: (\d)\s+knet_ping_interval: 200\s+knet_ping_timeout: 666",
                       text) == ["0", "1"]
     assert set(plain.splitlines()) < set(text.splitlines())
-    assert boot.detection(text) == 4.6
+    assert boot.detection_time(text) == 4.6
 
 
 def test_the_example_has_the_timeouts_of_setup():
@@ -96,7 +96,7 @@ def test_a_short_consensus_is_refused_where_it_was_not_measured(old, new):
 def test_a_bridge_of_docker_is_no_network_between_the_machines():
     hosts = [Said("alice", eth0="192.0.2.11", docker0="172.17.0.1"),
              Said("bob", eth0="192.0.2.12", docker0="172.17.0.1")]
-    assert [str(link.network) for link in corosync.common(hosts)] == ["192.0.2.0/24"]
+    assert [str(link.network) for link in corosync.common_networks(hosts)] == ["192.0.2.0/24"]
 
 
 @pytest.mark.parametrize("ports, connects", [
@@ -110,7 +110,7 @@ def test_a_bridge_without_a_real_card_is_no_network_between_the_machines(ports, 
         *({"ifname": f"port{kind}", "master": "docker0",
            "linkinfo": {"info_kind": kind} if kind else {"info_slave_kind": "bridge"}}
           for kind in ports)]
-    assert [str(link.network) for link in corosync.common(hosts)] == [
+    assert [str(link.network) for link in corosync.common_networks(hosts)] == [
         "192.0.2.0/24", *["172.17.0.0/24"] * connects]
 
 
@@ -122,4 +122,4 @@ def test_a_firewall_has_to_let_the_port_of_each_link_through(monkeypatch):
     with pytest.raises(errors.Failed) as failure:
         corosync.WaitForCluster([SiteNode(machine, name) for name in ("alice", "bob")]).apply()
     assert re.findall(r"\b54\d\d\b", failure.value.remedy) == [
-        str(5405 + link) for link in range(corosync.MOST_LINKS)]
+        str(5405 + link) for link in range(corosync.MAX_LINKS)]

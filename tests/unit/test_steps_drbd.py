@@ -12,10 +12,10 @@ from mailha.common import errors
 from mailha.node.drbd import parse
 from mailha.site.model import backing_disks
 from mailha.steps import drbd
-from mailha.steps.corosync import Card, CommonNetwork
+from mailha.steps.corosync import CommonNetwork, NetworkCard
 
 LINK = CommonNetwork(IPv4Network("192.0.2.0/24"), tuple(
-    Card("eth1", IPv4Interface(f"192.0.2.{number}/24")) for number in (11, 12)))
+    NetworkCard("eth1", IPv4Interface(f"192.0.2.{number}/24")) for number in (11, 12)))
 DISKS = {"alice": ["/dev/sdb"], "bob": ["/dev/sdb"]}
 
 
@@ -49,14 +49,15 @@ def test_both_kernels_need_the_same_release_of_drbd(codes, found):
 @pytest.mark.parametrize("bob, rate", [
     ({}, 20), ({"speed": "-1"}, 20), ({"speed": "100"}, 4), ({"seconds": "2"}, 10)])
 def test_copying_a_disk_leaves_the_mail_its_share_of_link_and_disk(bob, rate):
-    text = drbd.describe([Machine("alice"), Machine("bob", **bob)], LINK, DISKS)
+    text = drbd.resource_text([Machine("alice"), Machine("bob", **bob)], LINK, DISKS)
     assert f"c-min-rate {rate}M;" in text
 
 
 @pytest.mark.parametrize("major", [8, 9])
 def test_the_disks_of_each_node_are_read_back_from_the_resource_file(major):
     disks = {"alice": ["/dev/sdb1", "/dev/sdb2"], "bob": ["/dev/vg/one", "/dev/disk/by-id/x:1"]}
-    assert backing_disks(drbd.text([*map(Machine, disks)], LINK, disks, "x", major=major)) == disks
+    assert backing_disks(drbd.render_resource([*map(Machine, disks)], LINK, disks, "x",
+                                              major=major)) == disks
 
 
 # The forms of 'drbdadm status', version 9.

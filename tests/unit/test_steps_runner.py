@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from mailha.common import errors
-from mailha.site.node import CommandFailed, Unreachable
+from mailha.site.node import CommandFailed, NodeUnreachable
 from mailha.steps import runner
 from mailha.steps.step import Step
 
@@ -66,8 +66,8 @@ def test_a_dry_run_shows_the_steps_and_changes_nothing():
 @pytest.mark.parametrize("loop", [runner.run, runner.show])
 def test_a_step_on_an_unreachable_node_is_neither_open_nor_done(loop):
     (steps, marks), said = three(), []
-    steps[0].check = raising(Unreachable("alice does not answer"))
-    with pytest.raises(Unreachable):
+    steps[0].check = raising(NodeUnreachable("alice does not answer"))
+    with pytest.raises(NodeUnreachable):
         loop(steps, said.append)
     assert not marks and not said
 

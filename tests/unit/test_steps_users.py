@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from mailha.node.commands import Finished
+from mailha.node.commands import ChildResult
 from mailha.node.machine import Machine
 from mailha.steps import renumbering
 from mailha.steps.users import AccountFiles, compare
@@ -59,7 +59,7 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     (tmp_path / "srv/program").touch()
     (tmp_path / "srv/program").chmod(0o4755)
     result = Machine(str(tmp_path))
-    monkeypatch.setattr(result.children, "run", lambda *_, **__: Finished(0))
+    monkeypatch.setattr(result.children, "run", lambda *_, **__: ChildResult(0))
     return result
 
 

@@ -54,7 +54,7 @@ def test_what_the_machine_lacks_is_no_fault_of_the_disk(tmp_path, monkeypatch):
 
 def test_a_disk_that_hangs_is_given_up_in_time(tmp_path, monkeypatch):
     monkeypatch.setattr(os, "fsync", lambda _: signal.pause())
-    with pytest.raises(paths.DiskSilent, match=str(tmp_path)):
+    with pytest.raises(paths.DiskTimedOut, match=str(tmp_path)):
         try_out(tmp_path, timeout=0.1)
 
 

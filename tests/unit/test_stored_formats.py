@@ -22,7 +22,7 @@ from sync_node import RESOURCE, SyncNode, bring
 from sync_node import call as sync
 
 from mailha.sync import settings
-from mailha.sync.generation import raise_in_file
+from mailha.sync.generation import increment_in_file
 from mailha.sync.protocol import Refused
 
 STORED = Path(__file__).parent / "data" / "stored"
@@ -176,7 +176,7 @@ def test_a_sender_keeps_its_orders_its_pause_and_its_generation(pair):
     assert "the disk is being replaced" in sync(alice, "status").err
     found = settings.read(alice.machine, RESOURCE)
     assert (found.node, found.generation, found.include) == ("alice", 7, ("/etc/",))
-    assert raise_in_file(alice.machine, "/srv/shared", RESOURCE, "alice", 1, 60.0) == 8
+    assert increment_in_file(alice.machine, "/srv/shared", RESOURCE, "alice", 1, 60.0) == 8
 
 
 def test_kept_copies_are_listed(pair):

@@ -16,11 +16,11 @@ from fake_machine import FakeMachine, FakeUnit, Program
 from mailha.agent.declaration import Call
 from mailha.cluster.cib import QUERY
 from mailha.common import errors
-from mailha.node.commands import ChildTimedOut, Finished
+from mailha.node.commands import ChildResult, ChildTimedOut
 from mailha.node.machine import Machine
 from mailha.sync import agent, cluster, control, generation, hooks, settings
 from mailha.sync.agent import contradictions
-from mailha.sync.settings import Places
+from mailha.sync.settings import SyncPlaces
 
 UNIT = "mailha-sync@sync.service"
 CIB = (DATA / "pcs_host_map.xml").read_bytes()
@@ -38,11 +38,11 @@ class Node:
         self.verdict: Callable[[float], Tuple[int, str]] = lambda timeout: (0, "")
         self.generation = self.reloads = 0
         monkeypatch.setattr(os, "geteuid", lambda: 0)
-        monkeypatch.setattr(control, "holder", lambda machine, resource: self.pid())
-        monkeypatch.setattr(control, "verdict", self._ask)
+        monkeypatch.setattr(control, "sender_pid", lambda machine, resource: self.pid())
+        monkeypatch.setattr(control, "query_monitor", self._ask)
         monkeypatch.setattr(agent, "next_generation", self._next)
         monkeypatch.setattr(hooks, "run_due", lambda *_, **__: {})
-        monkeypatch.setattr(control, "ask", self._tell)
+        monkeypatch.setattr(control, "query", self._tell)
         self.mute_until = 0.0
 
     def _next(self, call: Call, machine: Any, name: str) -> int:
@@ -166,7 +166,7 @@ def test_a_name_that_no_unit_can_have_is_reported_and_nothing_runs(node: Node, n
 
 
 def test_a_name_that_a_unit_can_have_is_one() -> None:
-    assert Places("mail_sync-1.2:0").has_unit()
+    assert SyncPlaces("mail_sync-1.2:0").has_unit()
 
 
 @pytest.mark.parametrize("load, word", [("not-found", "install the package"),
@@ -187,7 +187,7 @@ def test_trouble_with_a_peer_is_never_worse_than_degraded(node: Node) -> None:
 def test_a_silent_sender_is_degraded(node: Node) -> None:
     def silent(timeout: float) -> Tuple[int, str]:
         node.machine.clock.sleep(timeout)
-        raise control.SilentSender("the sender did not answer")
+        raise control.SenderUnresponsive("the sender did not answer")
     node.do("start")
     node.verdict = silent
     assert code(node.monitor()) == errors.DEGRADED
@@ -244,7 +244,7 @@ def test_a_stop_needs_no_cluster_and_no_good_parameters(node: Node) -> None:
     assert not node.pid()
 
 
-def _silent(ran: Any) -> Finished:
+def _silent(ran: Any) -> ChildResult:
     raise ChildTimedOut("it did not end", command=ran.argv)
 
 
@@ -271,7 +271,7 @@ def test_changed_parameters_reach_the_sender_or_nothing_changes(
         node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     asked: list[Any] = []
     node.do("start")
-    monkeypatch.setattr(control, "ask", lambda *given: asked.append(given[2]))
+    monkeypatch.setattr(control, "query", lambda *given: asked.append(given[2]))
     assert node.do("reload-agent", exclude="*.local") is None
     assert asked == [{"do": "reload"}]
     told = json.loads(node.machine.files.content["/run/mailha/sync/sync/settings"])
@@ -280,7 +280,7 @@ def test_changed_parameters_reach_the_sender_or_nothing_changes(
 
     def refuse(*given: Any) -> None:
         raise errors.Failed("the sender did not answer")
-    monkeypatch.setattr(control, "ask", refuse)
+    monkeypatch.setattr(control, "query", refuse)
     assert code(node.do("reload-agent", exclude="*.other")) == errors.ERR_GENERIC
     told = json.loads(node.machine.files.content["/run/mailha/sync/sync/settings"])
     assert told["exclude"] == ["*.local"]
@@ -337,7 +337,7 @@ def test_the_number_rises_on_a_full_disk_too(tmp_path: Path, monkeypatch: pytest
     machine = Machine(str(tmp_path))
 
     def raised(node: str, least: int = 1) -> int:
-        return generation.raise_in_file(machine, "/", "sync", node, least, 60.0)
+        return generation.increment_in_file(machine, "/", "sync", node, least, 60.0)
 
     assert [raised("alice"), raised("bob", 7), raised("alice")] == [1, 7, 8]
 

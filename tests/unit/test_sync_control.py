@@ -13,10 +13,10 @@ import pytest
 
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.node.sockets import through_directory
+from mailha.node.sockets import short_path
 from mailha.sync import control
-from mailha.sync.control import NoSender, Server, SilentSender
-from mailha.sync.settings import Places
+from mailha.sync.control import ControlServer, NoSender, SenderUnresponsive
+from mailha.sync.settings import SyncPlaces
 
 LONG = 60.0
 
@@ -26,10 +26,10 @@ class Scene:
 
     def __init__(self, root: Path) -> None:
         self.machine = Machine(str(root))
-        self.path = f"{root}{Places('sync').control}"
+        self.path = f"{root}{SyncPlaces('sync').control}"
         os.makedirs(os.path.dirname(self.path))
-        self.short, _ = through_directory(self.path)        # open until the process ends
-        self.server = Server(self.path, {
+        self.short, _ = short_path(self.path)        # open until the process ends
+        self.server = ControlServer(self.path, {
             "status": lambda request: {"files": 7}, "push": self.push, "fail": self.fail,
             "monitor": lambda request: "190 bob differs in /etc/aliases\n"})
 
@@ -40,7 +40,7 @@ class Scene:
         raise errors.Failed("bob is away", remedy="wake him")
 
     def ask(self, **request: Any) -> dict[str, Any]:
-        return control.ask(self.machine, "sync", request, LONG)
+        return control.query(self.machine, "sync", request, LONG)
 
 
 @pytest.fixture
@@ -86,17 +86,18 @@ def test_the_socket_is_for_root_alone(scene: Scene) -> None:
 
 def test_a_socket_of_a_dead_sender_is_replaced(scene: Scene) -> None:
     scene.server.close()
-    Server(scene.path, {"status": lambda request: {"new": True}})
+    ControlServer(scene.path, {"status": lambda request: {"new": True}})
     assert scene.ask(do="status")["new"]
 
 
 def test_where_no_sender_runs_it_is_said(tmp_path: Path) -> None:
     with pytest.raises(NoSender, match="no sender of sync runs on this node"):
-        control.ask(Machine(str(tmp_path)), "sync", {"do": "status"}, LONG)
+        control.query(Machine(str(tmp_path)), "sync", {"do": "status"}, LONG)
 
 
 def test_a_monitor_gets_the_verdict_in_plain_text(scene: Scene) -> None:
-    assert control.verdict(scene.machine, "sync", LONG) == (190, "bob differs in /etc/aliases")
+    assert control.query_monitor(scene.machine, "sync", LONG) == (190,
+                                                                  "bob differs in /etc/aliases")
 
 
 def test_a_monitor_is_told_apart_who_is_dead_and_who_is_silent(scene: Scene) -> None:
@@ -104,19 +105,19 @@ def test_a_monitor_is_told_apart_who_is_dead_and_who_is_silent(scene: Scene) -> 
     scene.server.close()
     os.unlink(scene.path)
     with pytest.raises(NoSender):
-        control.verdict(machine, "sync", LONG)
+        control.query_monitor(machine, "sync", LONG)
     with socket.socket(socket.AF_UNIX) as silent:
         silent.bind(scene.short)
         with pytest.raises(NoSender):
-            control.verdict(machine, "sync", LONG)       # bound, and nobody listens
+            control.query_monitor(machine, "sync", LONG)       # bound, and nobody listens
         silent.listen(1)
-        with pytest.raises(SilentSender):
-            control.verdict(machine, "sync", 0.05)
+        with pytest.raises(SenderUnresponsive):
+            control.query_monitor(machine, "sync", 0.05)
 
 
 def test_the_name_of_a_resource_may_be_longer_than_the_path_of_a_socket(tmp_path: Path) -> None:
     deep = tmp_path / ("d" * 100)
     deep.mkdir()
-    server = Server(str(deep / "control"), {})
+    server = ControlServer(str(deep / "control"), {})
     server.close()
     assert (deep / "control").is_socket()

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from mailha.sync.inotify import Watching
+from mailha.sync.inotify import DirectoryWatcher
 from mailha.sync.scanning import EVERYTHING
 
 
@@ -22,7 +22,7 @@ class Scene:
         self.root = root
         for path in ("/etc/aliases", "/etc/postfix/main.cf", "/etc/secret/key", "/usr/share/s.yml"):
             self.write(path)
-        self.watching = Watching(str(root))
+        self.watching = DirectoryWatcher(str(root))
         self.watch()
 
     def path(self, path: str) -> Path:

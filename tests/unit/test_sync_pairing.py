@@ -14,7 +14,7 @@ from fake_machine import FakeMachine
 from mailha.cli import sync_pair
 from mailha.common import errors
 from mailha.sync import link, pairing, peers, protocol, ssh
-from mailha.sync.peers import AUTHORIZED_KEYS, KEY, KNOWN_HOSTS, Offer, Peer
+from mailha.sync.peers import AUTHORIZED_KEYS, KEY, KNOWN_HOSTS, PairingOffer, Peer
 
 pytestmark = pytest.mark.usefixtures("as_root")
 
@@ -41,7 +41,7 @@ def node(name: str) -> FakeMachine:
     return made
 
 
-def offer_of(name: str) -> Offer:
+def offer_of(name: str) -> PairingOffer:
     """Return what such a node says of itself."""
     return peers.offer(node(name), name, "1.0")  # type: ignore[arg-type]
 
@@ -51,7 +51,7 @@ def authorized(where: FakeMachine) -> List[str]:
     return where.files.content.get(AUTHORIZED_KEYS, b"").decode().splitlines()
 
 
-def accept(where: FakeMachine, found: Offer, own: str = "alice") -> bool:
+def accept(where: FakeMachine, found: PairingOffer, own: str = "alice") -> bool:
     """Take an offer on a node."""
     return peers.accept(where, own, found, found.node, 22, PROGRAM)  # type: ignore[arg-type]
 
@@ -80,7 +80,7 @@ def test_a_replaced_node_takes_the_place_of_the_old_one() -> None:
     alice = node("alice")
     accept(alice, offer_of("bob"))
     accept(alice, offer_of("carol"))
-    new = Offer("bob", public_key("new key"), [public_key("new host key")])
+    new = PairingOffer("bob", public_key("new key"), [public_key("new host key")])
     assert accept(alice, new)
     assert [line.split()[-1] for line in authorized(alice)] == ["mailha-sync@carol",
                                                                 "mailha-sync@bob"]
@@ -119,7 +119,7 @@ def test_the_lines_of_others_stay_as_they_are_to_the_byte() -> None:
 def test_an_offer_that_would_do_more_than_pair_is_refused(change: Dict[str, Any]) -> None:
     said = {**json.loads(offer_of("bob").to_line()), **change}
     with pytest.raises(errors.Failed):
-        Offer.of(json.dumps(said))
+        PairingOffer.of(json.dumps(said))
 
 
 def test_a_node_is_never_its_own_peer() -> None:
@@ -128,7 +128,7 @@ def test_a_node_is_never_its_own_peer() -> None:
     with pytest.raises(errors.Failed, match="is this node itself"):
         accept(alice, offer_of("alice"))
     with pytest.raises(errors.Failed, match="is this node itself"):
-        accept(alice, Offer("mail", public_key("key of alice"), [public_key("h")]))
+        accept(alice, PairingOffer("mail", public_key("key of alice"), [public_key("h")]))
     assert authorized(alice) == []
 
 
@@ -218,7 +218,7 @@ def test_a_trial_that_fails_there_is_told_here(monkeypatch: pytest.MonkeyPatch) 
     ("sh: 1: /usr/sbin/mailha: not found", "cannot run mailha"),
     ("", "without an error message"), ("kex_exchange_identification: read: reset", "kex_exchange")])
 def test_what_ssh_says_is_told_in_our_words(said: str, reason: str) -> None:
-    failure = link.explain(Peer("bob", "bob"), said)
+    failure = link.ssh_error(Peer("bob", "bob"), said)
     assert reason in failure.reason and failure.remedy and "\n" not in str(failure)
     assert ("'mailha replace bob'" in failure.remedy) == (reason == "host key of bob has changed")
 

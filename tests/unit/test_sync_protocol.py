@@ -15,14 +15,14 @@ import mailha
 from mailha.common import errors
 from mailha.node.commands import ChildFailed
 from mailha.sync import peers, protocol, receiving, ssh
-from mailha.sync.link import Order
+from mailha.sync.link import SyncRequest
 from mailha.sync.protocol import Refused
 from mailha.sync.scanning import SyncEntry
 from mailha.sync.selection import Selection
 
 HERE = f"{os.uname().nodename} has {mailha.__version__}"
-ORDER = Order(RESOURCE, "alice", Selection(["/etc"]),
-              entries={"/etc/a": SyncEntry("/etc/a", "file", 0o644, "root", "root")})
+ORDER = SyncRequest(RESOURCE, "alice", Selection(["/etc"]),
+                    entries={"/etc/a": SyncEntry("/etc/a", "file", 0o644, "root", "root")})
 
 
 def test_order_has_only_the_members_that_release_0_2_0_accepts():
@@ -42,7 +42,7 @@ def test_answer_has_the_members_that_release_0_2_0_reads(tmp_path):
 def test_order_of_a_later_release_may_have_more_members():
     message = {**ORDER.to_message(), "new": 1}
     message["entries"][0]["new"] = 1
-    assert Order.of(message).entries == ORDER.entries
+    assert SyncRequest.of(message).entries == ORDER.entries
 
 
 @pytest.mark.parametrize("answer, members, flawed", [
@@ -90,8 +90,8 @@ def test_question_that_the_other_release_does_not_know(tmp_path, monkeypatch, co
     peers.write(node.machine, peers.Peer("bob", "192.0.2.2"))
     node.write("/greeting", protocol.PREAMBLE.decode() + '{"release":"0.1.0"}')
     monkeypatch.setattr(ssh, "PROGRAM", "/bin/sh")
-    monkeypatch.setattr(ssh, "ASK", ["false"])
+    monkeypatch.setattr(ssh, "ROOT_LOGIN", ["false"])
     monkeypatch.setattr(ssh, "command", lambda peer: [
         "/bin/sh", "-c", f"cat {tmp_path}/greeting; exit {code}"])
     with pytest.raises(ChildFailed, match=f"bob has mailha 0.1.0 and {HERE}"):
-        list(ssh.ask(node.machine, "bob", ssh.FACTS, 60))
+        list(ssh.run_remote(node.machine, "bob", ssh.FACTS, 60))

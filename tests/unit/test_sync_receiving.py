@@ -15,8 +15,8 @@ from mailha.common import errors
 from mailha.sync import comparing, kept, receiving
 from mailha.sync.generation import SyncState
 from mailha.sync.hooks import Hooks, run_due
-from mailha.sync.kept import Copy, Kept
-from mailha.sync.link import Order
+from mailha.sync.kept import KeptCopies, KeptCopy
+from mailha.sync.link import SyncRequest
 from mailha.sync.manifest import Manifest
 from mailha.sync.protocol import Refused
 from mailha.sync.selection import Selection
@@ -142,7 +142,7 @@ def test_a_receiver_that_was_killed_in_between_sees_no_conflict(pair: Pair) -> N
     places = pair.bob.places
     places.make(pair.bob.machine)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Kept, "keep", _killed)
+        patch.setattr(KeptCopies, "keep", _killed)
         with pytest.raises(KeyboardInterrupt):
             pair.send()
     assert pair.bob.read("/etc/a") == "there before"
@@ -206,7 +206,7 @@ def test_nothing_is_said_of_what_is_unknown(pair: Pair) -> None:
 def test_the_receiver_itself_knows_what_it_never_takes(pair: Pair, path: str) -> None:
     # A sender that is broken, or of somebody who has its key, may say what it likes.
     pair.alice.write("/etc/file", "1")
-    found = Order(RESOURCE, "alice", Selection(["/etc", "/root", "/var/lib/mailha"]), 1)
+    found = SyncRequest(RESOURCE, "alice", Selection(["/etc", "/root", "/var/lib/mailha"]), 1)
     entry = next(iter(_scan(pair, "/etc/file").values()))
     found.entries = {path: entry._replace(path=path)}
     answer = receiving.apply(pair.bob.machine, found)
@@ -224,10 +224,10 @@ def _scan(pair: Pair, path: str) -> dict[str, Any]:
     {"selection": {"directories": ["/"], "files": [], "exclude": [], "never": []}},
     {"selection": None}, {"packages": {"a": 1}}])
 def test_an_odd_order_is_refused_whole(changes: dict[str, Any]) -> None:
-    message = Order(RESOURCE, "alice", Selection(["/etc"]), 1).to_message()
-    Order.of(message)
+    message = SyncRequest(RESOURCE, "alice", Selection(["/etc"]), 1).to_message()
+    SyncRequest.of(message)
     with pytest.raises(errors.Failed):
-        Order.of({**message, **changes})
+        SyncRequest.of({**message, **changes})
 
 
 @pytest.mark.parametrize("options, code", [
@@ -296,11 +296,11 @@ def test_packages_that_differ_or_are_being_changed_hold_it_up(pair: Pair) -> Non
 
 def test_of_one_path_ten_copies_stay_and_all_that_somebody_has_to_see(pair: Pair) -> None:
     pair.bob.write("/etc/a", "0")
-    copies = Kept(pair.bob.machine, pair.bob.places)
+    copies = KeptCopies(pair.bob.machine, pair.bob.places)
     for number in range(15):
         copies.keep("/etc/a", kept.REPLACED)
         copies.keep("/etc/a", kept.CONFLICT)
-    assert copies.thin_out(copies.listing()) == ""
+    assert copies.expire(copies.listing()) == ""
     assert pair.bob.kept() == ["/etc/a conflict"] * 15 + ["/etc/a replaced"] * 10
     # In the order in which they were made, whatever the clock did.
     moments = [copy.when for copy in copies.listing("/etc/a")]
@@ -309,18 +309,18 @@ def test_of_one_path_ten_copies_stay_and_all_that_somebody_has_to_see(pair: Pair
 
 def test_the_oldest_copies_go_when_there_are_too_many(
         pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(kept, "MOST_COPIES", 30)
-    copies = Kept(pair.bob.machine, pair.bob.places)
+    monkeypatch.setattr(kept, "MAX_COPIES", 30)
+    copies = KeptCopies(pair.bob.machine, pair.bob.places)
 
-    def many(number: int, when: str, why: str = "replaced") -> list[Copy]:
-        return [Copy(f"/etc/{each}", when, why, f"/none/{each}", 10) for each in range(number)]
+    def many(number: int, when: str, why: str = "replaced") -> list[KeptCopy]:
+        return [KeptCopy(f"/etc/{each}", when, why, f"/none/{each}", 10) for each in range(number)]
 
-    assert copies.thin_out(many(20, "20200101T000000.000000Z")) == ""
-    assert copies.thin_out(many(kept.MOST_COPIES + 5, "20200101T000000.000000Z")) == ""
-    assert "all are younger" in copies.thin_out(many(kept.MOST_COPIES + 5,
-                                                     "29990101T000000.000000Z"))
-    assert "need review" in copies.thin_out(many(kept.MOST_COPIES + 5, "20200101T000000.000000Z",
-                                                 "conflict"))
+    assert copies.expire(many(20, "20200101T000000.000000Z")) == ""
+    assert copies.expire(many(kept.MAX_COPIES + 5, "20200101T000000.000000Z")) == ""
+    assert "all are younger" in copies.expire(many(kept.MAX_COPIES + 5,
+                                                   "29990101T000000.000000Z"))
+    assert "need review" in copies.expire(many(kept.MAX_COPIES + 5, "20200101T000000.000000Z",
+                                               "conflict"))
 
 
 def test_what_is_torn_in_the_manifest_is_left_out(pair: Pair) -> None:

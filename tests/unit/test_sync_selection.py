@@ -13,7 +13,7 @@ from hypothesis import strategies as some
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.sync.hooks import SERVICES
-from mailha.sync.node_identity import NEVER, Identity, NeverRule, full_name, gather
+from mailha.sync.node_identity import NEVER, Identity, NeverRule, full_name, read_identity
 from mailha.sync.profiles import PROFILES
 from mailha.sync.selection import Selection, select
 from mailha.sync.settings import SyncSettings
@@ -95,7 +95,7 @@ def test_where_a_path_of_the_list_leads_to_is_on_the_list(tmp_path: Path) -> Non
     chosen = chosen_by(os.path.realpath(tmp_path), "/etc/")
     for path in ("/etc/site/netplan/a.yaml", "/etc/site/ssh/ssh_host_rsa_key", "/etc/real/fstab"):
         assert "links to it" in chosen.why_not(path)
-        assert "links to it" in Selection.of(chosen.to_message()).why_not(path)
+        assert "links to it" in Selection.from_message(chosen.to_message()).why_not(path)
     assert not chosen.why_not("/etc/site/ssh/ssh_config") and not chosen.why_not("/etc/real/x")
 
 
@@ -155,7 +155,7 @@ def test_include_refuses_what_is_no_configuration(path: str) -> None:
 def test_a_selection_survives_the_wire() -> None:
     chosen = Selection(["/etc"], ["/etc/hosts"], ["*.bak"],
                        [NeverRule("/etc/bm/*.disabled", "why")])
-    again = Selection.of(chosen.to_message())
+    again = Selection.from_message(chosen.to_message())
     for path in ("/etc/hosts", "/etc/a.bak", "/etc/bm/x.disabled", "/etc/a"):
         assert again.why_not(path) == chosen.why_not(path)
 
@@ -168,7 +168,7 @@ def test_a_selection_survives_the_wire() -> None:
     {"directories": ["/etc"], "files": [7], "exclude": [], "never": []}])
 def test_a_hostile_selection_is_refused(message: object) -> None:
     with pytest.raises(errors.Failed):
-        Selection.of(message)
+        Selection.from_message(message)
 
 
 @given(some.text(alphabet="/.*?[]!abc-\\(){}|", max_size=30), some.text(min_size=1, max_size=20))
@@ -282,5 +282,5 @@ class TestIdentity:
                 return {"127.0.0.1", "::1", "fe80::1", "192.0.2.1", "192.0.2.100"}
 
         machine.sockets = Sockets()         # type: ignore[assignment]
-        node = gather(machine, ["192.0.2.100"])
+        node = read_identity(machine, ["192.0.2.100"])
         assert node.addresses == {"192.0.2.1"}

@@ -19,7 +19,7 @@ from mailha.services.contents import Contents
 from mailha.sync import accounts, digests, hooks, receiving
 from mailha.sync.generation import SyncState
 from mailha.sync.scanning import EVERYTHING, Scanner
-from mailha.sync.selection import Selection, of_site, select
+from mailha.sync.selection import Selection, select, select_site
 from mailha.sync.settings import SyncSettings
 from mailha.sync.source import SyncSource
 
@@ -50,7 +50,7 @@ def bob(tmp_path: Path) -> SyncNode:
 
 def send(source: SyncNode, target: SyncNode, generation: int = 1) -> dict[str, Any]:
     """Copy everything; return what a second comparison reports."""
-    selection = Selection.of(of_site(source.machine, CONTENTS).to_message())
+    selection = Selection.of(select_site(source.machine, CONTENTS).to_message())
     more: dict[str, Any] = {"selection": selection, "generation": generation,
                             "patterns": ["postfix"]}
     assert bring(source, target, **more)["problems"] == []
@@ -68,7 +68,7 @@ def start_sender(node: SyncNode) -> SyncSource:
     "/etc/ssl/private/ssl-cert-snakeoil.key", "/etc/systemd/system/mailhandler.service",
     accounts.FILE])
 def test_copied(alice: SyncNode, path: str) -> None:
-    assert not of_site(alice.machine, CONTENTS).why_not(path)
+    assert not select_site(alice.machine, CONTENTS).why_not(path)
 
 
 @pytest.mark.parametrize("path", [
@@ -83,7 +83,7 @@ def test_copied(alice: SyncNode, path: str) -> None:
     "/etc/systemd/system/timers.target.wants/mailha-watch.timer",
     f"{accounts.DIRECTORY}/.accounts.12.new", contents.FILE])
 def test_not_copied(alice: SyncNode, path: str) -> None:
-    assert of_site(alice.machine, CONTENTS).why_not(path)
+    assert select_site(alice.machine, CONTENTS).why_not(path)
 
 
 def test_include_and_exclude_apply_in_addition(alice: SyncNode) -> None:
@@ -95,7 +95,7 @@ def test_include_and_exclude_apply_in_addition(alice: SyncNode) -> None:
 
 def test_whole_system_directories_are_refused(alice: SyncNode) -> None:
     with pytest.raises(errors.Failed, match="cannot copy '/usr/'"):
-        of_site(alice.machine, Contents(files=["/usr/"]))
+        select_site(alice.machine, Contents(files=["/usr/"]))
     with pytest.raises(errors.Failed, match="as a whole"):
         Selection.of(Selection(["/usr/local"]).to_message())
 
@@ -108,14 +108,14 @@ def test_file_that_names_the_node_is_copied(alice: SyncNode) -> None:
 
 def test_change_of_a_large_program_is_noticed(alice: SyncNode, monkeypatch: pytest.MonkeyPatch
                                               ) -> None:
-    monkeypatch.setattr(digests, "QUIET", -1.0)
-    scanner = Scanner(alice.machine, of_site(alice.machine, CONTENTS))
-    alice.write("/usr/local/tool", "a" * digests.SMALLEST)
+    monkeypatch.setattr(digests, "MIN_AGE", -1.0)
+    scanner = Scanner(alice.machine, select_site(alice.machine, CONTENTS))
+    alice.write("/usr/local/tool", "a" * digests.MIN_SIZE)
     first = scanner.scan().entries["/usr/local/tool"]
     assert first.digest in alice.read(digests.FILE)
     assert scanner.scan().entries["/usr/local/tool"] == first
     time.sleep(0.02)
-    alice.write("/usr/local/tool", "b" * digests.SMALLEST)
+    alice.write("/usr/local/tool", "b" * digests.MIN_SIZE)
     assert scanner.scan().entries["/usr/local/tool"].digest != first.digest
 
 

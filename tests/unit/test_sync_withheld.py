@@ -16,7 +16,7 @@ from mailha.services.contents import Contents
 from mailha.sync import withheld
 from mailha.sync.generation import SyncState
 from mailha.sync.scanning import EVERYTHING
-from mailha.sync.selection import Selection, of_site
+from mailha.sync.selection import Selection, select_site
 from mailha.sync.settings import SyncSettings
 from mailha.sync.source import SyncSource
 
@@ -165,7 +165,7 @@ def test_file_behind_a_link_that_only_the_receiver_has_is_not_replaced(alice, bo
 
 def test_site_keeps_what_only_the_receivers_list_excludes(alice, bob):
     listed = Contents(owned=["/etc/postfix"])
-    site = {"selection": of_site(bob.machine, listed)}
+    site = {"selection": select_site(bob.machine, listed)}
     for path in (MAIN, TABLE):
         bob.write(path, "1")
     assert send(bob, alice, **site) == {}
@@ -179,5 +179,5 @@ def test_site_keeps_what_only_the_receivers_list_excludes(alice, bob):
 def test_site_replaces_a_file_that_names_the_nodes(alice, bob):
     alice.write(MAIN, OWN)
     bob.write(MAIN, "mynetworks = alice.example.org bob.example.org\n")
-    assert send(bob, alice, selection=of_site(bob.machine, Contents())) == {}
+    assert send(bob, alice, selection=select_site(bob.machine, Contents())) == {}
     assert alice.read(MAIN) == bob.read(MAIN)

@@ -18,13 +18,13 @@ from mailha.check.finding import WARNING, Finding
 from mailha.cluster import pacemaker, stonith
 from mailha.cluster.cib import QUERY
 from mailha.common import errors
-from mailha.node.commands import Finished
+from mailha.node.commands import ChildResult
 from mailha.operations import unit, update
 from mailha.site import access
 from mailha.site.node import SiteNode
 from mailha.status.topics import GRACE, Topics
 from mailha.steps import upgrades
-from mailha.steps.upgrades import InstalledVersion, Offer
+from mailha.steps.upgrades import InstalledVersion, UpgradeOffer
 
 MAIL = group(GUARD, disk("lib"), primitive("imapd", "ocf:mailha:cyrus"), IP)
 
@@ -40,14 +40,14 @@ class Pair:
 
     def __init__(self, machine):
         self.machine = machine
-        self.offers = {name: Offer(dict(INSTALLED), {}) for name in ("alice", "bob")}
+        self.offers = {name: UpgradeOffer(dict(INSTALLED), {}) for name in ("alice", "bob")}
         self.answers = {"command -v apt-get": "", "mailha update --help": "", "Error-Mode": "0",
                         "corosync-quorumtool": "Total votes:      2\nQuorum:           1  ",
                         "--only-upgrade": "0"}
 
     def run(self, ran):
         printed = [text for words, text in self.answers.items() if words in ran.argv[-1]]
-        return Finished(0, printed[0].encode()) if printed else Finished(1)
+        return ChildResult(0, printed[0].encode()) if printed else ChildResult(1)
 
     def offer(self, versions):
         for offer in self.offers.values():
@@ -208,7 +208,7 @@ def test_only_its_own_maintenance_is_ended(pair, identifier):
 
 def test_the_switchover_waits_until_drbd_no_longer_bars_the_standby(pair, monkeypatch):
     monkeypatch.setattr(update.roles, "require_ready", lambda *_: None)
-    monkeypatch.setattr(update, "READY", 20)
+    monkeypatch.setattr(update, "READY_TIMEOUT", 20)
     pair.answers["crm_resource --wait"] = ""
     pair.machine.children.answer(QUERY, stdout=configuration(
         resources=DEVICES + MAIL + MIRROR, constraints=newest("alice")))
@@ -227,7 +227,7 @@ def test_a_task_that_was_handed_over_has_not_failed(pair):
         raise unit.HandedOver("bob goes on")
 
     pair.machine.files.put(unit.LOG, b"")
-    unit.work(pair.machine, steps, print)
+    unit.run_steps(pair.machine, steps, print)
     with pytest.raises(unit.HandedOver, match="bob goes on"):
         unit.follow(pair.machine, print)
 

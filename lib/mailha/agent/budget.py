@@ -15,10 +15,10 @@ import signal
 from types import FrameType
 from typing import Callable
 
-from mailha.agent import defect
+from mailha.agent import internal_error
 from mailha.common import errors
 
-SMALLEST_RESERVE = 2.0
+MIN_RESERVE = 2.0
 """Promise: an action ends this many seconds (or 10 %, if that is more) before its timeout."""
 
 _ALARM_INTERVAL = 0.2
@@ -40,10 +40,10 @@ def remaining(seconds: float, start_time: str, now: float) -> float:
 
 def reserve(seconds: float) -> float:
     """Return the seconds reserved for reporting the result, at most half of the timeout."""
-    return min(max(SMALLEST_RESERVE, seconds / 10), seconds / 2)
+    return min(max(MIN_RESERVE, seconds / 10), seconds / 2)
 
 
-class Watchdog:
+class ActionAlarm:
     """An alarm that interrupts an action when its time is up.
 
     It raises an error in the running code. It fires repeatedly until it is disarmed, because a
@@ -59,7 +59,7 @@ class Watchdog:
         self._is_armed = False
         signal.signal(signal.SIGALRM, self._alarm)
 
-    def end_in(self, seconds: float) -> None:
+    def arm(self, seconds: float) -> None:
         """Set the alarm to fire in this many seconds, replacing any earlier alarm."""
         self._is_armed = True
         signal.setitimer(signal.ITIMER_REAL, max(0.001, seconds), _ALARM_INTERVAL)
@@ -77,5 +77,5 @@ class Watchdog:
     def _alarm(self, number: int, frame: FrameType | None) -> None:
         """Handle the signal."""
         if self._is_armed:
-            self.failure = self.failure or self._make_error(defect.place_of_frame(frame))
+            self.failure = self.failure or self._make_error(internal_error.location_of_frame(frame))
             raise self.failure

@@ -29,7 +29,7 @@ from mailha.node.machine import Machine
 METADATA = "meta-data"
 VALIDATE = "validate-all"
 
-OWN_TIMEOUTS = {METADATA: 10, VALIDATE: 20}
+BUILTIN_TIMEOUTS = {METADATA: 10, VALIDATE: 20}
 """Timeouts in seconds of the actions that :mod:`mailha.agent.run` implements for every agent."""
 
 _META = "OCF_RESKEY_CRM_meta_"
@@ -73,7 +73,7 @@ class Agent(NamedTuple):
 
     def action_names(self) -> list[str]:
         """Return the names of all actions, without duplicates, in the declared order."""
-        return list(dict.fromkeys([*(action.name for action in self.actions), *OWN_TIMEOUTS]))
+        return list(dict.fromkeys([*(action.name for action in self.actions), *BUILTIN_TIMEOUTS]))
 
 
 class Parameter(NamedTuple):
@@ -150,10 +150,11 @@ class Call:
         self.is_probe = action == "monitor" and not self.is_recurring
         declared = agent.action(action, self.check_level)
         self.timeout = _number(self.meta("timeout")) / 1000 or float(
-            declared.timeout if declared else OWN_TIMEOUTS.get(action, 20))
-        if loading.BEGUN in environment:
+            declared.timeout if declared else BUILTIN_TIMEOUTS.get(action, 20))
+        if loading.START_VARIABLE in environment:
             # Pacemaker's timeout started with the first call.
-            self.timeout = budget.remaining(self.timeout, environment[loading.BEGUN], monotonic())
+            self.timeout = budget.remaining(self.timeout, environment[loading.START_VARIABLE],
+                                            monotonic())
         self._deadline = monotonic() + self.timeout - budget.reserve(self.timeout)
         self.log = Output(agent.name, environment)
         self.problems: list[str] = []
@@ -163,7 +164,7 @@ class Call:
         """Return a meta-attribute of the resource or the operation as text."""
         return self._environment.get(_META + name, default)
 
-    def left(self) -> float:
+    def time_left(self) -> float:
         """Return the remaining seconds of the budget, or 0 if it is used up."""
         return max(0.0, self._deadline - self._monotonic())
 
@@ -191,6 +192,6 @@ def _number(text: str) -> int:
     return int(text) if text.isascii() and text.isdigit() and len(text) < 16 else 0
 
 
-def take_over_parameters(call: Call, machine: Machine) -> None:
+def reload_agent(call: Call, machine: Machine) -> None:
     """Handle reload-agent. It only logs, because every action reads the parameters again."""
     call.log.info("the changed parameters are in effect")

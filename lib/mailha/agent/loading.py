@@ -23,10 +23,10 @@ TYPE_CHECKING = False       # importing typing would double the cost of meta-dat
 if TYPE_CHECKING:
     from typing import Any
 
-ELSEWHERE = {"config-sync": "mailha.sync.agent",
-             "cyrus-storage": "mailha.products.cyrus.storage_agent",
-             "fencing-guard": "mailha.cluster.guard", "site-mounts": "mailha.site.mounts_agent",
-             "site-services": "mailha.site.services_agent"}
+AGENT_MODULES = {"config-sync": "mailha.sync.agent",
+                 "cyrus-storage": "mailha.products.cyrus.storage_agent",
+                 "fencing-guard": "mailha.cluster.guard", "site-mounts": "mailha.site.mounts_agent",
+                 "site-services": "mailha.site.services_agent"}
 """The modules of the agents that do not belong to a product. A product's agent is in the module
 `agent` of its package, and a fence agent is in mailha.fencing. Each module defines AGENT."""
 
@@ -35,15 +35,15 @@ FENCE_AGENTS = ("fence_bmc_redfish", "fence_ipmi", "fence_libvirt", "fence_racad
 RUNNERS = ("mailha.agent.run", "mailha.fencing.run")
 """The modules whose main() runs a resource agent and a fence agent, respectively."""
 
-BEGUN = "MAILHA_BEGUN"
+START_VARIABLE = "MAILHA_BEGUN"
 """The environment variable that holds the start time of the first call, from which Pacemaker counts
 its timeout. The value is in seconds of the monotonic clock, which all processes share."""
 
-QUIET = 0.5
+QUIET_PERIOD = 0.5
 """Seconds without a change after which the library counts as complete. dpkg syncs and renames the
 files one by one, which takes 0.1 s per file on a slow disk."""
 
-LONGEST_WAIT = 3.0
+MAX_WAIT = 3.0
 """Maximum seconds to wait for the quiet period. After that, the agent runs with the files as they
 are."""
 
@@ -51,7 +51,7 @@ RECENT = 10.0
 """An import error within this many seconds of the last change is attributed to an upgrade, because
 a busy machine can pause in the middle of one."""
 
-LONGEST_UPGRADE, SHARE, LONGEST_OF_ALL = 8.0, 0.6, 30.0
+MIN_UPGRADE_WAIT, TIMEOUT_SHARE, MAX_UPGRADE_WAIT = 8.0, 0.6, 30.0
 """How long to wait for an upgrade after an import error: 8 s or 60 % of Pacemaker's timeout,
 whichever is longer, but at most 30 s. On a busy machine an upgrade takes longer than 8 s."""
 
@@ -67,7 +67,7 @@ _BEGIN = time.monotonic()
 def declaration(name: str) -> Any:
     """Return the declaration of an agent: an Agent or a FenceAgent."""
     module = f"mailha.fencing.{name}" if name in FENCE_AGENTS \
-        else ELSEWHERE.get(name, f"mailha.products.{name}.agent")
+        else AGENT_MODULES.get(name, f"mailha.products.{name}.agent")
     return importlib.import_module(module).AGENT
 
 
@@ -88,10 +88,11 @@ def run(name: str) -> None:
     except Exception as error:      # a mix of two releases can raise any exception
         failure = error
     try:
-        quiet, limit = (QUIET, LONGEST_WAIT) if failure is None else (RECENT, _max_upgrade_wait())
+        quiet, limit = (QUIET_PERIOD, MAX_WAIT) if failure is None else (RECENT,
+                                                                         _max_upgrade_wait())
         if _has_changed(quiet) and not _is_shortage(failure) \
-                and time.monotonic() < begun() + limit:
-            _reexecute(begun() + limit)
+                and time.monotonic() < start_time() + limit:
+            _reexecute(start_time() + limit)
     except (MemoryError, OSError) as error:
         failure = error
     if _is_shortage(failure):
@@ -119,13 +120,13 @@ def _is_shortage(failure: Exception | None) -> bool:
         isinstance(failure, ImportError) and str(failure.path).endswith(".so"))
 
 
-def begun() -> float:
+def start_time() -> float:
     """Return the start time of this call, or of the first call after a re-execution."""
     try:
-        inherited = float(os.environ.get(BEGUN, ""))
+        inherited = float(os.environ.get(START_VARIABLE, ""))
     except ValueError:
         return _BEGIN
-    return inherited if _BEGIN - 2 * LONGEST_OF_ALL < inherited < _BEGIN else _BEGIN
+    return inherited if _BEGIN - 2 * MAX_UPGRADE_WAIT < inherited < _BEGIN else _BEGIN
 
 
 def _max_upgrade_wait() -> float:
@@ -133,18 +134,18 @@ def _max_upgrade_wait() -> float:
     try:
         timeout = int(os.environ.get("OCF_RESKEY_CRM_meta_timeout", "")) / 1000
     except ValueError:
-        return LONGEST_UPGRADE          # a fence agent's timeout is not known yet
-    return min(LONGEST_OF_ALL, max(LONGEST_UPGRADE, SHARE * timeout))
+        return MIN_UPGRADE_WAIT          # a fence agent's timeout is not known yet
+    return min(MAX_UPGRADE_WAIT, max(MIN_UPGRADE_WAIT, TIMEOUT_SHARE * timeout))
 
 
 def _reexecute(deadline: float) -> None:
     """Wait until the library stops changing or the deadline passes, then repeat this call."""
     time.sleep(0.05)
-    while _has_changed(QUIET) and time.monotonic() < deadline:
+    while _has_changed(QUIET_PERIOD) and time.monotonic() < deadline:
         time.sleep(0.05)
     options = "-IS" if sys.flags.no_site else "-I"
     os.execve(sys.executable, [sys.executable, options, *sys.argv],
-              {**os.environ, BEGUN: str(begun())})
+              {**os.environ, START_VARIABLE: str(start_time())})
 
 
 def _has_changed(seconds: float) -> bool:

@@ -17,7 +17,7 @@ from xml.etree import ElementTree
 from xml.etree.ElementTree import Element, SubElement
 
 import mailha
-from mailha.agent.declaration import OWN_TIMEOUTS, Agent, Parameter
+from mailha.agent.declaration import BUILTIN_TIMEOUTS, Agent, Parameter
 
 OCF_VERSION = "1.1"
 
@@ -60,7 +60,7 @@ def document(agent: Agent) -> bytes:
     actions = SubElement(root, "actions")
     for action in agent.actions:
         _add_action(actions, action.name, action.timeout, action.interval, action.depth)
-    for name, timeout in OWN_TIMEOUTS.items():
+    for name, timeout in BUILTIN_TIMEOUTS.items():
         _add_action(actions, name, timeout)
     ElementTree.indent(root, "")
     # Write ASCII without an encoding declaration. crmsh passes the decoded document to lxml, which

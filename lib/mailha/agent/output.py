@@ -17,18 +17,18 @@ from typing import Mapping
 
 from mailha.common import errors
 
-MARK = "ocf-exit-reason:"
+REASON_PREFIX = "ocf-exit-reason:"
 
-LONGEST = 1000
+MAX_LINE = 1000
 """Maximum characters in a line. A longer line is useless in crm_mon and bloats the CIB status."""
 
-KEPT_BY_PACEMAKER = 128
+MAX_REASON = 128
 """crm_mon shows this many characters of a reason (EXIT_REASON_MAX_LEN in lib/services of Pacemaker
 2.0, 2.1 and 3.0). Pacemaker logs little more, so a longer reason also goes to syslog, with its
 remedy."""
 
-LAST_RESORT = ("the agent failed and could not report the reason; this machine is probably out of "
-               "memory or has too many open files")
+FALLBACK_REASON = ("the agent failed and could not report the reason; this machine is probably out of "
+                   "memory or has too many open files")
 """The exit reason if formatting the real reason fails."""
 
 SOCKET = "/dev/log"
@@ -54,8 +54,8 @@ class Output:
         self.verbose = environment.get("HA_debug", "0") not in ("", "0")
         self._in_cluster = bool(environment.get("OCF_RESKEY_CRM_meta_on_node"))
         self._facility = _FACILITIES.get(environment.get("HA_logfacility", "daemon"), 0)
-        prefix = environment.get("OCF_EXIT_REASON_PREFIX", MARK)
-        self._prefix = prefix if prefix and prefix.isprintable() else MARK
+        prefix = environment.get("OCF_EXIT_REASON_PREFIX", REASON_PREFIX)
+        self._prefix = prefix if prefix and prefix.isprintable() else REASON_PREFIX
 
     def error(self, text: str) -> None:
         """Log why something failed."""
@@ -84,21 +84,21 @@ class Output:
     def reason(self, text: str) -> None:
         """Print the exit reason. Call this once, as the last output."""
         line = self.one_line(text)
-        if len(line) > KEPT_BY_PACEMAKER:
+        if len(line) > MAX_REASON:
             self._to_syslog("ERROR", line)
-        complain(f"{self._prefix}{line}")
+        write_stderr(f"{self._prefix}{line}")
 
     def one_line(self, text: str) -> str:
         """Return the text as one printable line of limited length, without the reason prefix."""
-        line = errors.plain(text[:LONGEST * 8])
-        for prefix in (self._prefix, MARK):
+        line = errors.one_line(text[:MAX_LINE * 8])
+        for prefix in (self._prefix, REASON_PREFIX):
             line = line.replace(prefix, prefix[:-1] + "_")
-        return line if len(line) <= LONGEST else line[:LONGEST - 3] + "..."
+        return line if len(line) <= MAX_LINE else line[:MAX_LINE - 3] + "..."
 
     def _log(self, level: str, text: str) -> None:
         """Write a line to stderr and to syslog."""
         line = self.one_line(text)
-        complain(f"{level}: {line}")
+        write_stderr(f"{level}: {line}")
         self._to_syslog(level, line)
 
     def _to_syslog(self, level: str, line: str) -> None:
@@ -107,8 +107,8 @@ class Output:
         Outside a cluster, stderr is the administrator's terminal, which is enough.
         """
         if self._in_cluster and self._facility:
-            send(self.one_line(self._tag), level, f"{level}: {line}",
-                 facility=self._facility)
+            send_to_syslog(self.one_line(self._tag), level, f"{level}: {line}",
+                           facility=self._facility)
 
 
 def open_standard_files() -> None:
@@ -124,7 +124,7 @@ def open_standard_files() -> None:
             return
 
 
-def complain(line: str) -> None:
+def write_stderr(line: str) -> None:
     """Write a line to stderr. Errors are ignored, so a closed stderr does not change the result."""
     try:
         os.write(2, line.encode("utf-8", "backslashreplace") + b"\n")
@@ -132,7 +132,7 @@ def complain(line: str) -> None:
         pass
 
 
-def publish(document: bytes) -> None:
+def write_stdout(document: bytes) -> None:
     """Write a document to stdout, which is used for nothing else. Raises errors.Failed."""
     view = memoryview(document)
     try:
@@ -142,7 +142,7 @@ def publish(document: bytes) -> None:
         raise errors.Failed(f"cannot write to stdout: {error.strerror}") from None
 
 
-def send(tag: str, level: str, text: str, *, facility: int = DAEMON) -> None:
+def send_to_syslog(tag: str, level: str, text: str, *, facility: int = DAEMON) -> None:
     """Send a line to syslog without blocking. The line is lost if the log socket is full.
 
     syslog(3) would block, so a stopped journald could delay a stop or a power-off forever.

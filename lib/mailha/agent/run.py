@@ -13,11 +13,11 @@ import sys
 import time
 from typing import Iterator, Mapping, NoReturn, Sequence
 
-from mailha.agent import budget, defect, metadata, output
-from mailha.agent.budget import Watchdog
+from mailha.agent import budget, internal_error, metadata, output
+from mailha.agent.budget import ActionAlarm
 from mailha.agent.declaration import METADATA, VALIDATE, Agent, Call
 from mailha.agent.output import Output
-from mailha.agent.values import shown
+from mailha.agent.values import quote_value
 from mailha.common import errors
 from mailha.node.machine import Machine
 
@@ -42,14 +42,14 @@ def perform(agent: Agent, argv: Sequence[str], environment: Mapping[str, str]) -
     call: Call | None = None
     try:
         if action == METADATA:
-            output.publish(metadata.document(agent))
+            output.write_stdout(metadata.document(agent))
             return errors.SUCCESS
         if action != VALIDATE and agent.action(action) is None:
             raise _unknown_action(agent, action)
         call = Call(agent, action, environment, time.monotonic)
-        alarm = Watchdog(functools.partial(_timeout_error, action, call.timeout))
+        alarm = ActionAlarm(functools.partial(_timeout_error, action, call.timeout))
         try:
-            alarm.end_in(call.timeout - budget.reserve(call.timeout) / 2)
+            alarm.arm(call.timeout - budget.reserve(call.timeout) / 2)
             _dispatch(call)
         finally:
             alarm.disarm()
@@ -75,7 +75,7 @@ def _dispatch(call: Call) -> None:
     resource = call.resource
     # The name is part of file names, and it is the only thing that distinguishes two resources.
     if not resource or resource[0] in ".-" or "/" in resource or not resource.isprintable():
-        raise errors.Failed(f"OCF_RESOURCE_INSTANCE is {shown(resource)}, which is not a valid "
+        raise errors.Failed(f"OCF_RESOURCE_INSTANCE is {quote_value(resource)}, which is not a valid "
                             "resource name", remedy="set it when you call the agent by hand")
     if call.action == "start":
         _require_parameters(call)
@@ -94,12 +94,12 @@ def _unknown_action(agent: Agent, action: str) -> errors.UnknownAction:
     if not action:
         return errors.UnknownAction(f"usage: {agent.name} ACTION; no action was given",
                                     remedy=remedy)
-    return errors.UnknownAction(f"unknown action {shown(action)}", remedy=remedy)
+    return errors.UnknownAction(f"unknown action {quote_value(action)}", remedy=remedy)
 
 
-def _timeout_error(action: str, seconds: float, location: str) -> errors.BudgetSpent:
+def _timeout_error(action: str, seconds: float, location: str) -> errors.ActionTimedOut:
     """Return the error for an action that has used up its timeout."""
-    return errors.BudgetSpent(
+    return errors.ActionTimedOut(
         f"{action} timed out (limit {seconds:g} s) at {location}",
         remedy="raise the timeout of the operation if this node is just slow, otherwise report a "
                "bug in the agent")
@@ -112,7 +112,7 @@ def _report_failure(error: BaseException, agent: Agent, action: str, environment
     """Print why the action failed, and return the exit code. Never raises."""
     try:
         log = call.log if call else Output(agent.name, environment)
-        failure = defect.failure_of(error, action, log)
+        failure = internal_error.to_failure(error, action, log)
         probe = call is not None and call.is_probe
         code = _permitted_code(failure.code, action, probe=probe)
         if code == errors.NOT_RUNNING and probe:
@@ -123,7 +123,7 @@ def _report_failure(error: BaseException, agent: Agent, action: str, environment
             log.reason(str(failure))
         return code
     except BaseException:       # out of memory or file descriptors
-        output.complain(output.MARK + output.LAST_RESORT)
+        output.write_stderr(output.REASON_PREFIX + output.FALLBACK_REASON)
         return errors.ERR_GENERIC
 
 

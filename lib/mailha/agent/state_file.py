@@ -11,7 +11,7 @@ stop records in /var that the state file is void.
 from __future__ import annotations
 
 from mailha.common import errors
-from mailha.node.files import of_resource, pack
+from mailha.node.files import pack, resource_path
 from mailha.node.machine import Machine
 
 VOID_DIRECTORY = "/var/lib/mailha/void-marks"
@@ -19,7 +19,7 @@ VOID_DIRECTORY = "/var/lib/mailha/void-marks"
 modification time of that state file, so a state file written later is valid again."""
 
 
-class Mark:
+class StateFile:
     """The state file of one resource on this node.
 
     directory: holds the state files of one agent.
@@ -29,8 +29,8 @@ class Mark:
     """
 
     def __init__(self, machine: Machine, directory: str, resource: str) -> None:
-        self.path = of_resource(directory, resource)
-        self._void = of_resource(VOID_DIRECTORY, resource)
+        self.path = resource_path(directory, resource)
+        self._void = resource_path(VOID_DIRECTORY, resource)
         self._directory = directory
         self._files = machine.files
 

@@ -13,13 +13,13 @@ from typing import Any
 
 from mailha.common import errors
 
-LONGEST = 4096
+MAX_LENGTH = 4096
 """Maximum characters in a value. This is PATH_MAX; no other type needs more."""
 
-LONGEST_NAME = 255
+MAX_NAME = 255
 """Maximum bytes in one path component (NAME_MAX)."""
 
-LONGEST_USER = 32
+MAX_USER = 32
 """Maximum characters in a user name (useradd(8))."""
 
 _MAX_QUOTED = 60
@@ -66,7 +66,7 @@ class Type:
         """Parse the text and return the value. Raises Invalid."""
         raise NotImplementedError
 
-    def plain(self, text: str, *, blanks: bool = False) -> str:
+    def clean(self, text: str, *, blanks: bool = False) -> str:
         """Strip surrounding spaces and apply the checks that all types share. Raises Invalid.
 
         blanks: allow spaces inside the value.
@@ -75,20 +75,20 @@ class Type:
         if not value:
             raise Invalid(f"the value is blank, expected {self.expected}")
         if not value.isprintable():
-            raise self.refusal(text, _describe_unprintable(value))
-        if len(value) > LONGEST:
-            raise self.refusal(text, f"is longer than {LONGEST} characters")
+            raise self.invalid(text, _describe_unprintable(value))
+        if len(value) > MAX_LENGTH:
+            raise self.invalid(text, f"is longer than {MAX_LENGTH} characters")
         if value.startswith("-"):
-            raise self.refusal(text, "begins with a dash")
+            raise self.invalid(text, "begins with a dash")
         if any(quote in value for quote in _QUOTES):
-            raise self.refusal(text, "contains a quote")
+            raise self.invalid(text, "contains a quote")
         if not blanks and " " in value:
-            raise self.refusal(text, "contains a space")
+            raise self.invalid(text, "contains a space")
         return value
 
-    def refusal(self, text: str, problem: str) -> Invalid:
+    def invalid(self, text: str, problem: str) -> Invalid:
         """Return the error for an invalid text. problem: for example "contains a space"."""
-        return Invalid(f"{shown(text)} {problem}, expected {self.expected}")
+        return Invalid(f"{quote_value(text)} {problem}, expected {self.expected}")
 
 
 # Words and numbers
@@ -105,9 +105,9 @@ class Choice(Type):
 
     def parse(self, text: str) -> str:
         """Return the word. Raises Invalid."""
-        value = self.plain(text)
+        value = self.clean(text)
         if value not in self.options:
-            raise self.refusal(text, "is unknown")
+            raise self.invalid(text, "is unknown")
         return value
 
 
@@ -120,12 +120,12 @@ class Boolean(Type):
 
     def parse(self, text: str) -> bool:
         """Return the boolean. Raises Invalid."""
-        value = self.plain(text).lower()
+        value = self.clean(text).lower()
         if value in TRUE:
             return True
         if value in FALSE:
             return False
-        raise self.refusal(text, "is not a boolean")
+        raise self.invalid(text, "is not a boolean")
 
 
 class Words(Type):
@@ -145,16 +145,16 @@ class Words(Type):
 
     def parse(self, text: str) -> tuple[str, ...]:
         """Return the words in their order. Raises Invalid, which names the word."""
-        words = self.plain(text, blanks=True).replace(",", " ").split()
+        words = self.clean(text, blanks=True).replace(",", " ").split()
         if not words:
-            raise self.refusal(text, "is an empty list")
+            raise self.invalid(text, "is an empty list")
         for index, word in enumerate(words):
             if word.startswith("-"):
-                raise self.refusal(text, f"contains {shown(word)}, which begins with a dash")
+                raise self.invalid(text, f"contains {quote_value(word)}, which begins with a dash")
             if self._allowed is not None and word not in self._allowed:
-                raise self.refusal(text, f"contains the unknown word {shown(word)}")
+                raise self.invalid(text, f"contains the unknown word {quote_value(word)}")
             if self._unique and word in words[:index]:
-                raise self.refusal(text, f"contains {shown(word)} twice")
+                raise self.invalid(text, f"contains {quote_value(word)} twice")
         return tuple(words)
 
 
@@ -172,14 +172,14 @@ class Release(Type):
 
     def parse(self, text: str) -> str:
         """Return the release as it is written. Raises Invalid."""
-        value = self.plain(text)
+        value = self.clean(text)
         parts = value.split(".")
         if value != "auto" and not (1 < len(parts) < 6 and all(
                 part.isascii() and part.isdigit() and len(part) < 10 for part in parts)):
-            raise self.refusal(text, "is not a release")
+            raise self.invalid(text, "is not a release")
         if value != "auto" and self._majors and int(parts[0]) not in self._majors:
             supported = ", ".join(f"{major}.x" for major in self._majors)
-            raise self.refusal(text, f"is not a supported release ({supported})")
+            raise self.invalid(text, f"is not a supported release ({supported})")
         return value
 
 
@@ -195,12 +195,12 @@ class Integer(Type):
 
     def parse(self, text: str) -> int:
         """Return the number. Raises Invalid."""
-        value = self.plain(text)
+        value = self.clean(text)
         if not (value.isascii() and value.isdigit()):
-            raise self.refusal(text, "is not a whole number")
+            raise self.invalid(text, "is not a whole number")
         # Check the length first, because Python refuses to convert thousands of digits.
         if len(value) > _MAX_DIGITS or not self._minimum <= int(value) <= self._maximum:
-            raise self.refusal(text, "is out of range")
+            raise self.invalid(text, "is out of range")
         return int(value)
 
 
@@ -218,17 +218,17 @@ class Seconds(Type):
 
     def parse(self, text: str) -> float:
         """Return seconds. Raises Invalid."""
-        value = self.plain(text, blanks=True)
+        value = self.clean(text, blanks=True)
         number = value.rstrip("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ")
         factor = _UNITS.get(value[len(number):].lower())
         number = number.rstrip(" ")
         if factor is None:
-            raise self.refusal(text, "has an unknown unit")
+            raise self.invalid(text, "has an unknown unit")
         if not (number.isascii() and number.isdigit()):
-            raise self.refusal(text, "is not a duration")
+            raise self.invalid(text, "is not a duration")
         if len(number) > _MAX_DIGITS \
                 or not self._minimum <= int(number) * factor <= self._maximum:
-            raise self.refusal(text, "is out of range")
+            raise self.invalid(text, "is out of range")
         return int(number) * factor
 
 
@@ -242,12 +242,12 @@ class Name(Type):
 
     def parse(self, text: str) -> str:
         """Return the name. Raises Invalid."""
-        value = self.plain(text)
+        value = self.clean(text)
         for char in value:
             if not char.isalnum() and char not in "._:-":
-                raise self.refusal(text, f"contains {shown(char)}")
+                raise self.invalid(text, f"contains {quote_value(char)}")
         if value.startswith("."):
-            raise self.refusal(text, "begins with a dot")
+            raise self.invalid(text, "begins with a dot")
         return value
 
 
@@ -259,14 +259,14 @@ class User(Type):
 
     def parse(self, text: str) -> str:
         """Return the name. Raises Invalid."""
-        value = self.plain(text)
-        if len(value) > LONGEST_USER:
-            raise self.refusal(text, f"is longer than {LONGEST_USER} characters")
+        value = self.clean(text)
+        if len(value) > MAX_USER:
+            raise self.invalid(text, f"is longer than {MAX_USER} characters")
         if value[0] not in _ASCII_LETTERS and value[0] != "_":
-            raise self.refusal(text, "does not begin with a letter")
+            raise self.invalid(text, "does not begin with a letter")
         for char in value:
             if char not in _USER_CHARS:
-                raise self.refusal(text, f"contains {shown(char)}")
+                raise self.invalid(text, f"contains {quote_value(char)}")
         return value
 
 
@@ -280,10 +280,10 @@ class Address(Type):
 
     def parse(self, text: str) -> str:
         """Return the address in canonical form. Raises Invalid."""
-        value = self.plain(text)
-        address = numeric(value)
+        value = self.clean(text)
+        address = canonical_address(value)
         if not address:
-            raise self.refusal(text, "is not an IP address")
+            raise self.invalid(text, "is not an IP address")
         return address
 
 
@@ -295,8 +295,8 @@ class Host(Type):
 
     def parse(self, text: str) -> str:
         """Return the address, or the name in lower case without a trailing dot. Raises Invalid."""
-        value = self.plain(text)
-        address = numeric(value)
+        value = self.clean(text)
+        address = canonical_address(value)
         if address:
             return address
         name = value.lower()
@@ -304,11 +304,11 @@ class Host(Type):
             name = name[:-1]
         labels = name.split(".")
         if len(name) > 253 or not all(_is_label(label) for label in labels):
-            raise self.refusal(text, "is not a valid host name")
+            raise self.invalid(text, "is not a valid host name")
         # 192.0.2.300 and 10.1 are mistyped addresses. A resolver might even read them as some
         # other address.
         if labels[-1].isdigit():
-            raise self.refusal(text, "is not a valid address or host name")
+            raise self.invalid(text, "is not a valid address or host name")
         return name
 
 
@@ -320,7 +320,7 @@ class Port(Integer):
         self.expected = "a port from 1 to 65535"
 
 
-def numeric(value: str) -> str:
+def canonical_address(value: str) -> str:
     """Return a numeric address in canonical form, or "" if the value is not one."""
     for family in (socket.AF_INET, socket.AF_INET6):
         try:
@@ -349,14 +349,14 @@ class Path(Type):
 
     def parse(self, text: str) -> str:
         """Return the path without empty or "." components or a trailing slash. Raises Invalid."""
-        value = self.plain(text)
+        value = self.clean(text)
         if not value.startswith("/"):
-            raise self.refusal(text, "does not begin with a slash")
+            raise self.invalid(text, "does not begin with a slash")
         parts = [part for part in value.split("/") if part not in ("", ".")]
         if ".." in parts:
-            raise self.refusal(text, "contains '..'")
-        if any(len(part.encode()) > LONGEST_NAME for part in parts):
-            raise self.refusal(text, f"contains a name longer than {LONGEST_NAME} bytes")
+            raise self.invalid(text, "contains '..'")
+        if any(len(part.encode()) > MAX_NAME for part in parts):
+            raise self.invalid(text, f"contains a name longer than {MAX_NAME} bytes")
         return "/" + "/".join(parts)
 
 
@@ -374,9 +374,9 @@ class Paths(Type):
 
     def parse(self, text: str) -> tuple[str, ...]:
         """Return the paths in order, without duplicates. Raises Invalid, which names the path."""
-        words = self.plain(text, blanks=True).replace(",", " ").split()
+        words = self.clean(text, blanks=True).replace(",", " ").split()
         if not words:
-            raise self.refusal(text, "is an empty list")
+            raise self.invalid(text, "is an empty list")
         return tuple(dict.fromkeys(
             Path().parse(word) + ("/" if self._slash and word.endswith("/") else "")
             for word in words))
@@ -396,20 +396,20 @@ class Devices(Type):
     def parse(self, text: str) -> tuple[tuple[str, str], ...]:
         """Return (path, device) pairs; the path "" stands for all paths. Raises Invalid."""
         pairs: dict[str, str] = {}
-        for word in self.plain(text, blanks=True).replace(",", " ").split():
+        for word in self.clean(text, blanks=True).replace(",", " ").split():
             path, equals, device = word.partition("=")
             if not equals or not path.startswith("/"):
                 path, device = "", word
             if not _is_device(device):
-                raise self.refusal(text, f"contains the invalid device {shown(device)}")
+                raise self.invalid(text, f"contains the invalid device {quote_value(device)}")
             if device.startswith("/"):
                 device = Path().parse(device)
             path = Path().parse(path) if path else ""
             if path in pairs:
-                raise self.refusal(text, f"has two devices for {path or 'all paths'}")
+                raise self.invalid(text, f"has two devices for {path or 'all paths'}")
             pairs[path] = device
         if not pairs:
-            raise self.refusal(text, "is an empty list")
+            raise self.invalid(text, "is an empty list")
         return tuple(pairs.items())
 
 
@@ -425,7 +425,7 @@ def _is_device(text: str) -> bool:
 
 # Values in messages
 
-def shown(text: str) -> str:
+def quote_value(text: str) -> str:
     """Quote a text for a message: on one line, printable, and truncated if it is long."""
     cut = text if len(text) <= _MAX_QUOTED else text[:_MAX_QUOTED - 3] + "..."
     return f"'{errors.printable(cut)}'"

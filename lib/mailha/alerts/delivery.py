@@ -35,7 +35,7 @@ from mailha.site.watch_settings import FILE, WatchSettings
 TIMEOUT = 30.0
 """Seconds for one path, from the DNS query to the last reply."""
 
-SILENCE = 15.0
+REPLY_TIMEOUT = 15.0
 """Seconds for one reply, and for a connection before the server's next address is tried."""
 
 SMTP_PORT, SUBMISSION_PORT, TLS_PORT = 25, 587, 465
@@ -63,7 +63,7 @@ class Alert:
     node: str
 
 
-class Attempt(NamedTuple):
+class DeliveryAttempt(NamedTuple):
     """The result of one path.
 
     path: "email" or "webhook". error: "" if all went well. An alert is accepted with an error if
@@ -86,7 +86,7 @@ def send(machine: Machine, settings: WatchSettings, alert: Alert) -> list[errors
     return [errors.Failed(result.error) for result in results if result.error]
 
 
-def attempt(machine: Machine, settings: WatchSettings, alert: Alert) -> list[Attempt]:
+def attempt(machine: Machine, settings: WatchSettings, alert: Alert) -> list[DeliveryAttempt]:
     """Send an alert by each configured path. Raises errors.Failed if none is configured."""
     if not _paths(settings):
         raise errors.Failed("no path for alerts is configured", remedy=(
@@ -130,21 +130,22 @@ def _paths(settings: WatchSettings) -> list[str]:
     return [*(["email"] if has_email else []), *(["webhook"] if settings.alert_webhook else [])]
 
 
-def _attempt(machine: Machine, settings: WatchSettings, alert: Alert, name: str) -> Attempt:
+def _attempt(machine: Machine, settings: WatchSettings, alert: Alert, name: str) -> DeliveryAttempt:
     """Send an alert by one path, in a child process: a DNS query has no timeout of its own."""
     try:
         path = _PATHS[name](settings)
     except errors.Failed as error:
-        return Attempt(name, False, str(error))
+        return DeliveryAttempt(name, False, str(error))
     try:
         refused = machine.children.bounded(lambda: path.send(machine, alert).encode(),
                                            timeout=TIMEOUT)
     except ChildTimedOut:
-        return Attempt(name, False, f"{path.title} did not accept the alert within {TIMEOUT:g} s; "
-                                    "check the server, DNS and the firewall")
+        return DeliveryAttempt(name, False,
+                               f"{path.title} did not accept the alert within {TIMEOUT:g} s; "
+                                            "check the server, DNS and the firewall")
     except ChildFailed as error:
-        return Attempt(name, False, str(error))
-    return Attempt(name, True, refused.decode())
+        return DeliveryAttempt(name, False, str(error))
+    return DeliveryAttempt(name, True, refused.decode())
 
 
 class _Relay:
@@ -163,7 +164,7 @@ class _Relay:
                               ("alert-from", self._from)]:
             if address and not _ADDRESS.fullmatch(address):
                 raise _invalid_setting(
-                    f"{name} has '{errors.plain(address)}', which is not an email address",
+                    f"{name} has '{errors.one_line(address)}', which is not an email address",
                     "write user@example.com in ASCII, without a name")
         if bool(self._user) != bool(self._password):
             raise _invalid_setting("only one of alert-user and alert-password is set",
@@ -176,7 +177,7 @@ class _Relay:
 
     def describe(self) -> str:
         """Return the destination of this path."""
-        return f"by email to {errors.listed(self._recipients)} through {self._name}"
+        return f"by email to {errors.join_names(self._recipients)} through {self._name}"
 
     def send(self, machine: Machine, alert: Alert) -> str:
         """Send an alert, and return which recipients were refused. Raises errors.Failed."""
@@ -204,8 +205,9 @@ class _Relay:
         if not self._user:
             context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         # With a local_hostname, smtplib does not query DNS for the name of this node.
-        smtp = smtplib.SMTP_SSL(self._host, self._port, "-", timeout=SILENCE, context=context) \
-            if self._port == TLS_PORT else smtplib.SMTP(self._host, self._port, "-", SILENCE)
+        smtp = smtplib.SMTP_SSL(self._host, self._port, "-", timeout=REPLY_TIMEOUT,
+                                context=context) \
+            if self._port == TLS_PORT else smtplib.SMTP(self._host, self._port, "-", REPLY_TIMEOUT)
         assert smtp.sock is not None
         local_address = smtp.sock.getsockname()[0].partition("%")[0]
         smtp.local_hostname = host_name or (f"[IPv6:{local_address}]" if ":" in local_address
@@ -243,7 +245,7 @@ class _Relay:
             if reply[0] != 334:
                 break
         if reply[0] != 235:
-            raise self._refusal(f"the login of {errors.plain(self._user)}", reply,
+            raise self._refusal(f"the login of {errors.one_line(self._user)}", reply,
                                 "check alert-user and alert-password")
 
     def _transfer(self, smtp: smtplib.SMTP, sender: str, message: bytes) -> str:
@@ -255,7 +257,7 @@ class _Relay:
         refusals = [(recipient, reply) for recipient in self._recipients
                     if (reply := smtp.rcpt(recipient))[0] not in (250, 251)]
         refused = "" if not refusals else str(self._refusal(
-            f"mail from {sender} to {errors.listed([recipient for recipient, _ in refusals])}",
+            f"mail from {sender} to {errors.join_names([recipient for recipient, _ in refusals])}",
             refusals[0][1], "check alert-to and alert-from, and whether the relay needs a login"))
         if len(refusals) == len(self._recipients):
             raise errors.Failed(refused)
@@ -319,7 +321,7 @@ class _Webhook:
 
     def send(self, machine: Machine, alert: Alert) -> str:
         """Post an alert, and return "". Raises errors.Failed."""
-        connection = http.client.HTTPSConnection(self._host, self._port, timeout=SILENCE,
+        connection = http.client.HTTPSConnection(self._host, self._port, timeout=REPLY_TIMEOUT,
                                                  context=ssl.create_default_context())
         try:
             with contextlib.closing(connection):
@@ -348,12 +350,12 @@ _PATHS: dict[str, Callable[[WatchSettings], _Relay | _Webhook]] = {"email": _Rel
 
 def header(text: str) -> str:
     """Make a text safe for a header. Python would decode an encoded word, even to a line break."""
-    return errors.plain(text).replace("=?", "= ?")
+    return errors.one_line(text).replace("=?", "= ?")
 
 
 def _document(machine: Machine, alert: Alert) -> bytes:
     """Return the JSON for a webhook. Chat servers show "text", and read "<...>" as markup."""
-    subject, body = errors.plain(alert.subject), _printable_lines(alert.body)
+    subject, body = errors.one_line(alert.subject), _printable_lines(alert.body)
     text = f"{subject}\n\n{body}".replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")
     return json.dumps({"format": 1, "text": text, "subject": subject, "body": body,
                        "state": alert.state, "node": alert.node,
@@ -408,7 +410,7 @@ def _quote(reply: bytes | str, secrets: list[str]) -> str:
     text = reply.decode(errors="replace") if isinstance(reply, bytes) else reply
     for secret in sorted(filter(None, secrets), key=len, reverse=True):
         text = text.replace(secret, "***")
-    text = errors.plain(text)
+    text = errors.one_line(text)
     return text if len(text) <= LONGEST_QUOTE else f"{text[:LONGEST_QUOTE]}..."
 
 
@@ -429,7 +431,7 @@ def _network_error(title: str, setting: str, error: OSError) -> errors.Failed:
                              remedy=f"check {setting} and /etc/resolv.conf")
     # smtplib wraps the timeout in its own exception.
     if isinstance(error, socket.timeout) or isinstance(error.__context__, socket.timeout):
-        return errors.Failed(f"{title} did not respond within {SILENCE:g} s",
+        return errors.Failed(f"{title} did not respond within {REPLY_TIMEOUT:g} s",
                              remedy=f"check {setting} and the firewall")
     return errors.Failed(f"the connection to {title} failed: {error.strerror or error}",
                          remedy=f"check {setting} and the firewall")

@@ -23,7 +23,7 @@ from typing import Mapping
 
 from mailha.alerts.delivery import header
 from mailha.cluster import pacemaker
-from mailha.common.errors import DEGRADED, MailhaError, plain
+from mailha.common.errors import DEGRADED, MailhaError, one_line
 from mailha.node.machine import Machine
 
 VARIABLE = "CRM_alert_"
@@ -31,15 +31,15 @@ VARIABLE = "CRM_alert_"
 
 SENDMAIL = "/usr/sbin/sendmail"
 
-FAILOVER = 20.0
+FAILOVER_WAIT = 20.0
 """Seconds that the message about a fenced node waits for the mail server. Pacemaker stops an alert
 agent after 30 s. If the start takes longer, a second message reports it.
 """
 
-SEND = 5.0
+SENDMAIL_TIMEOUT = 5.0
 """Seconds for sendmail, which queues the message."""
 
-ANSWER = 2.0
+QUERY_TIMEOUT = 2.0
 """Seconds for a query of Pacemaker."""
 
 SENT = "/run/crm/mailha-alert"
@@ -62,7 +62,7 @@ TEST = "test"
 """The kind of event for a test message. Pacemaker has no such event."""
 
 
-class History:
+class SentMessages:
     """The messages that this node has sent to one recipient."""
 
     def __init__(self, machine: Machine, recipient: str) -> None:
@@ -155,13 +155,13 @@ def compose(recipient: str, timestamp: str, summary: str, reason: str) -> EmailM
     return message
 
 
-def mail_server(machine: Machine, service: str, fenced_node: str) -> str:
+def wait_for_mail_server(machine: Machine, service: str, fenced_node: str) -> str:
     """Wait until all resources have started; return the node of the mail server, or ""."""
-    deadline = machine.clock.monotonic() + FAILOVER
+    deadline = machine.clock.monotonic() + FAILOVER_WAIT
     while True:
         is_late = machine.clock.monotonic() > deadline
         try:
-            status = pacemaker.status(machine, ANSWER)
+            status = pacemaker.status(machine, QUERY_TIMEOUT)
         except MailhaError:
             pass
         else:
@@ -177,7 +177,7 @@ def reason_of(machine: Machine, event: Mapping[str, str]) -> str:
     """Return the exit reason of a failed operation, or ""."""
     machine.clock.sleep(1.0)        # the event comes before its reason
     try:
-        failures = pacemaker.status(machine, ANSWER).failures
+        failures = pacemaker.status(machine, QUERY_TIMEOUT).failures
     except MailhaError:
         return ""
     operation = event.get("rsc"), event.get("node"), event.get("task")
@@ -185,14 +185,14 @@ def reason_of(machine: Machine, event: Mapping[str, str]) -> str:
                  if (failure.resource, failure.node, failure.action) == operation), "")
 
 
-def failover(machine: Machine, history: History, service: str, fenced_node: str) -> str:
+def failover(machine: Machine, history: SentMessages, service: str, fenced_node: str) -> str:
     """Describe the state of the mail server after a node was fenced.
 
     The start of the mail server is a second event, whose message is suppressed meanwhile.
     """
     history.forget(RUNS)
     history.is_new(RUNS, QUIET_START)
-    node = mail_server(machine, service, fenced_node)
+    node = wait_for_mail_server(machine, service, fenced_node)
     if node:
         return f"{service} runs on {node}"
     history.forget(RUNS)
@@ -201,14 +201,14 @@ def failover(machine: Machine, history: History, service: str, fenced_node: str)
 
 def main() -> int:
     """Send the message about the event in the environment; return the exit code."""
-    event = {name[len(VARIABLE):]: plain(value) for name, value in os.environ.items()
+    event = {name[len(VARIABLE):]: one_line(value) for name, value in os.environ.items()
              if name.startswith(VARIABLE)}
     event["service"] = os.environ.get("service", "")
     summary, recipient = describe(event, os.uname().nodename), event.get("recipient", "")
     if not summary or not recipient:
         return 0
     machine = Machine()
-    history = History(machine, recipient)
+    history = SentMessages(machine, recipient)
     key, quiet = (RUNS, QUIET_START) if has_started(event) else (summary, QUIET)
     if event["kind"] != TEST and not history.is_new(key, quiet):
         return 0
@@ -218,7 +218,7 @@ def main() -> int:
     elif event["kind"] == "resource" and not has_started(event):
         reason = reason_of(machine, event)
     try:
-        machine.children.run([SENDMAIL, "-i", "-t"], timeout=SEND, stdin=bytes(
+        machine.children.run([SENDMAIL, "-i", "-t"], timeout=SENDMAIL_TIMEOUT, stdin=bytes(
             compose(recipient, event.get("timestamp", ""), summary, reason)))
     except MailhaError as error:
         print(f"mailha-alert: {error}", file=sys.stderr)

@@ -28,7 +28,7 @@ TIMEOUT = 2 * delivery.TIMEOUT + 30
 
 
 @dataclass
-class Trial:
+class AlertTestResult:
     """The result on one node.
 
     sent: a description of each path that has accepted the alert. warnings: unknown settings.
@@ -61,11 +61,11 @@ def other_nodes(machine: Machine) -> list[str]:
     return [node for node in nodes if node.partition(".")[0].lower() != local]
 
 
-def run(machine: Machine) -> Trial:
+def run(machine: Machine) -> AlertTestResult:
     """Send a test alert from this node by each path."""
     settings, problems = watch_settings.read(machine)
-    result = Trial(warnings=[str(problem) for problem in problems],
-                   has_timer=bool(machine.files.link(watch_settings.LINK)))
+    result = AlertTestResult(warnings=[str(problem) for problem in problems],
+                             has_timer=bool(machine.files.link(watch_settings.LINK)))
     node = own_name()
     alert = delivery.Alert(
         f"test alert from {node}", f"'mailha alert test' has sent this message from {node}.\n"
@@ -83,15 +83,15 @@ def run(machine: Machine) -> Trial:
     return result
 
 
-def ask(machine: Machine, node: str) -> Trial:
+def run_on_peer(machine: Machine, node: str) -> AlertTestResult:
     """Let another node send a test alert. Raises errors.Failed if the node gives no result."""
     reason = "it is not paired with this node, and root has no SSH key for it"
     try:
-        for output in ssh.ask(machine, node, ssh.ALERT, TIMEOUT,
-                              json.dumps(_digests(machine)).encode()):
+        for output in ssh.run_remote(machine, node, ssh.ALERT, TIMEOUT,
+                                     json.dumps(_digests(machine)).encode()):
             try:
                 reply = json.loads(output)
-                return Trial(**{name: reply[name] for name in asdict(Trial())})
+                return AlertTestResult(**{name: reply[name] for name in asdict(AlertTestResult())})
             except (ValueError, TypeError, KeyError):
                 reason = "its reply is invalid"
     except ChildTimedOut:
@@ -103,7 +103,7 @@ def ask(machine: Machine, node: str) -> Trial:
                         remedy=f"run 'mailha alert test --here' on {node}")
 
 
-def answer(machine: Machine, request: str) -> str:
+def run_for_peer(machine: Machine, request: str) -> str:
     """Send a test alert on behalf of another node, and return the result. Raises errors.Failed."""
     try:
         peer_digests = dict(json.loads(request))

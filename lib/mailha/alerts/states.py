@@ -16,12 +16,12 @@ WARN, AWAY, DANGER = 1, 2, 3
 
 REMINDER = 24 * 3600.0
 
-EASED = 300.0
+DOWNGRADE_DELAY = 300.0
 """Seconds to wait before reporting that a critical problem has become a warning. Pacemaker's
 monitors take two minutes to notice a repair, and the all-clear usually follows in that time.
 """
 
-KEPT = 30
+MAX_RUNS = 30
 """The number of runs to remember. It covers more than the longest grace period."""
 
 
@@ -77,7 +77,7 @@ class Ledger:
     reported: dict[str, Reported] = field(default_factory=dict)
 
 
-class Seen(NamedTuple):
+class RunObservation(NamedTuple):
     """The input from the current run.
 
     problems: the worst first. is_whole: see Run. fencing: the time of a recent fencing and a
@@ -98,23 +98,25 @@ class Decision(NamedTuple):
     ended: list[str]
 
 
-def decide(ledger: Ledger, runs: list[Run], observation: Seen, monotonic: float, now: float
+def decide(ledger: Ledger, runs: list[Run], observation: RunObservation, monotonic: float,
+           now: float
            ) -> Decision | None:
     """Append the current run to `runs`, update the ledger, and return the alert that is due."""
-    runs[:] = [*runs[1 - KEPT:], Run(monotonic, {
+    runs[:] = [*runs[1 - MAX_RUNS:], Run(monotonic, {
         problem.topic: problem.severity for problem in observation.problems
         if not problem.is_fading or problem.topic in ledger.reported}, observation.is_whole)]
     present = {problem.topic: problem for problem in observation.problems}
     before = dict(ledger.reported)
     is_lagging = any(problem.lags for problem in observation.problems)
     # Problems with one cause end at different times, and get one all-clear.
-    delay = EASED if is_lagging or len(runs) > 1 and set(runs[-2].severities) - set(present) \
+    delay = DOWNGRADE_DELAY if is_lagging or len(runs) > 1 \
+        and set(runs[-2].severities) - set(present) \
         else 0.0
     ended = [ledger.reported.pop(topic).headline for topic in before
              if len(runs) > 1 and all(run.is_whole and topic not in run.severities
                                       for run in runs[-2:]) and _age(runs, topic, 0, 0) >= delay]
     for topic, reported in list(ledger.reported.items()):
-        if topic in present and _age(runs, topic, 1, reported.severity - 1) >= EASED:
+        if topic in present and _age(runs, topic, 1, reported.severity - 1) >= DOWNGRADE_DELAY:
             ended += [reported.headline] * (reported.severity > WARN)
             ledger.reported[topic] = Reported(present[topic].severity, present[topic].headline)
     new = [problem for problem in observation.problems if _is_new(problem, ledger, runs)]
@@ -136,7 +138,8 @@ def decide(ledger: Ledger, runs: list[Run], observation: Seen, monotonic: float,
     return Decision(subject, {0: "ok", DANGER: "critical"}.get(worst, "warning"), ended)
 
 
-def _other_subject(ledger: Ledger, runs: Sequence[Run], observation: Seen, ended: Sequence[str],
+def _other_subject(ledger: Ledger, runs: Sequence[Run], observation: RunObservation,
+                   ended: Sequence[str],
                    now: float) -> str:
     """Return the subject of an all-clear, a reminder or the notice of a fencing; "" for none."""
     lasting = [problem.headline

@@ -11,8 +11,8 @@ from mailha.check import maintenance
 from mailha.check.cluster import Situation
 from mailha.check.companions import BY_SETUP
 from mailha.check.finding import CRITICAL, WARNING, Finding
-from mailha.check.nodes import homes
-from mailha.cluster.cib import every
+from mailha.check.nodes import active_nodes
+from mailha.cluster.cib import all_resources
 from mailha.cluster.constraints import on_same_node
 from mailha.common import errors
 from mailha.node.machine import Machine
@@ -26,7 +26,7 @@ ARPING = ("arping", "-D", "-c", "1", "-w", "1", "-I")
 TIMEOUT = 1.5
 
 
-def ask(machine: Machine, situation: Situation) -> dict[str, str]:
+def find_foreign_owners(machine: Machine, situation: Situation) -> dict[str, str]:
     """Return the MAC of any other machine that answers for a floating IPv4 address here."""
     def query_arp(address: str) -> str:
         try:
@@ -48,14 +48,15 @@ def ask(machine: Machine, situation: Situation) -> dict[str, str]:
         return {address: mac for address, mac in zip(local, executor.map(query_arp, local)) if mac}
 
 
-def examine(situation: Situation) -> Iterator[Finding]:
+def find_problems(situation: Situation) -> Iterator[Finding]:
     """Yield the problems of the floating addresses."""
     yield from _duplicates(situation)
     yield from _on_wrong_node(situation)
     for node, facts in situation.facts.items():
         if facts.old_addresses:
             yield Finding(
-                "address-old", WARNING, f"{errors.listed(sorted(facts.old_addresses))} on {node} "
+                "address-old", WARNING,
+                f"{errors.join_names(sorted(facts.old_addresses))} on {node} "
                 f"{'contains' if len(facts.old_addresses) == 1 else 'contain'} "
                 f"{' and '.join(sorted(set(facts.old_addresses.values())))}, which is not a "
                 "floating address", "Mail is sent from the node's fixed address, or the standby's "
@@ -68,7 +69,7 @@ def _on_wrong_node(situation: Situation) -> Iterator[Finding]:
     floating = dict(_floating(situation))
     for name, address in floating.items() if active and not situation.status.changing else ():
         places = situation.status.places.get(name, set())
-        if places and places.isdisjoint(homes(situation)) \
+        if places and places.isdisjoint(active_nodes(situation)) \
                 and on_same_node(situation.cib, name) <= floating.keys():
             yield Finding(
                 "address-apart", WARNING, f"the floating address {address} ('{name}') runs on "
@@ -88,10 +89,10 @@ def _duplicates(situation: Situation) -> Iterator[Finding]:
         holders = {node for node, facts in situation.facts.items() if address in facts.addresses}
         if situation.status.changing if not places else (places - holders) & set(situation.facts):
             continue        # the address is moving right now
-        if address in situation.strangers and not holders - places:
+        if address in situation.foreign_owners and not holders - places:
             yield Finding(
                 "address-foreign", WARNING, f"a machine with the MAC address "
-                f"{situation.strangers[address]} also answers for {address} ('{name}')",
+                f"{situation.foreign_owners[address]} also answers for {address} ('{name}')",
                 "Some clients reach that machine and get no mail.",
                 "find the machine and remove the address from it; if it is a router that answers "
                 "for every address (proxy ARP), use --ignore address-foreign")
@@ -106,7 +107,7 @@ def _duplicates(situation: Situation) -> Iterator[Finding]:
 
 def _floating(situation: Situation) -> Iterator[tuple[str, str]]:
     """Yield the resource name and the address of each floating address."""
-    for resource in every(situation.cib):
+    for resource in all_resources(situation.cib):
         address = canonical(resource.value("ip") or resource.value("ipv6addr"))
         if resource.agent in AGENTS and not resource.is_cloned and address:
             yield resource.identifier, address

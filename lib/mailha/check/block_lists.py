@@ -9,7 +9,7 @@ from mailha.check.finding import CRITICAL, Finding
 from mailha.products.postfix.settings import MAIN_CF
 
 
-def examine(lists: Mapping[str, Sequence[str]]) -> Iterator[Finding]:
+def find_problems(lists: Mapping[str, Sequence[str]]) -> Iterator[Finding]:
     """Yield the nodes on which Postfix rejects all mail. lists: the names of the lists, by node."""
     for node, names in lists.items():
         if names:

@@ -9,7 +9,7 @@ import time
 from typing import Iterable, Iterator, Mapping
 
 from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
-from mailha.common.errors import listed
+from mailha.common.errors import join_names
 from mailha.node.machine import Machine
 from mailha.products.catalog import PRODUCTS
 from mailha.products.postfix.settings import MAIN_CF
@@ -48,7 +48,7 @@ def collect(machine: Machine, files: Iterable[str]) -> dict[str, float]:
     return expiries
 
 
-def examine(certificates: Mapping[str, Mapping[str, float]], now: float) -> Iterator[Finding]:
+def find_problems(certificates: Mapping[str, Mapping[str, float]], now: float) -> Iterator[Finding]:
     """Yield the certificates that have expired, expire soon, or differ between the nodes.
 
     certificates: the result of collect(), by node.
@@ -60,7 +60,7 @@ def examine(certificates: Mapping[str, Mapping[str, float]], now: float) -> Iter
     if differing:
         # A certificate that a package generates belongs to its machine; config-sync skips it.
         yield Finding("certificate-differs", NOTE,
-                      f"the nodes have different certificates in {listed(differing)}",
+                      f"the nodes have different certificates in {join_names(differing)}",
                       "After a failover, mail clients ask their users to trust the certificate.",
                       "configure your own certificate on the active node; config-sync copies it")
     reported = set()

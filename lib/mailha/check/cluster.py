@@ -13,7 +13,7 @@ from mailha.check.power import PowerReading
 from mailha.cluster import quorum, stonith
 from mailha.cluster.cib import Cib, boolean, property_values
 from mailha.cluster.pacemaker import Status
-from mailha.cluster.quorum import Ballot
+from mailha.cluster.quorum import QuorumVotes
 from mailha.node.machine import Machine
 from mailha.site import service
 from mailha.site.service import MailService
@@ -40,14 +40,14 @@ class Situation:
     cib: Cib
     status: Status
     facts: dict[str, Facts]
-    silent: list[str] = field(default_factory=list)
+    unresponsive: list[str] = field(default_factory=list)
     links: str = ""
     corosync: str = ""
     fencing: stonith.FencingVerdict = field(default_factory=lambda: stonith.FencingVerdict([]))
-    strangers: dict[str, str] = field(default_factory=dict)
-    tried: str = ""
+    foreign_owners: dict[str, str] = field(default_factory=dict)
+    tested_devices: str = ""
     power: Sequence[PowerReading] = ()
-    ballot: Ballot | None = None
+    ballot: QuorumVotes | None = None
 
     @functools.cached_property
     def service(self) -> MailService | None:

@@ -14,13 +14,13 @@ from itertools import permutations
 from typing import Collection, Iterator, Mapping, Sequence
 
 from mailha.check.finding import WARNING, Finding
-from mailha.cluster.cib import Cib, every
+from mailha.cluster.cib import Cib, all_resources
 from mailha.common import text_files
-from mailha.node.cgroups import usual
+from mailha.node.cgroups import default_path
 from mailha.node.machine import Machine
 from mailha.products.catalog import PRODUCTS, in_cluster
 
-STAYS = "/etc/mailha/one-node"
+ONE_NODE_FILE = "/etc/mailha/one-node"
 """The names of the companion services that are meant to run on one node only, one per line. `mailha
 setup` writes the file on both nodes."""
 
@@ -33,7 +33,7 @@ LIST_ACTIVE = ("systemctl", "list-units", "--plain", "--no-legend", "--full",
 ENABLED = ("/etc/systemd/system", "/run/systemd/generator.late")
 """The directories with links to the units that start at boot. The second is for init scripts."""
 
-OF_THE_MACHINE = """
+SYSTEM_UNITS = """
     *getty* accounts-daemon acpid alsa* apparmor* apport* apt-* atd auditd autovt@* blk-availability
     bluetooth booth* btrfs* chrony* cloud-* cockpit* colord console-setup* containerd corosync*
     crm_* cron* cryptdisks* csync2* cups* dbus* ddclient debug-shell dlm* dmraid* dnf-* dpkg-*
@@ -52,7 +52,7 @@ OF_THE_MACHINE = """
 """.split()
 """Patterns of the services and timers that belong to any machine or cluster, without suffix."""
 
-CRON_OF_THE_MACHINE = """
+SYSTEM_CRON_FILES = """
     0* anacron apport apt-compat aptitude bsdmainutils certbot cracklib-runtime dailyjobs dpkg
     e2scrub* fstrim locate logrotate man-db mdadm mlocate ntp* passwd php plocate popularity-contest
     raid-check rhsmd rpm sysstat ubuntu-* update-* zfs*
@@ -66,23 +66,23 @@ CRONTABS = ("/var/spool/cron/crontabs", "/var/spool/cron/tabs", "/var/spool/cron
 SCRIPTS = ("/etc/cron.hourly", "/etc/cron.daily", "/etc/cron.weekly", "/etc/cron.monthly")
 
 SMTP = 25
-OF_THIS_NODE = ("127.0.0.1", "::1")
+LOOPBACK = ("127.0.0.1", "::1")
 """The loopback addresses: only local programs can reach a service there."""
 
 BY_SETUP = "mailha setup"
 BY_HAND = ("start it there too, or let the cluster run it; if it should run on one node only, "
-           f"add its name to {STAYS} on both nodes")
+           f"add its name to {ONE_NODE_FILE} on both nodes")
 """The remedies for a difference: in a cluster that `mailha setup` has built, and in any other."""
 
 BY_CONVERSION = ("mailha setup, and let it convert the pair ('convert: yes'); if it should run on "
-                 f"one node only, add its name to {STAYS} on both nodes")
+                 f"one node only, add its name to {ONE_NODE_FILE} on both nodes")
 """The remedy for a pair that setup has built, but that does not move its whole site."""
 
 _PLURAL = {"runs": "run", "starts at boot": "start at boot", "has jobs": "have jobs"}
 
 
 @dataclass
-class Neighbour:
+class CompanionFacts:
     """A service, a timer, or a file of cron jobs.
 
     runs: it is running now.
@@ -101,12 +101,12 @@ class Neighbour:
     takes_letters: bool = False
 
 
-def collect(machine: Machine, cib: Cib) -> dict[str, Neighbour]:
+def collect(machine: Machine, cib: Cib) -> dict[str, CompanionFacts]:
     """Return the companion services by unit name, or by path for cron jobs.
 
     Raises errors.Failed.
     """
-    started = [unit for resource in every(cib) for product in PRODUCTS
+    started = [unit for resource in all_resources(cib) for product in PRODUCTS
                if resource.agent == product.type for unit in product.starts]
     companions = dict(_units(machine, _managed_units(cib), started))
     _add_listeners(machine, companions)
@@ -114,21 +114,22 @@ def collect(machine: Machine, cib: Cib) -> dict[str, Neighbour]:
     return companions
 
 
-def settled(machine: Machine) -> list[str]:
+def read_one_node_list(machine: Machine) -> list[str]:
     """Return the names of the services that are meant to run on one node only.
 
     One unit stands for all units of the same program: Debian's Postfix has two.
     """
-    names = text_files.names("\n".join(_lines(machine, STAYS)))
+    names = text_files.parse_list("\n".join(_lines(machine, ONE_NODE_FILE)))
     return names + [unit for product in PRODUCTS if not set(names).isdisjoint(product.units)
                     for unit in product.units if unit not in names]
 
 
-def missing(first: Mapping[str, Neighbour], second: Mapping[str, Neighbour]) -> dict[str, str]:
+def missing(first: Mapping[str, CompanionFacts],
+            second: Mapping[str, CompanionFacts]) -> dict[str, str]:
     """Return the services that the first node has and the second lacks, each with its verb."""
     verbs = {}
     for name, companion in first.items():
-        counterpart = second.get(name, Neighbour(False, False))
+        counterpart = second.get(name, CompanionFacts(False, False))
         if counterpart.on_demand:
             continue
         if companion.runs and not counterpart.runs:
@@ -140,8 +141,8 @@ def missing(first: Mapping[str, Neighbour], second: Mapping[str, Neighbour]) -> 
     return verbs
 
 
-def examine(companions: Mapping[str, Mapping[str, Neighbour]], one_node: Collection[str],
-            active_nodes: Collection[str], remedy: str) -> Iterator[Finding]:
+def find_problems(companions: Mapping[str, Mapping[str, CompanionFacts]], one_node: Collection[str],
+                  active_nodes: Collection[str], remedy: str) -> Iterator[Finding]:
     """Yield the services that will be missing after a failover.
 
     companions: by node. one_node: the names of the services that are meant to run on one node only.
@@ -163,7 +164,7 @@ def _managed_units(cib: Cib) -> list[str]:
     """Return patterns of the units that the cluster starts and stops."""
     patterns = [unit for product in in_cluster(cib).values()
                 for unit in (*product.units, *product.other_units)]
-    for resource in every(cib):
+    for resource in all_resources(cib):
         kind, _, name = resource.agent.partition(":")
         if kind in ("systemd", "service", "lsb"):
             patterns += [name, f"{name}.service"]
@@ -175,7 +176,7 @@ def _matches(name: str, patterns: Sequence[str]) -> bool:
 
 
 def _units(machine: Machine, managed: Sequence[str], started: Sequence[str]
-           ) -> Iterator[tuple[str, Neighbour]]:
+           ) -> Iterator[tuple[str, CompanionFacts]]:
     """Yield services and timers that run, start at boot, or are started by the cluster.
 
     managed: patterns of the units that the cluster manages. started: the units that an agent starts
@@ -190,7 +191,7 @@ def _units(machine: Machine, managed: Sequence[str], started: Sequence[str]
     names = [name for name in sorted({*active, *enabled, *started})
              if name.endswith((".service", ".timer")) and "@." not in name
              and not _matches(name, managed)
-             and not _matches(name.rpartition(".")[0], OF_THE_MACHINE)]
+             and not _matches(name.rpartition(".")[0], SYSTEM_UNITS)]
     units = machine.systemd.units(names, timeout=TIMEOUT) if names else {}
     for name in names:
         at_boot = name in enabled
@@ -198,40 +199,40 @@ def _units(machine: Machine, managed: Sequence[str], started: Sequence[str]
         is_standalone = name in active \
             and units[name].enabled not in ("static", "alias", "transient")
         if units[name].load != "not-found" and (at_boot or is_standalone or name in started):
-            yield name, Neighbour(name in active, at_boot, on_demand=name in started)
+            yield name, CompanionFacts(name in active, at_boot, on_demand=name in started)
 
 
-def _add_listeners(machine: Machine, companions: Mapping[str, Neighbour]) -> None:
+def _add_listeners(machine: Machine, companions: Mapping[str, CompanionFacts]) -> None:
     """Add the ports and sockets on which each service listens."""
     listeners = machine.sockets.listeners()
     endpoints = {listener.inode: f"port {listener.port}" for listener in listeners}
     endpoints.update((inode, path) for path, inodes in machine.sockets.unix_listeners().items()
                      for inode in inodes)
     smtp_inodes = {listener.inode for listener in listeners
-                   if listener.port == SMTP and listener.address not in OF_THIS_NODE}
+                   if listener.port == SMTP and listener.address not in LOOPBACK}
     for name, companion in companions.items():
         if companion.runs and name.endswith(".service"):
-            held = {inode for pid in machine.cgroups.processes(usual(name))
+            held = {inode for pid in machine.cgroups.processes(default_path(name))
                     for inode in machine.sockets.owned_inodes(pid) if inode in endpoints}
             companion.listens = sorted({endpoints[inode] for inode in held})
             companion.takes_letters = not held.isdisjoint(smtp_inodes)
 
 
-def _cron(machine: Machine) -> Iterator[tuple[str, Neighbour]]:
+def _cron(machine: Machine) -> Iterator[tuple[str, CompanionFacts]]:
     """Yield the files that contain cron jobs."""
     for directory in (CRON, *SCRIPTS, *CRONTABS):
         for name in machine.files.names(directory):
             path = f"{directory}/{name}"
             # Except for crontabs, cron ignores files with a dot in their name.
-            if directory not in CRONTABS and ("." in name or _matches(name, CRON_OF_THE_MACHINE)):
+            if directory not in CRONTABS and ("." in name or _matches(name, SYSTEM_CRON_FILES)):
                 continue
             if directory in SCRIPTS:
-                yield path, Neighbour(True, True)
+                yield path, CompanionFacts(True, True)
                 continue
             jobs = [hashlib.sha256(line.encode("utf-8", "replace")).hexdigest()[:16]
                     for line in _lines(machine, path)]
             if jobs:
-                yield path, Neighbour(True, True, jobs=jobs)
+                yield path, CompanionFacts(True, True, jobs=jobs)
 
 
 def _lines(machine: Machine, path: str) -> list[str]:

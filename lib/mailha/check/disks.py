@@ -11,7 +11,7 @@ from mailha.check.cluster import Situation
 from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.check.node import local_disks
 from mailha.cluster import disks
-from mailha.cluster.cib import Resource, every
+from mailha.cluster.cib import Resource, all_resources
 from mailha.cluster.constraints import on_same_node, started_after
 from mailha.node import drbd
 from mailha.products.catalog import in_cluster, of_resource
@@ -24,7 +24,7 @@ _WITHOUT_DEVICES = (GUARD, "ocf:heartbeat:Filesystem", "ocf:heartbeat:IPaddr2")
 """Agents that create no block device. With any other agent, a disk may appear only at its start."""
 
 
-def examine(situation: Situation) -> Iterator[Finding]:
+def find_problems(situation: Situation) -> Iterator[Finding]:
     """Yield the problems of the disks."""
     yield from _mounted_elsewhere(situation)
     yield from _named_twice(situation)
@@ -61,7 +61,7 @@ def _named_twice(situation: Situation) -> Iterator[Finding]:
 
     Skip clusters with guest nodes: each virtual machine has its own disks under the same names.
     """
-    if any(resource.meta("remote-node") != {None} for resource in every(situation.cib)):
+    if any(resource.meta("remote-node") != {None} for resource in all_resources(situation.cib)):
         return
     resources = [resource for resource in local_disks(situation.cib) if not resource.is_stopped]
     for number, first in enumerate(resources):
@@ -79,7 +79,7 @@ def _named_twice(situation: Situation) -> Iterator[Finding]:
 
 def _of_each_node(situation: Situation) -> Iterator[Finding]:
     """Yield the disks that a node mounts at boot, that it lacks, or that have recorded errors."""
-    resources = {resource.identifier: resource for resource in every(situation.cib)}
+    resources = {resource.identifier: resource for resource in all_resources(situation.cib)}
     for node, facts in situation.facts.items():
         for name, disk in facts.disks.items():
             if disk.at_boot:
@@ -132,7 +132,8 @@ def _needs_other_resource(situation: Situation, disk: Resource) -> bool:
     """Return True if another resource must create the device first: LVM, DRBD or iSCSI."""
     return any(resource.agent not in _WITHOUT_DEVICES
                and disk.identifier in started_after(situation.cib, resource.identifier)
-               for resource in every(situation.cib) if resource.identifier != disk.identifier
+               for resource in all_resources(situation.cib)
+               if resource.identifier != disk.identifier
                and of_resource(resource) is None)
 
 
@@ -156,7 +157,8 @@ def _order(situation: Situation) -> Iterator[Finding]:
                     f"'{name}' ({product.name}) may start without its disk, '{disk.identifier}'",
                     "In the empty directory the server has no users, and bounces all mail.",
                     f"put '{disk.identifier}' before '{name}' in one group")
-    guards = [resource.identifier for resource in every(situation.cib) if resource.agent == GUARD]
+    guards = [resource.identifier
+              for resource in all_resources(situation.cib) if resource.agent == GUARD]
     guarded = {name for guard in guards for name in started_after(situation.cib, guard)
                if name in on_same_node(situation.cib, guard)}
     served = {member for name in in_cluster(situation.cib)

@@ -28,19 +28,19 @@ _RULES_BY_CAUSE = {
 def add_to(machine: Machine, report: SafetyReport) -> None:
     """Add the findings of the simulation to a report about a running cluster."""
     if report.situation:
-        report.findings += examine(machine, report.situation,
-                                   {finding.check for finding in report.findings}, TIMEOUT)
+        report.findings += find_problems(machine, report.situation,
+                                         {finding.check for finding in report.findings}, TIMEOUT)
         report.findings.sort(key=lambda finding: LEVELS.index(finding.level))
 
 
-def examine(machine: Machine, situation: Situation, reported: set[str], seconds: float
-            ) -> Iterator[Finding]:
+def find_problems(machine: Machine, situation: Situation, reported: set[str], seconds: float
+                  ) -> Iterator[Finding]:
     """Yield the effects of single faults.
 
     reported: the names of the rules that already have a finding. seconds: the time limit.
     """
     try:
-        cib = reading.running(machine.children)
+        cib = reading.read_running(machine.children)
         # The search for remedies may take as long as the simulation itself.
         report = proof.prove(cib, quorum.parse(situation.corosync), limit=seconds / 2)
     except errors.MailhaError as error:

@@ -9,17 +9,17 @@ from typing import Iterator
 
 from mailha.check.cluster import Situation
 from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
-from mailha.cluster.cib import every, is_zero, property_values
-from mailha.cluster.devices import devices, hosts_of_map, shared_addresses, wrong_names
+from mailha.cluster.cib import all_resources, is_zero, property_values
+from mailha.cluster.devices import devices, hosts_of_map, shared_addresses, unknown_node_warnings
 
-TRIED = "/var/lib/mailha/setup/proved"
+TESTED_DEVICES = "/var/lib/mailha/setup/proved"
 """The devices with which `mailha setup` has power-cycled a node, as lines of "NODE ADDRESS
 PLUG"."""
 
 _DELAYS = ("pcmk_delay_base", "pcmk_delay_max", "delay", "race_delay")
 
 
-def examine(situation: Situation) -> Iterator[Finding]:
+def find_problems(situation: Situation) -> Iterator[Finding]:
     """Yield the problems of fencing."""
     yield from _verdict(situation)
     yield from _failed_devices(situation)
@@ -33,7 +33,7 @@ def examine(situation: Situation) -> Iterator[Finding]:
 def _verdict(situation: Situation) -> Iterator[Finding]:
     """Yield the problem for which the fencing guard would refuse a start, or log a warning."""
     verdict = situation.fencing
-    manual = next((resource.value("manual_node") for resource in every(situation.cib)
+    manual = next((resource.value("manual_node") for resource in all_resources(situation.cib)
                    if resource.value("manual_node")), "")
     if verdict.reason and manual:
         yield Finding("manual-changeover", NOTE, f"only '{manual}' may run the mail (manual_node)",
@@ -69,7 +69,7 @@ def _failed_devices(situation: Situation) -> Iterator[Finding]:
 
 def _names(situation: Situation) -> Iterator[Finding]:
     """Yield the devices that are configured for no node, or for two different nodes."""
-    for warning in wrong_names(situation.cib):
+    for warning in unknown_node_warnings(situation.cib):
         yield Finding("fence-device-name", CRITICAL, warning.reason,
                       "If that node fails, it is not fenced, and no node takes over.",
                       warning.remedy)
@@ -103,7 +103,7 @@ def _race(situation: Situation) -> Iterator[Finding]:
     delay = property_values(situation.cib, "priority-fencing-delay")
     if any(value and not is_zero(value) for value in delay) or any(
             resource.value(name) and not is_zero(resource.value(name))
-            for resource in every(situation.cib) if resource.identifier in configured
+            for resource in all_resources(situation.cib) if resource.identifier in configured
             for name in _DELAYS):
         return
     yield Finding(
@@ -115,7 +115,7 @@ def _race(situation: Situation) -> Iterator[Finding]:
 
 def _without_fencing(situation: Situation) -> Iterator[Finding]:
     """Yield the disks that may be mounted before a lost node is fenced."""
-    for resource in every(situation.cib):
+    for resource in all_resources(situation.cib):
         for value in resource.meta("requires"):
             if resource.agent == "ocf:heartbeat:Filesystem" and value in ("nothing", "quorum"):
                 yield Finding(
@@ -130,9 +130,10 @@ def _tried(situation: Situation) -> set[str]:
     """Return the nodes that setup has fenced with the devices that are configured now."""
     configured = devices(situation.cib)
     nodes = set()
-    for line in situation.tried.lower().splitlines():
+    for line in situation.tested_devices.lower().splitlines():
         node, *tried = line.split()
-        required = {word for resource in every(situation.cib) if resource.identifier in configured
+        required = {word for resource in all_resources(situation.cib)
+                    if resource.identifier in configured
                     and configured[resource.identifier].may_fence(node)
                     for word in (resource.value("ip").lower(), hosts_of_map(
                         resource.value("pcmk_host_map").lower()).get(node, ""))}

@@ -34,7 +34,7 @@ def last_probe(situation: Situation) -> tuple[ProbeResult, float] | None:
     return (facts.probe, max(age, 0.0)) if is_current else None
 
 
-def examine(situation: Situation) -> Iterator[Finding]:
+def find_problems(situation: Situation) -> Iterator[Finding]:
     """Yield each test that keeps failing, or why there is no probe."""
     service = situation.service
     active = service.node(situation.status) if service else None

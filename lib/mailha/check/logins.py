@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Iterable, Iterator, Mapping
 
 from mailha.check.finding import NOTE, WARNING, Finding
-from mailha.common.errors import listed
+from mailha.common.errors import join_names
 from mailha.node.machine import Machine
 from mailha.products.cyrus import saslauthd
 from mailha.products.cyrus import users as cyrus
@@ -72,7 +72,7 @@ def collect(machine: Machine, accounts: Iterable[Accounts]) -> Logins:
     return facts
 
 
-def examine(logins: Mapping[str, Logins]) -> Iterator[Finding]:
+def find_problems(logins: Mapping[str, Logins]) -> Iterator[Finding]:
     """Yield the problems that prevent logins on a node. logins: the facts, by node."""
     for node, facts in logins.items():
         if facts.silent and not facts.on_demand:
@@ -94,7 +94,7 @@ def examine(logins: Mapping[str, Logins]) -> Iterator[Finding]:
         if facts.strange:
             yield Finding(
                 "passwords-unread", WARNING,
-                f"the passwords of {listed(facts.strange)} are for the realm {node}, but Cyrus "
+                f"the passwords of {join_names(facts.strange)} are for the realm {node}, but Cyrus "
                 f"uses {facts.realm}", "Their passwords are refused.",
                 shlex.join(["saslpasswd2", "-u", facts.realm, "-c", facts.strange[0]]), node)
     yield from _different_uids(logins)
@@ -105,7 +105,7 @@ def examine(logins: Mapping[str, Logins]) -> Iterator[Finding]:
         if missing:
             first = shlex.quote(missing[0])
             yield Finding(
-                "user-missing", WARNING, f"{listed(missing)} can log in on the other node, but "
+                "user-missing", WARNING, f"{join_names(missing)} can log in on the other node, but "
                 f"not on {node}", "After a failover they get no mail.", "create them there too: "
                 f"useradd -M -s /usr/sbin/nologin {first}; passwd {first}", node)
     all_users = sorted({name for names in users_by_node.values() for name in names})
@@ -113,7 +113,8 @@ def examine(logins: Mapping[str, Logins]) -> Iterator[Finding]:
                  if _differ([names[name] for names in users_by_node.values() if name in names])]
     if differing:
         yield Finding(
-            "user-password", NOTE, f"the password of {listed(differing)} was changed on one node "
+            "user-password", NOTE,
+            f"the password of {join_names(differing)} was changed on one node "
             "only", "The new password is refused after a failover.",
             "change it on the other node too: passwd " + shlex.quote(differing[0]))
 
@@ -126,7 +127,7 @@ def _different_uids(logins: Mapping[str, Logins]) -> Iterator[Finding]:
     if differing:
         first = shlex.quote(differing[0])
         yield Finding("user-number", WARNING,
-                      f"{listed(differing)} {'has' if len(differing) == 1 else 'have'} a different "
+                      f"{join_names(differing)} {'has' if len(differing) == 1 else 'have'} a different "
                       "uid on each node", "After a failover they cannot open their mail.",
                       f"on the standby: usermod --uid N {first}, with the uid that 'id -u {first}' "
                       "shows on the active node")

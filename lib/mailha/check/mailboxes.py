@@ -26,7 +26,7 @@ def collect(machine: Machine, cib: Cib, products: Iterable[Product], unknown: li
     return states
 
 
-def examine(by_node: Mapping[str, Mapping[str, MailboxState]]) -> Iterator[Finding]:
+def find_problems(by_node: Mapping[str, Mapping[str, MailboxState]]) -> Iterator[Finding]:
     """Yield damaged, dropped and repaired mailboxes. by_node: the results of collect()."""
     for node, states in by_node.items():
         for resource, state in states.items():

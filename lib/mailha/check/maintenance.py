@@ -12,7 +12,7 @@ from typing import Iterator
 
 from mailha.check.cluster import Situation, is_on
 from mailha.check.finding import WARNING, Finding
-from mailha.cluster.cib import Cib, Resource, boolean, every, find, pairs
+from mailha.cluster.cib import Cib, Resource, all_resources, boolean, find, pairs
 from mailha.products.catalog import in_cluster
 
 MODE = "maintenance-mode"
@@ -22,7 +22,7 @@ _UNMANAGED_BY = {"maintenance": True, "is-managed": False}
 """The meta-attributes that make one resource unmanaged, with the value that does so."""
 
 
-def examine(situation: Situation) -> Iterator[Finding]:
+def find_problems(situation: Situation) -> Iterator[Finding]:
     """Yield each setting that keeps Pacemaker from recovering the mail."""
     status = situation.status
     for node in status.online:
@@ -37,13 +37,13 @@ def examine(situation: Situation) -> Iterator[Finding]:
                       _end_maintenance(_offline(situation),
                                        f"crm_attribute --name {MODE} --delete"))
     managed = in_cluster(situation.cib)
-    for resource in every(situation.cib):
+    for resource in all_resources(situation.cib):
         name, settings = resource.identifier, _settings(resource)
         if name not in managed:
             continue
         if settings:
             remedy = _end_maintenance(unseen(situation, name), "; ".join(
-                removal(situation.cib, resource, setting) for setting in settings))
+                delete_command(situation.cib, resource, setting) for setting in settings))
         elif name in status.unmanaged and not is_global \
                 and status.places[name] <= set(status.watched):
             # Pacemaker itself has made it unmanaged, for example after a failed stop.
@@ -89,7 +89,7 @@ def _settings(resource: Resource) -> list[str]:
             if any(value and boolean(value) is expected for value in resource.meta(name))]
 
 
-def removal(cib: Cib, resource: Resource, setting: str) -> str:
+def delete_command(cib: Cib, resource: Resource, setting: str) -> str:
     """Return the command that deletes a meta-attribute of a resource at the level that sets it."""
     for holder in (resource.identifier, *reversed(resource.containers)):
         element = cib.by_id(holder)

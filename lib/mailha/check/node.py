@@ -16,19 +16,19 @@ from typing import Any, Callable, Iterable
 
 from mailha.check import (certificates, companions, logins, mailboxes, sbd, settings, site,
                           watch_settings)
-from mailha.check.companions import Neighbour
+from mailha.check.companions import CompanionFacts
 from mailha.check.logins import Logins
 from mailha.check.sbd import SbdFacts
 from mailha.check.site import SiteFacts
-from mailha.check.space import OWN_DIRECTORIES
+from mailha.check.space import LOCAL_DIRECTORIES
 from mailha.check.watch_settings import WatchFacts
 from mailha.cluster import boot, disks, mirrors, stonith
-from mailha.cluster.cib import Cib, Resource, every
+from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.common import errors, text_files
 from mailha.flow import result
 from mailha.flow.result import ProbeResult
 from mailha.node import documents, drbd, mounts, space, systemd
-from mailha.node.disks import error_count, name_of, text
+from mailha.node.disks import error_count, name_of
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
 from mailha.node.space import Space
@@ -133,7 +133,7 @@ class Facts:
     addresses: list[str] = field(default_factory=list)
     certificates: dict[str, float] = field(default_factory=dict)
     block_lists: list[str] = field(default_factory=list)
-    neighbours: dict[str, Neighbour] | None = None
+    neighbours: dict[str, CompanionFacts] | None = None
     one_node: list[str] = field(default_factory=list)
     dangers: list[list[str]] = field(default_factory=list)
     mailboxes: dict[str, MailboxState] = field(default_factory=dict)
@@ -178,7 +178,7 @@ def parse(document: str) -> Facts:
             certificates=dict(data.get("certificates", {})),
             block_lists=list(data.get("block_lists", [])),
             neighbours=None if services is None else {
-                name: Neighbour(**_known_fields(Neighbour, values))
+                name: CompanionFacts(**_known_fields(CompanionFacts, values))
                 for name, values in services.items()},
             one_node=list(data.get("one_node", [])),
             dangers=[[setting, why, remedy] for setting, why, remedy in data.get("dangers", [])],
@@ -239,7 +239,7 @@ def collect_quickly(machine: Machine, cib: Cib, name: str) -> Facts:
     facts = Facts(name, machine.clock.wall(), has_timer=machine.files.exists(LINK),
                   probe=result.read(machine))
     parts: list[Callable[[], None]] = [lambda: _space(machine, cib, facts)]
-    if any(resource.agent == mirrors.AGENT for resource in every(cib)):
+    if any(resource.agent == mirrors.AGENT for resource in all_resources(cib)):
         parts.append(lambda: _mirrors(machine, facts))
     return _fill(facts, parts)
 
@@ -274,7 +274,7 @@ def _space(machine: Machine, cib: Cib, facts: Facts) -> None:
     # For a disk that is not mounted, the directory would show the root file system.
     mounted = [directory for directory in mail.directories if directory.startswith("/")
                and table.find(directory).device != table.find("/").device]
-    for measured in space.measure(machine, [*mounted, *OWN_DIRECTORIES], TIMEOUT):
+    for measured in space.measure(machine, [*mounted, *LOCAL_DIRECTORIES], TIMEOUT):
         (facts.space if measured.path in mounted else facts.own_space).append(measured)
 
 
@@ -314,14 +314,14 @@ def _disks(machine: Machine, cib: Cib, facts: Facts) -> None:
 
 def _mirrors(machine: Machine, facts: Facts) -> None:
     """Add whether the DRBD resources are in sync."""
-    facts.mirrors = {name: drbd.trouble(machine, mirror)
+    facts.mirrors = {name: drbd.describe_problem(machine, mirror)
                      for name, mirror in drbd.status(machine, TIMEOUT).items()}
 
 
 def _fstab(machine: Machine) -> list[tuple[str, str]]:
     """Return the device and the line of each fstab entry that is mounted at boot."""
     entries = []
-    for line in content_of(machine, FSTAB).splitlines():
+    for line in read_text(machine, FSTAB).splitlines():
         fields = line.partition("#")[0].split()
         if len(fields) >= 3 and fields[0].startswith(_DEVICES) and fields[2] != "swap" \
                 and fields[1] != "/" and "noauto" not in "".join(fields[3:4]).split(","):
@@ -334,7 +334,7 @@ def _fstab(machine: Machine) -> list[tuple[str, str]]:
 def _units(machine: Machine, cib: Cib, facts: Facts) -> None:
     """Add whether the managed units run, start at boot, or can be started by hand."""
     managed = in_cluster(cib)
-    for resource in every(cib):
+    for resource in all_resources(cib):
         if resource.identifier not in managed:
             continue
         names = _unit_names(machine, cib, resource, managed[resource.identifier])
@@ -357,13 +357,13 @@ def _unit_names(machine: Machine, cib: Cib, resource: Resource, product: Product
 
 def _is_held(machine: Machine, unit: systemd.Unit, resource: str) -> bool:
     """Return True if a unit cannot start on a node without the data, not even by hand."""
-    return not guards.flaw(machine, unit, resource) or any(
+    return not guards.find_problem(machine, unit, resource) or any(
         _NEEDS_MOUNT.search(machine.files.read(path)) for path in unit.files)
 
 
 def _companions(machine: Machine, cib: Cib, facts: Facts) -> None:
     """Add the companion services, and those that the administrator wants on one node only."""
-    facts.one_node = companions.settled(machine)
+    facts.one_node = companions.read_one_node_list(machine)
     facts.neighbours = companions.collect(machine, cib)
 
 
@@ -398,7 +398,7 @@ def _versions(machine: Machine, products: Iterable[Product], facts: Facts) -> No
 def _users(machine: Machine, products: Iterable[Product], facts: Facts) -> None:
     """Add the uid, gid and groups of the users who own the data. The disk stores only the ids."""
     owners = {user for product in products for user in product.users}
-    with_fixed_id = {user for product in products if not product.any_number
+    with_fixed_id = {user for product in products if not product.any_uid
                      for user in product.users}
     memberships: dict[str, list[str]] = {}
     for line in machine.files.read("/etc/passwd").decode("utf-8", "replace").splitlines():
@@ -407,7 +407,7 @@ def _users(machine: Machine, products: Iterable[Product], facts: Facts) -> None:
             memberships[fields[0]] = []
             if fields[0] in with_fixed_id:
                 facts.users[fields[0]] = f"{fields[2]}:{fields[3]}"
-    for line in content_of(machine, "/etc/group").splitlines():
+    for line in read_text(machine, "/etc/group").splitlines():
         fields = line.split(":")
         for user in owners.intersection(fields[-1].split(",") if len(fields) == 4 else ()):
             memberships.setdefault(user, []).append(fields[0])
@@ -430,7 +430,7 @@ def _files(machine: Machine, products: Iterable[Product], facts: Facts) -> None:
                 facts.files[path] = f"{_digest(content, [])} {_digest(content, own_names)}"
 
 
-def content_of(machine: Machine, path: str) -> str:
+def read_text(machine: Machine, path: str) -> str:
     """Return the text of a file, "" if it cannot be read."""
     try:
         return text_files.decode(machine.files.read(path))
@@ -440,7 +440,7 @@ def content_of(machine: Machine, path: str) -> str:
 
 def _own_names(machine: Machine, node: str) -> list[str]:
     """Return this node's name and fixed addresses. Its files may differ in these."""
-    corosync = content_of(machine, stonith.COROSYNC)
+    corosync = read_text(machine, stonith.COROSYNC)
     for section in re.findall(r"\bnode\s*\{([^}]*)\}", corosync):
         values = dict(re.findall(r"^\s*(\w+):\s*(\S+)", section, re.MULTILINE))
         if values.get("name", "").lower() == node.lower():
@@ -467,7 +467,7 @@ def _logins(machine: Machine, cib: Cib | None, products: Iterable[Product], fact
     facts.logins = logins.collect(machine,
                                   [product.accounts(machine, TIMEOUT) for product in products])
     if cib is not None:
-        starting = [resource.identifier for resource in every(cib) for product in products
+        starting = [resource.identifier for resource in all_resources(cib) for product in products
                     if product.starts and resource.agent == product.type]
         facts.logins.on_demand = bool(starting) and not any(
             records.is_active(machine, name) for name in starting)

@@ -11,7 +11,7 @@ from mailha.check import (block_lists, certificates, companions, flow, logins, p
 from mailha.check.cluster import Situation
 from mailha.check.finding import NOTE, WARNING, Finding
 from mailha.check.node import UNKNOWN, Facts
-from mailha.cluster.cib import every
+from mailha.cluster.cib import all_resources
 from mailha.cluster.stonith import COROSYNC
 from mailha.products.bluemind.product import PRODUCT as BLUEMIND
 from mailha.products.catalog import MAIL_SERVERS, mail_servers
@@ -27,21 +27,21 @@ CLOCKS_APART = 10.0
 """Seconds. A smaller difference may be caused by a slow login."""
 
 
-def examine(situation: Situation, moments: Mapping[str, float]) -> Iterator[Finding]:
+def find_problems(situation: Situation, moments: Mapping[str, float]) -> Iterator[Finding]:
     """Yield the differences between the nodes of a cluster.
 
     moments: the time on this node's clock when each other node reported its own time.
     """
     yield from differences(situation.facts, _how_to_update(situation))
-    yield from site.examine({node: facts.site for node, facts in situation.facts.items()})
+    yield from site.find_problems({node: facts.site for node, facts in situation.facts.items()})
     by_node = {node: facts.neighbours for node, facts in situation.facts.items()
                if facts.neighbours is not None}
     one_node = {name for facts in situation.facts.values() for name in facts.one_node}
-    for finding in postfix.examine(situation.cib, by_node, one_node, homes(situation)):
-        one_node.update(postfix.outside(by_node[finding.node]))
+    for finding in postfix.find_problems(situation.cib, by_node, one_node, active_nodes(situation)):
+        one_node.update(postfix.unmanaged_units(by_node[finding.node]))
         yield finding
-    yield from companions.examine(
-        by_node, one_node, homes(situation),
+    yield from companions.find_problems(
+        by_node, one_node, active_nodes(situation),
         companions.BY_SETUP if _is_set_up(situation) else companions.BY_HAND)
     for node, moment in moments.items():
         apart = abs(situation.facts[node].time - moment)
@@ -49,27 +49,29 @@ def examine(situation: Situation, moments: Mapping[str, float]) -> Iterator[Find
             yield Finding("clock", WARNING, f"the clocks of {situation.here} and {node} are "
                           f"{apart:.0f} s apart", "Kerberos logins fail after a failover, and mail "
                           "gets wrong timestamps.", "synchronise both, with chrony for example")
-    yield from settings.examine({node: facts.dangers for node, facts in situation.facts.items()})
-    yield from space.of_nodes({node: facts.own_space for node, facts in situation.facts.items()})
-    yield from watch_settings.examine({node: facts.watch
+    yield from settings.find_problems({node: facts.dangers
                                        for node, facts in situation.facts.items()})
+    yield from space.local_disk_findings({node: facts.own_space
+                                          for node, facts in situation.facts.items()})
+    yield from watch_settings.find_problems({node: facts.watch
+                                             for node, facts in situation.facts.items()})
     if any(facts.has_timer for facts in situation.facts.values()):
         yield from (flow.not_probed(node) for node, facts in situation.facts.items()
-                    if facts.has_timer is False and node not in homes(situation))
+                    if facts.has_timer is False and node not in active_nodes(situation))
     missing = [node for node in situation.status.online if node not in situation.facts]
     if missing:
-        yield not_compared(missing[0], "it did not answer" if missing[0] in situation.silent
+        yield not_compared(missing[0], "it did not answer" if missing[0] in situation.unresponsive
                            else "it is not paired, and root cannot log in with a key")
 
 
 def _is_set_up(situation: Situation) -> bool:
     """Return True if the cluster has the resources that `mailha setup` builds on."""
-    names = {resource.identifier for resource in every(situation.cib)}
+    names = {resource.identifier for resource in all_resources(situation.cib)}
     return any({f"{product.agent.name}_ip", f"{product.agent.name}_config"} <= names
                for product in MAIL_SERVERS)
 
 
-def homes(situation: Situation) -> set[str]:
+def active_nodes(situation: Situation) -> set[str]:
     """Return the nodes that run a mail server. With several mail servers there may be several."""
     return {node for server in mail_servers(situation.cib)
             for node in situation.status.places.get(server.identifier, ())}
@@ -111,12 +113,12 @@ def differences(facts: Mapping[str, Facts], update: str = SAME_RELEASE) -> Itera
                     shlex.join(["usermod", "-aG", ",".join(missing), user]), node)
     yield from _files(facts)
     yield from _passwords(facts)
-    yield from certificates.examine({node: node_facts.certificates
-                                     for node, node_facts in facts.items()},
-                                    max(node_facts.time for node_facts in facts.values()))
-    yield from block_lists.examine({node: node_facts.block_lists
-                                    for node, node_facts in facts.items()})
-    yield from logins.examine({node: node_facts.logins for node, node_facts in facts.items()})
+    yield from certificates.find_problems({node: node_facts.certificates
+                                           for node, node_facts in facts.items()},
+                                          max(node_facts.time for node_facts in facts.values()))
+    yield from block_lists.find_problems({node: node_facts.block_lists
+                                          for node, node_facts in facts.items()})
+    yield from logins.find_problems({node: node_facts.logins for node, node_facts in facts.items()})
 
 
 def not_compared(node: str, reason: str) -> Finding:

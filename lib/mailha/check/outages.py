@@ -15,10 +15,10 @@ from mailha.check import maintenance
 from mailha.check.cluster import Situation, is_on
 from mailha.check.finding import CRITICAL, NOTE, Finding
 from mailha.cluster import constraints, mirrors, witness
-from mailha.cluster.cib import Resource, every
+from mailha.cluster.cib import Resource, all_resources
 from mailha.cluster.devices import has_watchdog
 from mailha.cluster.pacemaker import DEGRADED
-from mailha.common.errors import listed
+from mailha.common.errors import join_names
 from mailha.products.catalog import in_cluster, mail_servers
 from mailha.site import backup
 
@@ -36,7 +36,7 @@ def explain(situation: Situation, resource: Resource) -> Finding:
     name = resource.identifier
     dependencies = constraints.closure({name}, constraints.reverse(
         [*constraints.orders(situation.cib), *constraints.colocations(situation.cib)]))
-    needed = [resource, *(candidate for candidate in every(situation.cib)
+    needed = [resource, *(candidate for candidate in all_resources(situation.cib)
                           if candidate.identifier in dependencies - {name})]
     if backup.banned(situation.cib, time.time()).intersection(dependencies):
         return Finding("stopped", NOTE, f"'{name}' is stopped for a backup", "Users get no mail.",
@@ -50,7 +50,7 @@ def explain(situation: Situation, resource: Resource) -> Finding:
         text = "as the administrator has requested" if server is resource else \
             f"because the administrator has stopped '{server.identifier}'"
         return Finding("stopped", NOTE, f"'{name}' is stopped, {text}", "Users get no mail.",
-                       maintenance.removal(situation.cib, server, "target-role"))
+                       maintenance.delete_command(situation.cib, server, "target-role"))
     reason, remedy = _cause(situation, needed, disabled)
     return Finding("not-running", CRITICAL, f"'{name}' runs on no node{reason and f': {reason}'}",
                    "Users get no mail.", remedy)
@@ -62,10 +62,10 @@ def leave_standby(situation: Situation, node: str) -> str:
         else f"crm_standby --node {shlex.quote(node)} --delete"
 
 
-def go_on_without(situation: Situation, node: str) -> str:
+def remedy_for_dead_node(situation: Situation, node: str) -> str:
     """Return the remedy that lets the cluster continue without a dead node."""
     if situation.is_pair and situation.votes.device_votes and not situation.status.quorate:
-        return witness.go_on_alone(situation.corosync, node)
+        return witness.single_node_remedy(situation.corosync, node)
     if situation.status.quorate and node in situation.status.lost \
             and has_watchdog(situation.cib, node):
         return f"wait a minute: {node} is treated as fenced when its watchdog timeout has passed"
@@ -87,13 +87,13 @@ def _cause(situation: Situation, needed: list[Resource], disabled: list[Resource
     usable = [node for node in status.online if node not in status.standby]
     if disabled:
         return (f"it needs '{disabled[0].identifier}', which the administrator has stopped",
-                maintenance.removal(situation.cib, disabled[0], "target-role"))
+                maintenance.delete_command(situation.cib, disabled[0], "target-role"))
     if is_on(situation.cib, "stop-all-resources"):
         return "stop-all-resources is on", RESUME
     if not status.quorate:
         return "there is no quorum", "start the missing nodes"
     if status.online and not usable:
-        return (f"{listed(status.online)} {'is' if len(status.online) == 1 else 'are'} in standby",
+        return (f"{join_names(status.online)} {'is' if len(status.online) == 1 else 'are'} in standby",
                 leave_standby(situation, status.online[0]))
     for name in (resource.identifier
                  for resource in needed if not status.places.get(resource.identifier)):
@@ -101,7 +101,7 @@ def _cause(situation: Situation, needed: list[Resource], disabled: list[Resource
                 if failure.resource == name and failure.code not in DEGRADED
                 and (failure.code == FATAL or failure.node in usable and (
                     failure.action == "start" or failure.code in HARD
-                    or (name, failure.node) in status.worn_out))}
+                    or (name, failure.node) in status.at_threshold))}
         if bans:
             subject = "it" if name == needed[0].identifier else f"'{name}'"
             return ("; ".join(f"{subject} has failed on {node}{reason and f': {reason}'}"

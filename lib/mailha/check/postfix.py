@@ -9,9 +9,9 @@ from __future__ import annotations
 from typing import Collection, Iterator, Mapping, NamedTuple
 
 from mailha.check import node
-from mailha.check.companions import BY_SETUP, Neighbour
+from mailha.check.companions import BY_SETUP, CompanionFacts
 from mailha.check.finding import NOTE, WARNING, Finding
-from mailha.cluster.cib import Cib, Resource, every
+from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.cluster.constraints import on_same_node
 from mailha.products.catalog import in_cluster, of_resource
 from mailha.products.postfix.product import PRODUCT as POSTFIX
@@ -37,7 +37,7 @@ def place(cib: Cib) -> PostfixPlace | None:
     Return None if the mail server includes its own Postfix, if several mail servers can run on
     different nodes, or if no disk or no address moves with the mail server.
     """
-    resources = every(cib)
+    resources = all_resources(cib)
     servers = [resource for resource in resources if resource.identifier in in_cluster(cib)
                and in_cluster(cib)[resource.identifier].has_mailboxes]
     if not servers or any(POSTFIX.runs_with_any_agent(resource) for resource in resources):
@@ -66,14 +66,15 @@ def _nearest(server: Resource, candidates: list[Resource]) -> list[Resource]:
             for resource in candidates if resource.containers == server.containers] or candidates
 
 
-def outside(companions: Mapping[str, Neighbour]) -> list[str]:
+def unmanaged_units(companions: Mapping[str, CompanionFacts]) -> list[str]:
     """Return the units of a Postfix that accepts mail from outside and is not in the cluster."""
     units = [name for name in companions if POSTFIX.runs_unit(name)]
     return units if any(companions[name].takes_letters for name in units) else []
 
 
-def examine(cib: Cib, companions: Mapping[str, Mapping[str, Neighbour]], one_node: Collection[str],
-            active_nodes: Collection[str]) -> Iterator[Finding]:
+def find_problems(cib: Cib, companions: Mapping[str, Mapping[str, CompanionFacts]],
+                  one_node: Collection[str],
+                  active_nodes: Collection[str]) -> Iterator[Finding]:
     """Yield a finding if Postfix stays on its node in a failover.
 
     A Postfix that only sends the node's local mail is ignored. companions: by node. one_node: the
@@ -82,10 +83,11 @@ def examine(cib: Cib, companions: Mapping[str, Mapping[str, Neighbour]], one_nod
     remedy = BY_SETUP if len(cib.members()) == 2 else \
         "add a resource of ocf:mailha:postfix: 'man ocf_mailha_postfix'"
     for active in active_nodes:
-        units = outside(companions.get(active, {}))
+        units = unmanaged_units(companions.get(active, {}))
         if not units or not set(units).isdisjoint(one_node) or place(cib) is None:
             continue
-        others = [outside(services) for node, services in companions.items() if node != active]
+        others = [unmanaged_units(services)
+                  for node, services in companions.items() if node != active]
         if all(others):
             yield Finding("postfix", NOTE, f"Postfix on {active} does not move with the mail",
                           "Messages that it has accepted but not yet delivered stay on a dead node "

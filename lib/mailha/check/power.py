@@ -20,12 +20,12 @@ from mailha.cluster.pacemaker import Status
 from mailha.common import errors
 from mailha.node.machine import Machine
 
-DOUBT = 8.0
+RECHECK_DELAY = 8.0
 """Seconds before a node that reads "off" is checked again. It may have just died, and Corosync
 needs this long to notice."""
 
 
-OWN = 3.0
+OWN_DEVICE_TIMEOUT = 3.0
 """Seconds for the device of this node, which the node itself may be unable to reach."""
 
 
@@ -49,9 +49,9 @@ def read(machine: Machine, cib: Cib, here: str, status: Status, seconds: float
         device, node = pair
         try:
             is_on = power.is_on(machine, cib, device, node,
-                                min(seconds, OWN) if node == here else seconds)
+                                min(seconds, OWN_DEVICE_TIMEOUT) if node == here else seconds)
             if not is_on and node != here:
-                machine.clock.sleep(DOUBT)
+                machine.clock.sleep(RECHECK_DELAY)
                 is_on = node not in pacemaker.status(machine, seconds).online \
                     or power.is_on(machine, cib, device, node, seconds)
             return PowerReading(device.name, node, is_on)
@@ -71,7 +71,7 @@ def _is_for(device: Device, node: str) -> bool:
     return device.may_fence(node) and device.node in ("", node.lower())
 
 
-def examine(readings: Sequence[PowerReading], here: str, status: Status) -> Iterator[Finding]:
+def find_problems(readings: Sequence[PowerReading], here: str, status: Status) -> Iterator[Finding]:
     """Yield the devices that report a running node as off, or that do not answer.
 
     A missing answer is ignored on a node that does not run the device, because many BMCs cannot be

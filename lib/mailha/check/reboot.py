@@ -10,11 +10,11 @@ from mailha.check import watchdog
 from mailha.check.cluster import Situation
 from mailha.check.finding import NOTE, WARNING, Finding
 from mailha.cluster import boot
-from mailha.cluster.cib import every, property_values
+from mailha.cluster.cib import all_resources, property_values
 from mailha.cluster.devices import devices
 
 
-def examine(situation: Situation) -> Iterator[Finding]:
+def find_problems(situation: Situation) -> Iterator[Finding]:
     """Yield the problems that can occur when a fenced node is powered on again."""
     yield from _too_early(situation)
     yield from _resumed(situation)
@@ -48,7 +48,7 @@ def _resumed(situation: Situation) -> Iterator[Finding]:
     configured = devices(situation.cib)
     is_left_off = any(action in ("off", "poweroff") for name in ("stonith-action", "fencing-action")
                       for action in property_values(situation.cib, name))
-    for resource in every(situation.cib):
+    for resource in all_resources(situation.cib):
         device = configured.get(resource.identifier)
         if device is None or not device.method.resumes or device.is_stopped or is_left_off \
                 or resource.value("pcmk_reboot_action") == "off":

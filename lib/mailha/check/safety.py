@@ -12,7 +12,7 @@ from mailha.check import (addresses, cluster, disks, fencing, flow, mailboxes, n
                           services, space, watchdog)
 from mailha.check.cluster import Situation
 from mailha.check.finding import CRITICAL, LEVELS, Finding
-from mailha.check.node import Facts, collect, collect_quickly, content_of, parse
+from mailha.check.node import Facts, collect, collect_quickly, parse, read_text
 from mailha.cluster import cib as cibs
 from mailha.cluster import pacemaker, quorum, stonith, witness
 from mailha.cluster.cib import Cib, CibUnreadable, read
@@ -22,16 +22,16 @@ from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
 from mailha.sync import link, peers, ssh
 
-QUESTION, HURRY = 5.0, 4.0
+QUERY_TIMEOUT, NAGIOS_QUERY_TIMEOUT = 5.0, 4.0
 """Seconds for one query to Pacemaker or Corosync: normally, and for Nagios. An idle node needs a
 few hundredths of a second, a very busy node several seconds. Reading the CIB may take twice as
 long, and Nagios must learn within ten seconds that Pacemaker hangs."""
 
-LOGIN = 15.0
+FACTS_TIMEOUT = 15.0
 """Seconds for the other nodes to send their facts, all in parallel. An idle node needs one
 second."""
 
-NAGIOS = 5.0
+NAGIOS_POWER_TIMEOUT = 5.0
 """Seconds for the fencing devices with --nagios, because Nagios often gives up after ten."""
 
 
@@ -61,23 +61,23 @@ class SafetyReport:
         return not any(finding.level in LEVELS[:2] for finding in self.findings)
 
 
-def own_facts(machine: Machine) -> Facts:
+def local_facts(machine: Machine) -> Facts:
     """Return the facts of this node, with or without a cluster."""
     try:
-        cib = read(machine, QUESTION)
-        name = pacemaker.own_name(machine, QUESTION)
+        cib = read(machine, QUERY_TIMEOUT)
+        name = pacemaker.own_name(machine, QUERY_TIMEOUT)
     except errors.MailhaError:
         return collect(machine, None, os.uname().nodename.partition(".")[0], mailha.__version__)
     return collect(machine, cib, name, mailha.__version__)
 
 
-def examine(machine: Machine, supplied: list[Facts], *, login: bool) -> SafetyReport:
+def run_checks(machine: Machine, supplied: list[Facts], *, login: bool) -> SafetyReport:
     """Return all findings about the cluster of this node.
 
     supplied: facts of other nodes from --with. login: query the other nodes
     by SSH. Raises errors.Failed if Pacemaker runs but does not answer.
     """
-    timeout = QUESTION if login else HURRY
+    timeout = QUERY_TIMEOUT if login else NAGIOS_QUERY_TIMEOUT
     try:
         cib = read(machine, 2 * timeout)
     except CibUnreadable:
@@ -89,28 +89,31 @@ def examine(machine: Machine, supplied: list[Facts], *, login: bool) -> SafetyRe
     report = SafetyReport(situation.here)
     with ThreadPoolExecutor(2) as executor:
         readings = executor.submit(power.read, machine, cib, situation.here, situation.status,
-                                   LOGIN if login else NAGIOS)
-        strangers = executor.submit(addresses.ask, machine,
+                                   FACTS_TIMEOUT if login else NAGIOS_POWER_TIMEOUT)
+        strangers = executor.submit(addresses.find_foreign_owners, machine,
                                     replace(situation, facts=dict(situation.facts)))
         moments = _add_other_nodes(machine, situation, report) if login else {}
-    situation.strangers = strangers.result()
+    situation.foreign_owners = strangers.result()
     situation.power = readings.result()
     _apply_rules(situation, moments, report)
     report.findings.sort(key=lambda finding: LEVELS.index(finding.level))
     return report
 
 
-def quickly(machine: Machine) -> Situation:
+def read_situation(machine: Machine) -> Situation:
     """Return the input for of_cluster(), within a fraction of a second. Raises errors.Failed."""
-    return _situation(machine, cibs.parse(pacemaker.ask(machine, cibs.QUERY, QUESTION)), QUESTION,
+    return _situation(machine, cibs.parse(pacemaker.run_tool(machine, cibs.QUERY, QUERY_TIMEOUT)),
+                      QUERY_TIMEOUT,
                       quick=True)
 
 
-def of_cluster(situation: Situation) -> list[Finding]:
+def cluster_findings(situation: Situation) -> list[Finding]:
     """Return the findings that Pacemaker, Corosync, the disks and the last probe show."""
-    return [*flow.examine(situation), *watchdog.of_cluster(situation), *fencing.examine(situation),
-            *disks.examine(situation), *services.examine(situation),
-            *space.of_mail({node: facts.space for node, facts in situation.facts.items()})]
+    return [*flow.find_problems(situation), *watchdog.cluster_findings(situation),
+            *fencing.find_problems(situation),
+            *disks.find_problems(situation), *services.find_problems(situation),
+            *space.mail_disk_findings({node: facts.space
+                                       for node, facts in situation.facts.items()})]
 
 
 def compare(machine: Machine) -> tuple[SafetyReport, Situation]:
@@ -118,11 +121,11 @@ def compare(machine: Machine) -> tuple[SafetyReport, Situation]:
 
     No BMC is queried and no fault is simulated. Raises errors.Failed.
     """
-    situation = _situation(machine, read(machine, 2 * QUESTION), QUESTION, quick=False)
+    situation = _situation(machine, read(machine, 2 * QUERY_TIMEOUT), QUERY_TIMEOUT, quick=False)
     report = SafetyReport(situation.here)
     _apply_rules(situation, _add_other_nodes(machine, situation, report), report)
-    quick = of_cluster(replace(situation, facts={node: facts.quick_part()
-                                                 for node, facts in situation.facts.items()}))
+    quick = cluster_findings(replace(situation, facts={node: facts.quick_part()
+                                                       for node, facts in situation.facts.items()}))
     report.findings = [finding for finding in report.findings if finding not in quick]
     return report, situation
 
@@ -149,13 +152,13 @@ def _situation(machine: Machine, cib: Cib, timeout: float, *, quick: bool) -> Si
     facts = collect_quickly(machine, cib, here) if quick \
         else collect(machine, cib, here, mailha.__version__)
     situation = Situation(here, cib, status, {here: facts},
-                          corosync=content_of(machine, stonith.COROSYNC),
-                          tried=content_of(machine, fencing.TRIED))
+                          corosync=read_text(machine, stonith.COROSYNC),
+                          tested_devices=read_text(machine, fencing.TESTED_DEVICES))
     try:
         situation.links = cluster.links(machine, timeout)
         if situation.votes.device_votes or watchdog.sbd_devices(cib):
-            situation.ballot = witness.ask(machine, timeout)
-        situation.fencing = stonith.examine(machine, cib, here, "", timeout)
+            situation.ballot = witness.query_votes(machine, timeout)
+        situation.fencing = stonith.check_fencing(machine, cib, here, "", timeout)
     except errors.MailhaError as error:
         facts.unknown.append(str(error))
     return situation
@@ -172,7 +175,7 @@ def _add_other_nodes(machine: Machine, situation: Situation, report: SafetyRepor
             moments[facts.node] = machine.clock.wall()
         elif facts:
             report.unknown.append(f"the facts of {node}: {facts}")
-            situation.silent.append(node)
+            situation.unresponsive.append(node)
     return moments
 
 
@@ -183,12 +186,12 @@ def _apply_rules(situation: Situation, moments: dict[str, float], report: Safety
     report.unknown = [*situation.facts[situation.here].unknown, *report.unknown,
                       *(f"on {node}: {reason}" for node in report.compared
                         for reason in situation.facts[node].unknown)]
-    report.findings = [*of_cluster(situation), *nodes.examine(situation, moments),
-                       *addresses.examine(situation),
-                       *power.examine(situation.power, situation.here, situation.status),
-                       *reboot.examine(situation), *watchdog.of_nodes(situation),
-                       *mailboxes.examine({node: facts.mailboxes
-                                           for node, facts in situation.facts.items()})]
+    report.findings = [*cluster_findings(situation), *nodes.find_problems(situation, moments),
+                       *addresses.find_problems(situation),
+                       *power.find_problems(situation.power, situation.here, situation.status),
+                       *reboot.find_problems(situation), *watchdog.node_findings(situation),
+                       *mailboxes.find_problems({node: facts.mailboxes
+                                                 for node, facts in situation.facts.items()})]
     report.has_mail, probed = situation.service is not None, flow.last_probe(situation)
     if probed:
         report.probe_state, text = probed[0].verdict()
@@ -210,27 +213,28 @@ def _facts_of(machine: Machine, node: str) -> Facts | str:
     """
     reason = ""
     try:
-        for output in ssh.ask(machine, node, ssh.FACTS, LOGIN):
+        for output in ssh.run_remote(machine, node, ssh.FACTS, FACTS_TIMEOUT):
             try:
                 return parse(output.decode("utf-8", "replace"))
             except errors.MailhaError as error:
                 reason = str(error)
     except ChildTimedOut:
-        return f"it did not answer within {LOGIN:g} s, so it may hang"
+        return f"it did not answer within {FACTS_TIMEOUT:g} s, so it may hang"
     except ChildFailed as error:
-        return str(link.explain(peers.find(machine, node), error.stderr.decode("utf-8", "replace"))
+        return str(link.ssh_error(peers.find(machine, node),
+                                  error.stderr.decode("utf-8", "replace"))
                    if error.stderr else error)
     return reason if node in machine.files.names(peers.PEERS) else ""
 
 
 def _without_cluster(machine: Machine, supplied: list[Facts]) -> SafetyReport:
     """Return the report for a node that has no cluster yet, or is currently outside it."""
-    facts = own_facts(machine)
+    facts = local_facts(machine)
     all_facts = {facts.node: facts, **{peer.node: peer for peer in supplied}}
     findings = [*watchdog.without_pacemaker(machine, facts.node), no_cluster(machine, facts.node),
                 *nodes.differences(all_facts)]
     if facts.sbd:
         findings += watchdog.unused(
             watchdog.stored_cib(machine), facts.node, facts.sbd,
-            quorum.parse_partial(content_of(machine, stonith.COROSYNC)).two_node)
+            quorum.parse_partial(read_text(machine, stonith.COROSYNC)).two_node)
     return SafetyReport(facts.node, findings, list(all_facts)[1:], facts.unknown)

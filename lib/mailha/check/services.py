@@ -11,7 +11,7 @@ from xml.etree.ElementTree import Element
 from mailha.check import maintenance, outages, watchdog
 from mailha.check.cluster import Situation, broken_links, is_on
 from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
-from mailha.cluster.cib import Resource, every, property_values
+from mailha.cluster.cib import Resource, all_resources, property_values
 from mailha.cluster.pacemaker import DEGRADED, Failure
 from mailha.products.catalog import in_cluster, mail_servers
 from mailha.site.model import SYNC, is_mta
@@ -31,10 +31,10 @@ _BANNED, _BOUND = "cli-ban-", "cli-prefer-"
 """The prefixes of the constraints that 'crm_resource --ban' and '--move' leave behind."""
 
 
-def examine(situation: Situation) -> Iterator[Finding]:
+def find_problems(situation: Situation) -> Iterator[Finding]:
     """Yield the problems of resources, units, constraints and the cluster itself."""
     yield from _nodes(situation)
-    yield from maintenance.examine(situation)
+    yield from maintenance.find_problems(situation)
     yield from _resources(situation)
     yield from _units(situation)
     yield from _constraints(situation)
@@ -48,13 +48,13 @@ def _nodes(situation: Situation) -> Iterator[Finding]:
         yield Finding("quorum", CRITICAL, f"{situation.here} has started alone, and waits for "
                       f"{offline[0]}", "It starts nothing until it has seen the other node.",
                       f"power on {offline[0]}; if it is dead: "
-                      + outages.go_on_without(situation, offline[0]), situation.here)
+                      + outages.remedy_for_dead_node(situation, offline[0]), situation.here)
     elif not situation.status.quorate and situation.votes.device_votes and situation.is_pair \
             and offline:
         yield Finding("quorum", CRITICAL,
                       f"{situation.here} can reach neither {offline[0]} nor the witness",
                       "It has no quorum, and starts nothing.",
-                      outages.go_on_without(situation, offline[0]), situation.here)
+                      outages.remedy_for_dead_node(situation, offline[0]), situation.here)
     elif not situation.status.quorate:
         yield Finding("quorum", CRITICAL, "this part of the cluster has no quorum",
                       "It starts nothing, and stops all running resources.",
@@ -66,9 +66,9 @@ def _nodes(situation: Situation) -> Iterator[Finding]:
         elif name in situation.status.standby:
             yield Finding("node-standby", WARNING, f"{name} is in standby", NO_TAKEOVER,
                           outages.leave_standby(situation, name))
-    services = [resource.identifier for resource in every(situation.cib)
+    services = [resource.identifier for resource in all_resources(situation.cib)
                 if not resource.agent.startswith("stonith:")]
-    for name, node in situation.status.worn_out:
+    for name, node in situation.status.at_threshold:
         if name in services and node not in situation.status.places.get(name, ()):
             yield Finding("failed-too-often", WARNING,
                           f"'{name}' has reached its migration-threshold on {node}, and no longer "
@@ -76,7 +76,7 @@ def _nodes(situation: Situation) -> Iterator[Finding]:
                           f"when the cause is removed: crm_resource --cleanup -r {name}")
     for failure in situation.status.failures:
         if failure.code in outages.HARD and failure.resource in services \
-                and (failure.resource, failure.node) not in situation.status.worn_out \
+                and (failure.resource, failure.node) not in situation.status.at_threshold \
                 and failure.node not in situation.status.places.get(failure.resource, ()):
             yield Finding("failed-too-often", WARNING, f"'{failure.resource}' may not start on "
                           f"{failure.node} any more: {failure.reason or 'it failed there'}",
@@ -96,7 +96,7 @@ def _bring_back(situation: Situation, node: str) -> str:
         return remedy
     if node in situation.status.lost:       # until it is fenced, no failed service is restarted
         return f"{remedy}; if its BMC is also dead: 'mailha takeover' on {situation.here}"
-    if any(resource.agent == SYNC for resource in every(situation.cib)):
+    if any(resource.agent == SYNC for resource in all_resources(situation.cib)):
         return f"{remedy}; for a new machine: 'mailha replace {shlex.quote(node)}' on " \
             f"{situation.here}"
     return remedy
@@ -106,7 +106,7 @@ def _resources(situation: Situation) -> Iterator[Finding]:
     """Yield the resources that do not run, run twice, or are degraded."""
     managed = {*in_cluster(situation.cib),
                *(server.identifier for server in mail_servers(situation.cib))}
-    for resource in every(situation.cib):
+    for resource in all_resources(situation.cib):
         name = resource.identifier
         places = sorted(situation.status.places.get(name, ()))
         hidden = maintenance.unseen(situation, name)
@@ -128,7 +128,7 @@ def _resources(situation: Situation) -> Iterator[Finding]:
             yield Finding("not-running", CRITICAL,
                           f"'{name}' was on {places[0]}, which is lost and has not been fenced",
                           "Users get no mail. It starts elsewhere once that node is fenced.",
-                          outages.go_on_without(situation, places[0]))
+                          outages.remedy_for_dead_node(situation, places[0]))
         elif name in managed and not places and name not in situation.status.changing:
             yield outages.explain(situation, resource)
         elif name in managed and places and situation.status.starting.get(name, 0) >= LONG_START:
@@ -215,7 +215,8 @@ def _units(situation: Situation) -> Iterator[Finding]:
 def _guard_for(situation: Situation, resource: str, unit: str) -> str:
     """Return the remedy that prevents a unit from starting outside the cluster."""
     agent = next((candidate.agent
-                  for candidate in every(situation.cib) if candidate.identifier == resource), "")
+                  for candidate in all_resources(situation.cib)
+                  if candidate.identifier == resource), "")
     if agent.startswith("ocf:mailha:"):
         return f"mailha guards on {resource}"
     directory = in_cluster(situation.cib)[resource].directories[0]

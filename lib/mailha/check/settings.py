@@ -17,7 +17,7 @@ def collect(machine: Machine, cib: Cib | None, products: Iterable[Product]) -> l
             for setting, damage, remedy in product.dangers(machine, cib)]
 
 
-def examine(dangers: Mapping[str, Sequence[Sequence[str]]]) -> Iterator[Finding]:
+def find_problems(dangers: Mapping[str, Sequence[Sequence[str]]]) -> Iterator[Finding]:
     """Yield each dangerous setting once. dangers: the result of collect(), by node."""
     for setting, damage, remedy in dict.fromkeys(tuple(danger) for settings in dangers.values()
                                                  for danger in settings):

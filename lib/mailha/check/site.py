@@ -14,8 +14,8 @@ from typing import Iterator, Mapping
 
 from mailha.check.companions import BY_SETUP
 from mailha.check.finding import NOTE, WARNING, Finding
-from mailha.cluster.cib import Cib, every
-from mailha.common.errors import listed
+from mailha.cluster.cib import Cib, all_resources
+from mailha.common.errors import join_names
 from mailha.node.machine import Machine
 from mailha.products.catalog import in_cluster
 from mailha.services import contents, records
@@ -46,7 +46,7 @@ class SiteFacts:
 
 def has_site(cib: Cib) -> bool:
     """Return True if a cluster has the resources of a whole site."""
-    return any(resource.agent == MOUNTS_AGENT for resource in every(cib))
+    return any(resource.agent == MOUNTS_AGENT for resource in all_resources(cib))
 
 
 def collect(machine: Machine, cib: Cib, node: str) -> SiteFacts:
@@ -58,10 +58,10 @@ def collect(machine: Machine, cib: Cib, node: str) -> SiteFacts:
                       sorted(unit_guards.missing(machine, site)))
     if not records.is_active(machine, site.resource(SERVICES)):
         return facts
-    inventory = survey.take(machine, **survey.rule(site, cib, node)).inventory
+    inventory = survey.collect(machine, **survey.existing_decisions(site, cib, node)).inventory
     products = in_cluster(cib).values()
     listed_units = {*(unit.name for unit in site.units),
-                    *(resource.type + suffix for resource in every(cib)
+                    *(resource.type + suffix for resource in all_resources(cib)
                       for suffix in ("", ".service"))}
     # A unit is not a new service if a known timer or socket starts it, or if it has run only once.
     facts.units = [unit.name for unit in inventory.units if unit.name not in listed_units
@@ -73,14 +73,14 @@ def collect(machine: Machine, cib: Cib, node: str) -> SiteFacts:
                   if unit.load != "loaded"]
     facts.directories = inventory.directories
     facts.files = [path for path in inventory.files if path not in site.files]
-    local_addresses = node_identity.gather(machine, site.floating).addresses
+    local_addresses = node_identity.read_identity(machine, site.floating).addresses
     facts.bound = [f"{unit.name} listens on {socket}" for unit in inventory.units
                    for socket in unit.listens
                    if socket.rpartition(":")[0].strip("[]") in local_addresses]
     return facts
 
 
-def examine(facts: Mapping[str, SiteFacts]) -> Iterator[Finding]:
+def find_problems(facts: Mapping[str, SiteFacts]) -> Iterator[Finding]:
     """Yield the parts of the site that would be missing after a failover. facts: by node."""
     if len({report.digest for report in facts.values()}) > 1:
         yield Finding("site-differs", WARNING, f"{contents.FILE} differs between "
@@ -88,22 +88,22 @@ def examine(facts: Mapping[str, SiteFacts]) -> Iterator[Finding]:
                       BY_SETUP)
     for node, report in facts.items():
         if report.units:
-            yield Finding("site-service", WARNING, f"{listed(report.units)} on {node} "
+            yield Finding("site-service", WARNING, f"{join_names(report.units)} on {node} "
                           f"{'does' if len(report.units) == 1 else 'do'} not move with the mail",
                           "After a failover users miss this service, or it has different data.",
                           BY_SETUP, node)
         if report.gone:
             yield Finding("site-service", WARNING,
-                          f"{listed(report.gone)} is removed or masked on "
+                          f"{join_names(report.gone)} is removed or masked on "
                           f"{node}, but is still listed as part of the site",
                           "The other node starts it after a failover.", BY_SETUP, node)
         if report.directories:
-            yield Finding("site-data", WARNING, f"{listed(report.directories)} "
+            yield Finding("site-data", WARNING, f"{join_names(report.directories)} "
                           f"{'is' if len(report.directories) == 1 else 'are'} on a local disk of "
                           f"{node}",
                           "After a failover these data are missing or old.", BY_SETUP, node)
         if report.files:
-            yield Finding("site-file", NOTE, f"{listed(report.files)} on {node} "
+            yield Finding("site-file", NOTE, f"{join_names(report.files)} on {node} "
                           f"{'is' if len(report.files) == 1 else 'are'} not copied to the standby",
                           "A plugin or a patched program is missing after a failover.", BY_SETUP,
                           node)
@@ -114,6 +114,6 @@ def examine(facts: Mapping[str, SiteFacts]) -> Iterator[Finding]:
                           "does not start.", "let it listen on all addresses", node)
         if report.unguarded:
             yield Finding("site-unguarded", WARNING,
-                          f"{listed(report.unguarded)} can be started on "
+                          f"{join_names(report.unguarded)} can be started on "
                           f"{node} outside the cluster", "On the standby it would work on empty or "
                           "old data, and its jobs would run twice.", BY_SETUP, node)

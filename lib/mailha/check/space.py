@@ -7,9 +7,9 @@ from typing import Iterator, Mapping, Sequence
 
 from mailha.check.finding import CRITICAL, NOTE, WARNING, Finding
 from mailha.node.space import Space, size
-from mailha.services.data import LEAST_FREE
+from mailha.services.data import MIN_FREE
 
-MAIL_DISK, OWN_DISK = "disk-space", "own-disk-space"
+MAIL_DISK, LOCAL_DISK = "disk-space", "own-disk-space"
 
 WARN = 90
 """The usage in percent at which a warning is reported."""
@@ -18,9 +18,9 @@ NEAR = 88
 """The usage in percent at which a note is reported. An alert ends only below it, so a disk that
 stays close to WARN does not cause an alert every hour."""
 
-OWN_DIRECTORIES = ("/", "/var", "/var/log", "/var/lib/pacemaker", "/var/spool/postfix")
+LOCAL_DIRECTORIES = ("/", "/var", "/var/log", "/var/lib/pacemaker", "/var/spool/postfix")
 
-OWN_ENOUGH = 2 << 30
+ENOUGH_LOCAL_SPACE = 2 << 30
 """Free bytes that are enough on a local disk of any size, because no mail is stored there."""
 
 
@@ -31,10 +31,10 @@ def describe(space: Space) -> str:
     return f"{space.path} is {space.percent} % full, {size(space.free)} left"
 
 
-def of_mail(spaces: Mapping[str, Sequence[Space]]) -> Iterator[Finding]:
+def mail_disk_findings(spaces: Mapping[str, Sequence[Space]]) -> Iterator[Finding]:
     """Yield the file systems of the mail that are full or nearly full. spaces: by node."""
     for node, space in _nearly_full(spaces):
-        is_full = space.free < LEAST_FREE or space.inodes and not space.free_inodes
+        is_full = space.free < MIN_FREE or space.inodes and not space.free_inodes
         yield Finding(MAIL_DISK, CRITICAL if is_full else _level(space),
                       f"the mail disk {describe(space)}", "Mail is refused, and waits at its "
                       "senders." if is_full else "When it is full, mail is refused.",
@@ -42,18 +42,18 @@ def of_mail(spaces: Mapping[str, Sequence[Space]]) -> Iterator[Finding]:
                       + _largest(space), node)
 
 
-def of_nodes(spaces: Mapping[str, Sequence[Space]]) -> Iterator[Finding]:
+def local_disk_findings(spaces: Mapping[str, Sequence[Space]]) -> Iterator[Finding]:
     """Yield the local file systems that are nearly full. spaces: by node."""
     for node, space in _nearly_full(spaces):
-        if space.free < OWN_ENOUGH or space.lacks_inodes:
-            yield Finding(OWN_DISK, _level(space), f"on {node}, {describe(space)}",
+        if space.free < ENOUGH_LOCAL_SPACE or space.lacks_inodes:
+            yield Finding(LOCAL_DISK, _level(space), f"on {node}, {describe(space)}",
                           "When it is full, Pacemaker and the services cannot write their files.",
                           f"delete what is not needed; {_largest(space)}", node)
 
 
 def _nearly_full(spaces: Mapping[str, Sequence[Space]]) -> list[tuple[str, Space]]:
     return [(node, space) for node in spaces for space in spaces[node]
-            if space.percent >= NEAR or space.free < LEAST_FREE]
+            if space.percent >= NEAR or space.free < MIN_FREE]
 
 
 def _level(space: Space) -> str:

@@ -65,7 +65,7 @@ def _faults(machine: Machine, settings: WatchSettings) -> Iterator[errors.Failed
                                 remedy=f"chmod 600 {watch_settings.FILE}")
 
 
-def examine(facts: Mapping[str, WatchFacts]) -> Iterator[Finding]:
+def find_problems(facts: Mapping[str, WatchFacts]) -> Iterator[Finding]:
     """Yield settings that cannot work, or that differ. facts: by node."""
     for node, report in facts.items():
         for reason, remedy in report.faults:

@@ -21,7 +21,8 @@ from mailha.check.sbd import SbdFacts
 from mailha.cluster import boot
 from mailha.cluster import cib as cibs
 from mailha.cluster import disks, mirrors, quorum, watchdog, witness
-from mailha.cluster.cib import Cib, certain, every, property_values, renamed_property_values
+from mailha.cluster.cib import (Cib, all_resources, only_value, property_values,
+                                renamed_property_values)
 from mailha.cluster.devices import devices, has_watchdog, uses_watchdog
 from mailha.cluster.fence_agents import WATCHDOG
 from mailha.cluster.pacemaker import Failure
@@ -49,14 +50,14 @@ def is_diskless(cib: Cib) -> bool:
     return uses_watchdog(cib) and not sbd_devices(cib)
 
 
-def counts_on_sbd(cib: Cib, node: str) -> bool:
+def relies_on_sbd(cib: Cib, node: str) -> bool:
     """Return True if Pacemaker would treat a node as fenced because of its watchdog."""
     configured = devices(cib)
     return has_watchdog(cib, node) or any(configured[name].may_fence(node)
                                           for name in sbd_devices(cib))
 
 
-def of_cluster(situation: Situation) -> Iterator[Finding]:
+def cluster_findings(situation: Situation) -> Iterator[Finding]:
     """Yield the findings that need no facts of the nodes."""
     yield from _witness_away(situation)
     yield from _disarmed(situation)
@@ -66,13 +67,13 @@ def of_cluster(situation: Situation) -> Iterator[Finding]:
         yield from _two_node(situation)
 
 
-def of_nodes(situation: Situation) -> Iterator[Finding]:
+def node_findings(situation: Situation) -> Iterator[Finding]:
     """Yield the findings about sbd on each node. Earlier releases do not report sbd."""
     timeouts: dict[Finding, None] = {}
     for node, facts in situation.facts.items():
         if facts.sbd is None:
             continue
-        if not counts_on_sbd(situation.cib, node):
+        if not relies_on_sbd(situation.cib, node):
             yield from unused(situation.cib, node, facts.sbd, situation.votes.two_node)
         elif not facts.sbd.is_running:
             yield from [_not_running(node)] * (node in situation.status.online)
@@ -90,16 +91,17 @@ def _level(situation: Situation) -> str:
 
 def _witness_away(situation: Situation) -> Iterator[Finding]:
     ballot = situation.ballot
-    if ballot is None or not situation.votes.device_votes or not ballot.trouble:
+    if ballot is None or not situation.votes.device_votes or not ballot.witness_problem:
         return
-    remedy = witness.repair(situation.corosync)
+    remedy = witness.no_vote_remedy(situation.corosync)
     if ballot.can_spare_a_node:
-        yield Finding("quorum-device", WARNING, ballot.trouble,
+        yield Finding("quorum-device", WARNING, ballot.witness_problem,
                       "The cluster loses its quorum one node earlier.", remedy)
         return
     without_vote = [node for node, has_vote in ballot.members.items() if not has_vote]
     reaction = "resets itself" if is_diskless(situation.cib) else "stops its services"
-    yield Finding(AWAY, WARNING, ballot.trouble, "Do not stop or restart a node: without a quorum, "
+    yield Finding(AWAY, WARNING, ballot.witness_problem,
+                  "Do not stop or restart a node: without a quorum, "
                   f"the remaining node {reaction}.", remedy,
                   without_vote[0] if len(without_vote) == 1 < len(ballot.members) else "")
 
@@ -107,7 +109,7 @@ def _witness_away(situation: Situation) -> Iterator[Finding]:
 def is_about_witness(situation: Situation, failure: Failure) -> bool:
     """Return True if a guard is degraded only because of the witness, whose vote is known."""
     return situation.ballot is not None and failure.is_monitored and failure.reason.startswith(
-        watchdog.witness_away(situation.corosync).reason.rpartition(": ")[0])
+        watchdog.no_vote_finding(situation.corosync).reason.rpartition(": ")[0])
 
 
 def _heuristic(situation: Situation) -> Iterator[Finding]:
@@ -133,7 +135,7 @@ def _properties(situation: Situation) -> Iterator[Finding]:
         yield Finding("watchdog-reaction", _level(situation), error.reason,
                       "A node that stalls and rejoins is treated as fenced, but writes to its disk "
                       "until its services have stopped.", error.remedy)
-    policy = certain(property_values(situation.cib, "no-quorum-policy")).lower() or "stop"
+    policy = only_value(property_values(situation.cib, "no-quorum-policy")).lower() or "stop"
     if situation.votes.device_votes and policy not in ("suicide", "fence"):
         yield Finding("watchdog-policy", _level(situation), f"no-quorum-policy is {policy}",
                       "A node that gets the witness's vote back keeps running, although the other "
@@ -167,7 +169,8 @@ def _timeouts(situation: Situation, facts: SbdFacts) -> Iterator[Finding]:
                       "A node may still run when its fencing is reported.",
                       f"with the cluster stopped on all nodes: sbd -d {facts.disks[0]} -1 "
                       f"{facts.timeout} -4 {2 * facts.timeout} create")
-    general = _seconds(certain(renamed_property_values(cib, "fencing-timeout", "stonith-timeout")),
+    general = _seconds(only_value(renamed_property_values(cib, "fencing-timeout",
+                                                          "stonith-timeout")),
                        STONITH_TIMEOUT)
     raise_general = "crm_attribute --name stonith-timeout --update"
 
@@ -176,7 +179,7 @@ def _timeouts(situation: Situation, facts: SbdFacts) -> Iterator[Finding]:
                         "Fencing times out, and no node takes over.",
                         f"{command} {math.ceil(1.2 * wait)}s")] * (limit <= wait)
 
-    for resource in every(cib):
+    for resource in all_resources(cib):
         reboot_timeout = resource.value("pcmk_reboot_timeout")
         if resource.identifier in sbd_devices(cib) and facts.message_wait:
             yield from too_short("msgwait", facts.message_wait, _seconds(reboot_timeout, general),
@@ -235,10 +238,11 @@ def _running(situation: Situation, node: str, facts: SbdFacts) -> Iterator[Findi
         yield Finding("softdog", NOTE, f"the watchdog of {node} is softdog",
                       "softdog is a kernel timer, so it cannot reset a kernel that hangs.",
                       "if the machine has a hardware watchdog, set it in SBD_WATCHDOG_DEV", node)
-    has_only_watchdog = not any(device.may_fence(node) and not device.is_stopped and not device.flaw
+    has_only_watchdog = not any(device.may_fence(node) and not device.is_stopped
+                                and not device.why_unproven
                                 and device.method.kind != WATCHDOG
                                 for device in devices(cib).values())
-    is_mirrored = any(resource.agent == mirrors.AGENT for resource in every(cib))
+    is_mirrored = any(resource.agent == mirrors.AGENT for resource in all_resources(cib))
     if facts.is_virtual and has_only_watchdog and local_disks(cib) and not is_mirrored:
         yield Finding("watchdog-virtual", _level(situation), f"{node} is a virtual machine on a "
                       "shared disk, and only its watchdog fences it",
@@ -256,13 +260,13 @@ def _disarmed(situation: Situation) -> Iterator[Finding]:
     requests as long as Corosync runs.
     """
     cib, ballot = situation.cib, situation.ballot
-    nodes = {node for resource in every(cib) if resource.identifier in in_cluster(cib)
+    nodes = {node for resource in all_resources(cib) if resource.identifier in in_cluster(cib)
              and not resource.is_stopped
              for node in maintenance.unseen(situation, resource.identifier)} \
         if uses_watchdog(cib) or sbd_devices(cib) else set()
     for node in sorted(nodes.difference(situation.status.lost)):
         has_corosync = ballot is None or len(ballot.members) == len(cib.members())
-        if counts_on_sbd(cib, node) and (is_diskless(cib) or not has_corosync):
+        if relies_on_sbd(cib, node) and (is_diskless(cib) or not has_corosync):
             yield Finding(DISARMED, CRITICAL, f"the cluster is stopped on {node}, so mail may run "
                           "there without a watchdog", "When the maintenance ends, this node treats "
                           f"{node} as fenced after a timeout, and mounts the same disk.", _START,
@@ -272,7 +276,7 @@ def _disarmed(situation: Situation) -> Iterator[Finding]:
 def without_pacemaker(machine: Machine, node: str) -> list[Finding]:
     """Like _disarmed(), but for this node while Pacemaker is stopped. Uses the stored CIB."""
     cib = stored_cib(machine)
-    if cib is None or not counts_on_sbd(cib, node) or not mail_servers(cib):
+    if cib is None or not relies_on_sbd(cib, node) or not mail_servers(cib):
         return []
     try:
         if not is_diskless(cib) and sbd.is_running(machine):

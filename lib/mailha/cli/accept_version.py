@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import argparse
 
-from mailha.cli import arguments, target
+from mailha.cli import arguments
 from mailha.cluster.cib import without_instance
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
@@ -15,6 +15,7 @@ from mailha.products.catalog import MAIL_SERVERS
 from mailha.products.product import ManagedResource
 from mailha.services import release
 from mailha.services.release import Record
+from mailha.site import target
 
 DESCRIPTION = """\
 Allow the release of the mail server that is installed on this node to upgrade the data of RESOURCE
@@ -41,7 +42,7 @@ def needs_root(options: argparse.Namespace) -> bool:
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Give, show or withdraw the approval. Raises errors.MailhaError."""
-    target.check_name(options.resource)
+    target.validate_name(options.resource)
     if options.show:
         _show(machine, terminal, options.resource)
     elif options.withdraw:

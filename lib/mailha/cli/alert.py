@@ -7,7 +7,7 @@ import argparse
 import sys
 
 from mailha.alerts import selftest
-from mailha.alerts.selftest import Trial
+from mailha.alerts.selftest import AlertTestResult
 from mailha.common import errors
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
@@ -40,7 +40,7 @@ def needs_root(options: argparse.Namespace) -> bool:
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> int:
     """Send the test alerts, and return the exit code."""
     if options.for_peer:
-        terminal.line(selftest.answer(machine, sys.stdin.read()))
+        terminal.line(selftest.run_for_peer(machine, sys.stdin.read()))
         return 0
     works = _show(terminal, selftest.own_name(), selftest.run(machine), options.here)
     if options.here:
@@ -51,16 +51,16 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
                             "'mailha alert test --here' tests only this node")
     for node in others:
         try:
-            result = selftest.ask(machine, node)
+            result = selftest.run_on_peer(machine, node)
         except errors.Failed as error:
-            terminal.line(f"{node}: NOT TESTED: {errors.plain(str(error))}")
+            terminal.line(f"{node}: NOT TESTED: {errors.one_line(str(error))}")
             works = False
         else:
             works &= _show(terminal, node, result, options.here)
     return 0 if works else 1
 
 
-def _show(terminal: Terminal, node: str, result: Trial, here: bool) -> bool:
+def _show(terminal: Terminal, node: str, result: AlertTestResult, here: bool) -> bool:
     """Print the result of one node, and return True if nothing has failed."""
     lines = [*(f"sent {path}" for path in result.sent),
              *(f"FAILED: {failure}" for failure in result.failures),
@@ -73,5 +73,5 @@ def _show(terminal: Terminal, node: str, result: Trial, here: bool) -> bool:
         lines.append("warning: no real alert is sent, because the timer is off; run 'systemctl "
                      f"enable --now {watch_settings.TIMER}' on {node}")
     for line in lines:
-        terminal.line(errors.plain(f"{node}: {line}"))
+        terminal.line(errors.one_line(f"{node}: {line}"))
     return not result.failures and not result.different

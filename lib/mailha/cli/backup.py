@@ -13,7 +13,7 @@ from mailha.cli import main
 from mailha.common import errors
 from mailha.console import questions
 from mailha.console.terminal import Terminal
-from mailha.node.commands import ending
+from mailha.node.commands import describe_exit
 from mailha.node.machine import Machine
 from mailha.operations import backup, roles, task
 from mailha.operations.backup import BackupPlan
@@ -69,7 +69,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
     # Without the "--", "mailha backup PROGRAM --dry-run" could stop the mail.
     if options.program[:1] != ["--"] and command or not command and not options.dry_run:
         raise Invalid("'-- COMMAND' is missing; see 'mailha backup --help'")
-    view = roles.look(machine)
+    view = roles.read_view(machine)
     needed = resources(view.situation.cib, view.service.server)
     node = node_with_disks(view.situation.status, needed.disks)
     if node != view.situation.here:
@@ -87,17 +87,17 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
         _show(terminal, plan, command)
         return 0
     if options.stop and not options.yes and os.isatty(0) \
-            and not questions.agrees("begin", task.OTHERWISE):
+            and not questions.ask_yes_no("begin", task.NO_TERMINAL_REMEDY):
         raise errors.Failed("nothing was changed")
     code = backup.Backup(machine, plan, terminal.line).run(command)
     if code:
-        terminal.error(f"{command[0]} {ending(code)}")
+        terminal.error(f"{command[0]} {describe_exit(code)}")
     if options.stop:
         terminal.line(f"{node}: start the services")
-        cluster.settle(local(machine))
+        cluster.wait_until_idle(local(machine))
         # A mail server that the administrator had stopped stays stopped.
         if view.active:
-            task.conclude(machine, terminal)
+            task.show_final_status(machine, terminal)
     return code if code >= 0 else 128 - code
 
 

@@ -34,7 +34,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
         corosync = text_files.decode(machine.files.read(COROSYNC))
     except OSError:
         corosync = ""       # Corosync reports that itself
-    seconds = boot.remaining(machine, corosync)
+    seconds = boot.remaining_delay(machine, corosync)
     if seconds:
         terminal.line(f"Corosync starts in {seconds:.0f} s: this node may just have been fenced.")
         machine.clock.sleep(seconds)

@@ -72,11 +72,11 @@ def needs_root(options: argparse.Namespace) -> bool:
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> int:
     """Print the result and return the exit code. Raises errors.Failed if there is no result."""
     if options.facts:
-        terminal.line(safety.own_facts(machine).to_json())
+        terminal.line(safety.local_facts(machine).to_json())
         return 0
     given = [_read(path) for path in options.given]
     try:
-        report = safety.examine(machine, given, login=not options.nagios)
+        report = safety.run_checks(machine, given, login=not options.nagios)
         if not options.nagios:
             faults.add_to(machine, report)
     except errors.MailhaError as error:
@@ -86,7 +86,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
             terminal.line(f"MAILHA UNKNOWN - {_plain(str(error))}")
             return TROUBLE
         raise
-    report.findings = [finding for finding in [*move.examine(machine), *report.findings]
+    report.findings = [finding for finding in [*move.check_migration(machine), *report.findings]
                        if finding.check not in options.ignore]
     if options.nagios:
         return _print_nagios(terminal, report)

@@ -10,9 +10,9 @@ import uuid
 
 from mailha.common import errors, text_files
 from mailha.console import questions
-from mailha.console.terminal import Negative, Terminal
+from mailha.console.terminal import NegativeAnswer, Terminal
 from mailha.drill import final_check, probe_messages, report
-from mailha.drill.mail import DrillAccount, takes_letters
+from mailha.drill.mail import DrillAccount, has_smtp
 from mailha.drill.run import Drill, write_page
 from mailha.node.machine import Machine
 
@@ -68,7 +68,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
                  "with large databases.")
     account = _ask_account(options, drill.group.address)
     addresses = _ask_addresses(machine, terminal, options, account)
-    if not options.yes and not questions.agrees("begin", WITHOUT_TERMINAL):
+    if not options.yes and not questions.ask_yes_no("begin", WITHOUT_TERMINAL):
         raise errors.Failed("nothing was done", remedy="run it again at a suitable time")
     result, refused = drill.run(account, addresses, require_smtp=bool(options.mail_to))
     for line in report.text(result):
@@ -76,12 +76,12 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     terminal.say(f"The same timeline as a chart: {write_page(machine, result)}. 'mailha why' shows "
                  "the cluster's view.")
     if result.lost:
-        raise Negative(f"{result.lost} acknowledged messages are lost")
+        raise NegativeAnswer(f"{result.lost} acknowledged messages are lost")
     if refused:
         node = drill.group.node
-        raise Negative(f"{node} is back, but the mail service refuses it. {'; '.join(refused)}",
-                       remedy=f"check the firewall of {drill.target}, and whether its Postfix "
-                       f"accepts mail from {node}")
+        raise NegativeAnswer(f"{node} is back, but the mail service refuses it. {'; '.join(refused)}",
+                             remedy=f"check the firewall of {drill.target}, and whether its Postfix "
+                             f"accepts mail from {node}")
 
 
 def _ask_account(options: argparse.Namespace, server: str) -> DrillAccount:
@@ -90,7 +90,7 @@ def _ask_account(options: argparse.Namespace, server: str) -> DrillAccount:
         "login name of the account that receives the test messages: ", WITHOUT_TERMINAL)
     password = text_files.decode(os.fsencode(sys.stdin.readline()),
                                  "surrogateescape").rstrip("\n") \
-        if options.yes else questions.secret("password: ", WITHOUT_TERMINAL)
+        if options.yes else questions.read_secret("password: ", WITHOUT_TERMINAL)
     return DrillAccount(server, options.port, name, password, uuid.uuid4().hex)
 
 
@@ -99,7 +99,7 @@ def _ask_addresses(machine: Machine, terminal: Terminal, options: argparse.Names
     """Return the possible email addresses of the account; none for a drill without SMTP."""
     if options.mail_to == "":
         return []
-    if not takes_letters(account.server):
+    if not has_smtp(account.server):
         terminal.say("This drill does not test SMTP: nothing answers on port 25 of "
                      f"{account.server}.")
         return []

@@ -48,14 +48,14 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     """Enlarge the disks. Raises errors.Failed and Invalid."""
     words = [word for word in (options.directory, options.size) if word is not None]
     directories = [word for word in words if word.startswith("/")]
-    requests = [grow.Request.parse(word) for word in words if word not in directories]
+    requests = [grow.SizeRequest.parse(word) for word in words if word not in directories]
     if len(directories) > 1 or len(requests) > 1:
         raise Invalid("name at most one directory and one size")
-    if task.is_resumed(machine, terminal, options):
+    if task.follow_if_running(machine, terminal, options):
         return
     request = next(iter(requests), None)
     with contextlib.ExitStack() as logins:
-        def plan() -> grow.Plan:
+        def plan() -> grow.GrowPlan:
             here = local(machine)
             site = model.read(here)
             volumes = grow.choose(site.volumes, "".join(directories), request)
@@ -65,11 +65,11 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
                              volumes, request)
 
         if options.in_unit:
-            unit.work(machine, lambda: plan().steps, terminal.line)
+            unit.run_steps(machine, lambda: plan().steps, terminal.line)
             return
         steps, remarks = plan()
     if not steps:
         terminal.say("The disk already has this size.")
-    elif task.is_agreed(terminal, options, " ".join(
+    elif task.confirm_plan(terminal, options, " ".join(
             ["The disk grows without downtime. It cannot shrink again.", *remarks]), steps):
         task.launch(machine, terminal, ["grow", *words])

@@ -7,7 +7,7 @@ import argparse
 import shlex
 from typing import Sequence
 
-from mailha.cli import arguments, target
+from mailha.cli import arguments
 from mailha.cluster.cib import without_instance
 from mailha.common import errors
 from mailha.console.terminal import Terminal
@@ -16,6 +16,7 @@ from mailha.node.systemd import Unit
 from mailha.operations import guards
 from mailha.operations.guards import FOREIGN, GuardFile, GuardState
 from mailha.products.catalog import PRODUCTS
+from mailha.site import target
 
 DESCRIPTION = """\
 A guard is a drop-in that allows only the cluster to start a systemd unit. The boot, a package
@@ -139,7 +140,7 @@ def _off(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> N
     if bool(options.resource) == options.all:
         options.usage.error("give either one RESOURCE or --all")
     if options.resource:
-        target.check_name(options.resource)
+        target.validate_name(options.resource)
     ours = guards.find_ours(machine)
     chosen = [guard for guard in ours if options.all
               or without_instance(guard.owner) == without_instance(options.resource)]

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import argparse
 
-from mailha.cli import target
-from mailha.console.terminal import Negative, Terminal
+from mailha.console.terminal import NegativeAnswer, Terminal
 from mailha.node.machine import Machine
 from mailha.products.cyrus import index_repair, mailboxes
 from mailha.products.cyrus.mailboxes import MailboxList
+from mailha.site import target
 
 DESCRIPTION = """\
 List the Cyrus mailboxes that a power cut has damaged. IMAP and LMTP reply "Mailbox has an invalid
@@ -45,7 +45,7 @@ def needs_root(options: argparse.Namespace) -> bool:
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """List or repair the mailboxes. Raises Negative if one stays unusable, and errors.Failed."""
-    target.check_name(options.resource)
+    target.validate_name(options.resource)
     service = mailboxes.require_running(machine, options.resource)
     if options.repair:
         # The start of the resource does not wait for a START section that outlasts its timeout.
@@ -55,8 +55,8 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
         for name in index_repair.forget_dropped(machine, options.resource, mailbox_list):
             terminal.line(f"{name} was dropped by an upgrade, and is no longer reported")
     if options.repair:
-        unusable = list(index_repair.Mending(machine, options.resource, service, mailbox_list,
-                                             terminal.line).run())
+        unusable = list(index_repair.MailboxRepair(machine, options.resource, service, mailbox_list,
+                                                   terminal.line).run())
     else:
         unusable = index_repair.report_unusable(machine, mailbox_list, terminal.line, TIMEOUT)
     if not unusable:
@@ -64,7 +64,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     if options.stay:
         index_repair.expire_copies(machine, mailbox_list.partitions())
     elif unusable:
-        raise Negative(_summary(unusable, options))
+        raise NegativeAnswer(_summary(unusable, options))
 
 
 def _summary(unusable: list[str], options: argparse.Namespace) -> str:

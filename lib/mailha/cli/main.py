@@ -15,11 +15,11 @@ import sys
 from typing import Any, Mapping, NoReturn, Sequence
 
 import mailha
-from mailha.agent import defect
+from mailha.agent import internal_error
 from mailha.agent.values import Invalid
 from mailha.common import errors
 from mailha.console import terminal
-from mailha.console.terminal import Negative, Terminal
+from mailha.console.terminal import NegativeAnswer, Terminal
 from mailha.node.machine import Machine
 
 GROUPS = {
@@ -227,7 +227,7 @@ def perform(argv: Sequence[str], machine: Machine, screen: Terminal, program: st
         return WRONG_USAGE
     except errors.MailhaError as error:
         screen.error(str(error))
-        return FAILED if isinstance(error, Negative) else trouble
+        return FAILED if isinstance(error, NegativeAnswer) else trouble
     except KeyboardInterrupt as error:
         screen.error("interrupted")
         for text in error.args:
@@ -235,7 +235,7 @@ def perform(argv: Sequence[str], machine: Machine, screen: Terminal, program: st
         return INTERRUPTED
     # The only place that may catch everything: a traceback does not help an administrator.
     except Exception as error:
-        screen.error(f"internal error: {type(error).__name__} at {defect.place_of(error)}: "
+        screen.error(f"internal error: {type(error).__name__} at {internal_error.location_of(error)}: "
                      f"{error}; please report this bug to the authors of mailha")
         return trouble
     if screen.failure:

@@ -25,7 +25,7 @@ def declare(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("verb", choices=("on", "off"), metavar="on|off")
     parser.add_argument("node", nargs="?", metavar="NODE", help="default for 'on': this node; for "
                         "'off': each node that is out of service")
-    switchover.declare_ignore(parser)
+    switchover.add_ignore_option(parser)
     arguments.add_task_options(parser)
 
 
@@ -36,13 +36,14 @@ def needs_root(options: argparse.Namespace) -> bool:
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Start or end the maintenance. Raises errors.Failed."""
-    if not task.is_resumed(machine, terminal, options):
-        (_on if options.verb == "on" else _off)(machine, terminal, options, roles.look(machine))
+    if not task.follow_if_running(machine, terminal, options):
+        (_on if options.verb == "on" else _off)(machine, terminal, options,
+                                                roles.read_view(machine))
 
 
 def _on(machine: Machine, terminal: Terminal, options: argparse.Namespace, view: View) -> None:
     node = roles.node_named(view, options.node or view.situation.here)
-    other = roles.other_than(view, node)
+    other = roles.other_node(view, node)
 
     def introduce() -> str:
         if node in view.situation.status.standby:
@@ -78,7 +79,7 @@ def _off(machine: Machine, terminal: Terminal, options: argparse.Namespace, view
                                     "if it is up, run 'systemctl start corosync pacemaker' on "
                                     f"{node}")
         waiting = [node for node in nodes if node in status.standby]
-        return f"{errors.listed(waiting)} will be in service again." if waiting \
+        return f"{errors.join_names(waiting)} will be in service again." if waiting \
             else f"{options.node or 'Each node'} is already in service."
 
     task.perform(machine, terminal, options, ["maintenance", "off", *filter(None, [options.node])],

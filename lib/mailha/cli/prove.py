@@ -12,7 +12,7 @@ from mailha.agent.values import Invalid
 from mailha.cluster.quorum import Quorum
 from mailha.cluster.stonith import COROSYNC
 from mailha.common import errors
-from mailha.console.terminal import Negative, Progress, Terminal
+from mailha.console.terminal import NegativeAnswer, Progress, Terminal
 from mailha.node.machine import Machine
 from mailha.prove import accepted, faults, junit, proof, reading, report, verdict
 from mailha.prove.proof import Proof, ProofFinding
@@ -146,8 +146,8 @@ def _raise_unless_passed(result: Proof) -> None:
     """Raise Negative if there is a counter-example, and errors.Failed if the time ran out."""
     if result.counter_examples:
         data_at_risk = any(finding.severity == verdict.DATA for finding in result.counter_examples)
-        raise Negative("data are in danger after a fault; see above" if data_at_risk
-                       else "some resources do not recover automatically after a fault; see above")
+        raise NegativeAnswer("data are in danger after a fault; see above" if data_at_risk
+                             else "some resources do not recover automatically after a fault; see above")
     if result.missed:
         raise errors.Failed(f"nothing was found, but {result.missed}",
                             remedy="allow more time with --limit")
@@ -157,7 +157,7 @@ def _output(terminal: Terminal, options: argparse.Namespace, result: Proof, vers
             error: Exception | None) -> None:
     """Write the result in the requested formats. error: why the command fails, or None."""
     code = 0 if error is None else WRONG_USAGE if isinstance(error, Invalid) \
-        else FAILED if isinstance(error, Negative) else TROUBLE
+        else FAILED if isinstance(error, NegativeAnswer) else TROUBLE
     name = " ".join(options.files) or "the running cluster"
     if options.junit:
         failure = str(error) if code in (WRONG_USAGE, TROUBLE) else ""

@@ -15,7 +15,7 @@ from mailha.operations import joining, preflight, replace, roles, task, unit
 from mailha.operations.replace import Replacement
 from mailha.setup import running_pair
 from mailha.site import access, model
-from mailha.site.node import SiteNode, introduce, local
+from mailha.site.node import SiteNode, authorize_peer, local
 from mailha.status.gather import View
 from mailha.steps import replacement
 from mailha.steps.step import Step
@@ -52,14 +52,14 @@ def needs_root(options: argparse.Namespace) -> bool:
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Replace the node. Raises errors.Failed."""
     if options.in_unit:
-        unit.work(machine, lambda: _steps(machine), terminal.line)
-    elif not task.is_resumed(machine, terminal, options):
+        unit.run_steps(machine, lambda: _steps(machine), terminal.line)
+    elif not task.follow_if_running(machine, terminal, options):
         _ask_and_start(machine, terminal, options, _read_view(machine))
 
 
 def _read_view(machine: Machine) -> View:
     try:
-        return roles.look(machine)
+        return roles.read_view(machine)
     except errors.Failed as error:
         if peers.peers(machine):
             raise
@@ -93,7 +93,7 @@ def _ask_and_start(machine: Machine, terminal: Terminal, options: argparse.Names
     planned, is_resumed = _load_record(machine, view, node)
     new = _new_machine(machine, planned)
     joining.log_in(machine, terminal, planned.address,
-                   lambda: not options.yes and questions.agrees("is it done", TERMINAL))
+                   lambda: not options.yes and questions.ask_yes_no("is it done", TERMINAL))
     replace.require_fresh(view, site, [here, new], is_resumed=is_resumed)
     new_pair = replace.pair_with(site, here, new)
     pair = new_pair.pair
@@ -112,12 +112,12 @@ def _ask_and_start(machine: Machine, terminal: Terminal, options: argparse.Names
         confirm(f"the old {node} was never fenced. If it still runs, both nodes may write to the "
                 "mail disk. Continue only if you have checked that it is permanently off", node)
     terminal.items(changes)
-    if not task.is_agreed(terminal, options, _introduction(new_pair, planned),
-                          replace.steps(machine, new_pair, planned)):
+    if not task.confirm_plan(terminal, options, _introduction(new_pair, planned),
+                             replace.steps(machine, new_pair, planned)):
         return
     if not is_off:
         here.run(f"stonith_admin --confirm {node}")
-    introduce(here, new)
+    authorize_peer(here, new)
     documents.write(machine, replace.RECORD, planned)
     task.launch(machine, terminal, ["replace", node])
     terminal.say(f"Test the new {node} at a quiet time with 'mailha switchover'. Erase the old "

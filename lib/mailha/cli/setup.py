@@ -13,7 +13,7 @@ from mailha.node.machine import Machine
 from mailha.operations import move, task, unit
 from mailha.setup import answers_file, session, undo_pair
 from mailha.site import access
-from mailha.site.node import LOG, admit, answer
+from mailha.site.node import LOG, authorize_key, serve_request
 from mailha.sync import peers
 
 DESCRIPTION = """\
@@ -66,19 +66,20 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
         logging.basicConfig(format="debug: %(message)s")
         LOG.setLevel(logging.DEBUG)
     if options.answer:
-        terminal.line(answer(machine, sys.stdin.read()))
+        terminal.line(serve_request(machine, sys.stdin.read()))
     elif options.join_task:
         access.accept(machine, sys.stdin.read(peers.LARGEST))
     elif options.move:
         return 0 if move.run(machine, terminal.line) else 1
     elif options.put_back:
-        move.put_back(machine, terminal.line)
+        move.roll_back(machine, terminal.line)
     elif options.in_unit:
-        unit.work(machine, lambda: session.unit_steps(machine, undo=options.undo), terminal.line)
+        unit.run_steps(machine, lambda: session.unit_steps(machine, undo=options.undo),
+                       terminal.line)
     elif options.succeed:
         unit.start(machine, ["setup"])
     elif options.join:
-        fingerprints = admit(machine, options.join)
+        fingerprints = authorize_key(machine, options.join)
         terminal.say("The other machine may log in here until its setup is done. Check that the "
                      "fingerprint that it has shown is one of these:")
         terminal.line(fingerprints)
@@ -86,7 +87,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
         undo_pair.follow(machine, terminal)
     else:
         try:
-            if not task.is_resumed(machine, terminal, options):
+            if not task.follow_if_running(machine, terminal, options):
                 session.run(machine, terminal, options)
         except unit.HandedOver as handover:
             terminal.say(str(handover))

@@ -13,11 +13,10 @@ import os
 from typing import Any
 
 from mailha.agent.values import Invalid, Path
-from mailha.cli import target
 from mailha.cluster import cib
 from mailha.cluster.cib import Resource
 from mailha.common import errors
-from mailha.console.terminal import Negative, Terminal
+from mailha.console.terminal import NegativeAnswer, Terminal
 from mailha.node.machine import Machine
 from mailha.products.cyrus import profile, storage_report
 from mailha.products.cyrus.imapd import Imapd
@@ -25,6 +24,7 @@ from mailha.products.cyrus.storage_agent import AGENT
 from mailha.products.cyrus.storage_check import Verdict
 from mailha.products.cyrus.storage_rules import (ANY_LASTING, BLOCK, EPHEMERAL, LASTING, PRODUCTS,
                                                  SPLIT, STRICT, WITH_STATE, Requirements)
+from mailha.site import target
 
 DESCRIPTION = """\
 List the paths in Cyrus's configuration with their mount and disks, and show if
@@ -120,8 +120,8 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     unfit = [verdict.path for verdict in verdicts if verdict.error is None and not verdict.fit]
     unknown = [verdict.path for verdict in verdicts if verdict.error is not None]
     if unfit:
-        raise Negative(f"{len(unfit)} of {len(verdicts)} paths are unfit for Cyrus on this node: "
-                       + ", ".join(unfit))
+        raise NegativeAnswer(f"{len(unfit)} of {len(verdicts)} paths are unfit for Cyrus on this node: "
+                             + ", ".join(unfit))
     if unknown:
         raise errors.Failed(f"{len(unknown)} of {len(verdicts)} paths could not be checked: "
                             + ", ".join(unknown))
@@ -156,11 +156,11 @@ def _requirements(machine: Machine, options: argparse.Namespace) -> Requirements
 
 def _resource(machine: Machine, name: str) -> Resource:
     """Return the ocf:mailha:cyrus-storage resource with this name."""
-    target.check_name(name)
+    target.validate_name(name)
     configuration = cib.read(machine, target.CIB_TIMEOUT)
     resource = cib.find(configuration, name)
     if resource is None:
-        raise target.unknown(configuration, name, [TYPE])
+        raise target.unknown_resource_error(configuration, name, [TYPE])
     if resource.agent != TYPE:
         raise errors.Failed(f"'{name}' is run by {resource.agent} and not by {TYPE}",
                             remedy="specify the resource that checks the storage, or none")

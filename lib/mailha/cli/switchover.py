@@ -20,11 +20,11 @@ def declare(parser: argparse.ArgumentParser) -> None:
     """Add the arguments to the parser."""
     parser.add_argument("node", nargs="?", metavar="NODE",
                         help="the node that becomes active (default: the standby)")
-    declare_ignore(parser)
+    add_ignore_option(parser)
     arguments.add_task_options(parser)
 
 
-def declare_ignore(parser: argparse.ArgumentParser) -> None:
+def add_ignore_option(parser: argparse.ArgumentParser) -> None:
     """Add the option that overrides a refusal."""
     parser.add_argument("--ignore", metavar="NAME", action="append", default=[],
                         help="start despite the finding with this name; may be repeated")
@@ -37,10 +37,10 @@ def needs_root(options: argparse.Namespace) -> bool:
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Do the switchover. Raises errors.Failed."""
-    if task.is_resumed(machine, terminal, options):
+    if task.follow_if_running(machine, terminal, options):
         return
-    view = roles.look(machine)
-    target = roles.node_named(view, options.node) if options.node else roles.usual_target(view)
+    view = roles.read_view(machine)
+    target = roles.node_named(view, options.node) if options.node else roles.default_target(view)
 
     def introduce() -> str:
         if view.active == target:

@@ -15,10 +15,10 @@ from mailha.sync import control
 from mailha.sync.control import NoSender
 from mailha.sync.generation import StateDamaged, SyncState, accept_generation
 from mailha.sync.pause import Pause
-from mailha.sync.settings import Places
+from mailha.sync.settings import SyncPlaces
 
 ANSWER_TIMEOUT = 10.0
-USUAL_TIMEOUT = 600.0
+DEFAULT_TIMEOUT = 600.0
 
 SHOWN = 20
 
@@ -31,7 +31,7 @@ def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
         "returns when the peers have written them to disk.")
     push.add_argument("--force", action="store_true", help="also delete on the peers if the limit "
                       "for deletions is exceeded, or if a directory was emptied on this node")
-    push.add_argument("--timeout", type=float, default=USUAL_TIMEOUT, metavar="SECONDS",
+    push.add_argument("--timeout", type=float, default=DEFAULT_TIMEOUT, metavar="SECONDS",
                       help="time limit (default %(default).0f)")
     push.set_defaults(act=_push)
     pause = verbs.add_parser(
@@ -64,10 +64,10 @@ def _push(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> 
     if not options.timeout > 0:
         raise errors.Failed("the timeout must be more than 0 seconds",
                             remedy="increase --timeout")
-    places = sync_resource.chosen(machine, options)
-    answer = control.ask(machine, places.resource, {
+    places = sync_resource.selected(machine, options)
+    answer = control.query(machine, places.resource, {
         "do": "push", "force": options.force, "timeout": options.timeout},
-        options.timeout + ANSWER_TIMEOUT)
+          options.timeout + ANSWER_TIMEOUT)
     incomplete = []
     for peer in answer["peers"]:
         problems = peer["problems"] + [{"path": difference["path"], "reason": difference["why"]}
@@ -86,10 +86,10 @@ def _push(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> 
 
 
 def _pause(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    places = sync_resource.chosen(machine, options)
+    places = sync_resource.selected(machine, options)
     try:
-        control.ask(machine, places.resource, {"do": "pause", "reason": options.reason},
-                    ANSWER_TIMEOUT)
+        control.query(machine, places.resource, {"do": "pause", "reason": options.reason},
+                      ANSWER_TIMEOUT)
         terminal.say(f"{places.resource} is paused: nothing is sent from this node until 'mailha "
                      "sync resume', which also sends the changes made in the meantime.")
     except NoSender:
@@ -100,9 +100,9 @@ def _pause(machine: Machine, terminal: Terminal, options: argparse.Namespace) ->
 
 
 def _resume(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    places = sync_resource.chosen(machine, options)
+    places = sync_resource.selected(machine, options)
     try:
-        control.ask(machine, places.resource, {"do": "resume"}, ANSWER_TIMEOUT)
+        control.query(machine, places.resource, {"do": "resume"}, ANSWER_TIMEOUT)
         terminal.say(f"{places.resource} sends from this node again.")
     except NoSender:
         Pause(machine, places).end()
@@ -110,7 +110,7 @@ def _resume(machine: Machine, terminal: Terminal, options: argparse.Namespace) -
 
 
 def _accept_generation(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    places = sync_resource.chosen(machine, options)
+    places = sync_resource.selected(machine, options)
     try:
         state = SyncState(machine, places)
         newest = state.generation
@@ -133,10 +133,10 @@ def _accept_generation(machine: Machine, terminal: Terminal, options: argparse.N
                  f"{options.generation} or newer. Before, it had seen {description}.")
 
 
-def _refuse_on_sender(machine: Machine, places: Places) -> None:
+def _refuse_on_sender(machine: Machine, places: SyncPlaces) -> None:
     """Raise errors.Failed on the sending node, which accepts no files from any peer."""
     try:
-        control.ask(machine, places.resource, {"do": "status"}, ANSWER_TIMEOUT)
+        control.query(machine, places.resource, {"do": "status"}, ANSWER_TIMEOUT)
     except NoSender:
         return
     raise errors.Failed(f"this node is the sender of {places.resource}",

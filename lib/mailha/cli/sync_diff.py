@@ -28,11 +28,11 @@ On the active node: compare the content of all replicated files with every peer,
 differences. With PATH, show how that path differs line by line, or why it is not replicated. With
 --profile, preview what the first start of a resource would send."""
 
-WOULD = {"created": "would be created", "replaced": "would be replaced; a copy is kept",
-         "deleted": "would be deleted; a copy is kept",
-         "left alone": "exists only on the peer, was never replicated, and stays",
-         "withheld": "contains the peer's name or address, and stays; copy the correct version by "
-                     "hand"}
+ACTIONS = {"created": "would be created", "replaced": "would be replaced; a copy is kept",
+           "deleted": "would be deleted; a copy is kept",
+           "left alone": "exists only on the peer, was never replicated, and stays",
+           "withheld": "contains the peer's name or address, and stays; copy the correct version by "
+                       "hand"}
 
 
 def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
@@ -62,7 +62,7 @@ def _act(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> N
         options.usage.error("--include and --exclude need --profile; use '--profile none' for "
                             "no product")
     sync_settings = _preview_settings(machine, terminal, options) if preview else settings.read(
-        machine, sync_resource.chosen(machine, options).resource)
+        machine, sync_resource.selected(machine, options).resource)
     path = os.path.abspath(options.path) if options.path else EVERYTHING
     comparison = SyncDiff(machine, sync_settings, path)
     nodes = [name for name in comparison.peer_names() if options.peer in (None, name)]
@@ -108,11 +108,11 @@ def _show_all(terminal: Terminal, scan: Scan, by_node: Mapping[str, list[dict[st
             terminal.say(f"{node}: {len(scan.entries)} paths are the same.")
             continue
         counts = Counter(map(diff.planned_action, differences))
-        summary = ", ".join(f"{counts[action]} {action}" for action in WOULD if counts[action])
+        summary = ", ".join(f"{counts[action]} {action}" for action in ACTIONS if counts[action])
         terminal.say(f"{node}: a start on this node would make these changes: {summary}."
                      if preview else f"{node}: {len(differences)} paths differ:")
         for difference in differences:
-            why = WOULD[diff.planned_action(difference)] if preview else describe(difference)
+            why = ACTIONS[diff.planned_action(difference)] if preview else describe(difference)
             terminal.say(f"{printable(difference['path'])}: {why}", indent=4)
     for heading, paths in ((WITHHELD_HEADING, scan.withheld),
                            ("not sent", scan.left_out), ("could not be read", scan.unstable)):

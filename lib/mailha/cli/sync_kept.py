@@ -48,7 +48,7 @@ def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
 
 
 def _list(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    places = sync_resource.chosen(machine, options)
+    places = sync_resource.selected(machine, options)
     path = _absolute(options.path) if options.path else ""
     if options.seen or options.all_seen:
         if options.on or (options.seen and not path):
@@ -62,7 +62,7 @@ def _list(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> 
         terminal.say(f"No copy is kept{' of ' + printable(path) if path else ''}.")
         return
     terminal.table([("time (UTC)", "bytes", "why", "path"), *(
-        (format_time(copy.when), str(copy.size), kept.WORDS.get(copy.why, copy.why),
+        (format_time(copy.when), str(copy.size), kept.DESCRIPTIONS.get(copy.why, copy.why),
          printable(copy.path))
         for copy in copies)], ["", *(printable(copy.place) if path else "" for copy in copies)])
     if not path:
@@ -71,7 +71,7 @@ def _list(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> 
 
 
 def _restore(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    places = sync_resource.chosen(machine, options)
+    places = sync_resource.selected(machine, options)
     path = _absolute(options.path)
     if options.to is None:
         restoring.refuse_on_standby(machine, places)

@@ -7,7 +7,7 @@ import argparse
 
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.sync.settings import Places
+from mailha.sync.settings import SyncPlaces
 from mailha.sync.status import resource_names
 
 HELP = "name of the resource; needed only if this node has several"
@@ -23,11 +23,11 @@ def option(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("-r", "--resource", metavar="RESOURCE", default="", help=HELP)
 
 
-def chosen(machine: Machine, options: argparse.Namespace) -> Places:
+def selected(machine: Machine, options: argparse.Namespace) -> SyncPlaces:
     """Return the paths of the selected resource. Raises errors.Failed."""
     names = resource_names(machine)
     if options.resource:
-        places = Places(options.resource)
+        places = SyncPlaces(options.resource)
         if options.resource not in names:
             raise errors.Failed(f"unknown config-sync resource '{options.resource}'",
                                 remedy=_remedy(names))
@@ -36,7 +36,7 @@ def chosen(machine: Machine, options: argparse.Namespace) -> Places:
         raise errors.Failed("this node has no config-sync resource" if not names else
                             "this node has several config-sync resources",
                             remedy=_remedy(names))
-    return Places(names[0])
+    return SyncPlaces(names[0])
 
 
 def _remedy(names: list[str]) -> str:

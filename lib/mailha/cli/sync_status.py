@@ -16,8 +16,8 @@ from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.sync import peers
 from mailha.sync.comparing import FOREIGN, WITHHELD
-from mailha.sync.kept import CONFLICT, OPEN, WORDS, format_time
-from mailha.sync.settings import Places
+from mailha.sync.kept import CONFLICT, DESCRIPTIONS, OPEN, format_time
+from mailha.sync.settings import SyncPlaces
 from mailha.sync.status import resource_names, resource_status
 
 FORMAT = 1
@@ -45,9 +45,9 @@ def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:
 
 
 def _act(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
-    names = [sync_resource.chosen(machine, options).resource] if options.resource \
+    names = [sync_resource.selected(machine, options).resource] if options.resource \
         else resource_names(machine)
-    resources = [resource_status(machine, Places(name)) for name in names]
+    resources = [resource_status(machine, SyncPlaces(name)) for name in names]
     paired = [peer.node for peer in peers.peers(machine)]
     if options.json:
         terminal.line(json.dumps({"format": FORMAT, "paired": paired, "resources": resources},
@@ -75,7 +75,7 @@ def _show(terminal: Terminal, status: dict[str, Any], limit: int | None) -> None
     else:
         _show_sender(terminal, name, sender, limit)
     _list(terminal, "kept copies on this node that need review",
-          [(copy["path"], f"{WORDS[copy['why']]}, {format_time(copy['when'])}")
+          [(copy["path"], f"{DESCRIPTIONS[copy['why']]}, {format_time(copy['when'])}")
            for copy in status["open"]], limit)
     if status["open"]:
         terminal.say("'mailha sync kept' shows them; 'mailha sync kept --seen PATH' marks one as "
@@ -146,7 +146,7 @@ def describe(difference: Mapping[str, str]) -> str:
         return difference.get("reason", difference["why"])
     if state == FOREIGN:
         return f"{difference['why']}, and never replicated: remove it on the peer, or 'exclude' it"
-    return difference["why"] + (f", {WORDS[state]}" if state in OPEN else "")
+    return difference["why"] + (f", {DESCRIPTIONS[state]}" if state in OPEN else "")
 
 
 def _list(terminal: Terminal, heading: str, items: list[tuple[str, str]],

@@ -12,7 +12,7 @@ from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.operations import roles, takeover, task, unit
 from mailha.steps import runner
-from mailha.steps.takeover import FenceOther
+from mailha.steps.takeover import FencePeer
 
 DESCRIPTION = """\
 Start the mail services on this node when the other node has died together with its BMC, or did not
@@ -34,17 +34,17 @@ def needs_root(options: argparse.Namespace) -> bool:
 
 def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> None:
     """Take over. Raises errors.Failed."""
-    if task.is_resumed(machine, terminal, options):
+    if task.follow_if_running(machine, terminal, options):
         return
     takeover.wait_for_boot(machine, terminal.say)
-    view = roles.look(machine)
+    view = roles.read_view(machine)
     here = view.situation.here
-    other = roles.other_than(view, here)
+    other = roles.other_node(view, here)
     if options.in_unit:
-        unit.work(machine, lambda: takeover.steps(machine, view), terminal.line)
+        unit.run_steps(machine, lambda: takeover.steps(machine, view), terminal.line)
         return
     takeover.require_alone(machine, view, other)
-    doubt = takeover.doubt_about_data(machine, view, other)
+    doubt = takeover.data_loss_risk(machine, view, other)
     if doubt and not options.accept_data_loss:
         raise errors.Failed(f"{doubt}, so mail may be missing", remedy=f"start {other} if you can; "
                             f"if it is lost, run: mailha takeover {takeover.ACCEPT}")
@@ -54,13 +54,13 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
         if questions.read(f"type '{other}' to confirm that it is off: ",
                           "run the command in a terminal").lower() != other.lower():
             raise errors.Failed(f"that is not '{other}', so nothing was started")
-        takeover.require_alone(machine, roles.look(machine), other)
+        takeover.require_alone(machine, roles.read_view(machine), other)
 
-    fencing = FenceOther(machine, other, confirm)
+    fencing = FencePeer(machine, other, confirm)
     loss = f" Mail that only {other} has will be missing. When {other} returns, DRBD keeps the " \
         "two copies separate: see 'man mailha-drbd', Split brain." if doubt else ""
-    if task.is_agreed(terminal, options, f"{here} will run the mail without {other}.{loss}",
-                      [fencing, *takeover.steps(machine, view)]):
+    if task.confirm_plan(terminal, options, f"{here} will run the mail without {other}.{loss}",
+                         [fencing, *takeover.steps(machine, view)]):
         runner.run([fencing], terminal.line)
         task.launch(machine, terminal, ["takeover"])
 

@@ -14,7 +14,7 @@ from mailha.node.machine import Machine
 from mailha.operations import roles, task, unit, update
 from mailha.operations.update import UpdatePlan
 from mailha.site import access
-from mailha.site.node import SiteNode, in_time, local
+from mailha.site.node import SiteNode, local, wait_until
 from mailha.steps import apt, upgrades
 from mailha.steps.step import Step
 
@@ -34,7 +34,7 @@ exit code:
 
 def declare(parser: argparse.ArgumentParser) -> None:
     """Add the arguments to the parser."""
-    switchover.declare_ignore(parser)
+    switchover.add_ignore_option(parser)
     arguments.add_task_options(parser)
     parser.add_argument(unit.SUCCEED, action="store_true", help=argparse.SUPPRESS)
 
@@ -51,7 +51,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> in
             _run_in_unit(machine, terminal, options)
         elif options.succeed:
             unit.start(machine, update.arguments(options.ignore))
-        elif not task.is_resumed(machine, terminal, options) \
+        elif not task.follow_if_running(machine, terminal, options) \
                 and _is_agreed(machine, terminal, options):
             task.launch(machine, terminal, update.arguments(options.ignore))
     except unit.HandedOver as handover:
@@ -64,24 +64,24 @@ def _run_in_unit(machine: Machine, terminal: Terminal, options: argparse.Namespa
     """Apply the steps inside the unit, with the same package lists as in the shown plan."""
     with contextlib.ExitStack() as stack:
         def steps() -> Iterator[Step]:
-            view = roles.look(machine)
+            view = roles.read_view(machine)
             other = stack.enter_context(access.other_node(machine, update.require_supported(view)))
             unit.wait_for_predecessor(other)
             return update.steps(machine, update.plan(machine, view, other), options.ignore,
                                 lambda member: member.node.exists(upgrades.REBOOT_FLAG))
 
-        unit.work(machine, steps, terminal.line, lambda error: update.explain(machine, error))
+        unit.run_steps(machine, steps, terminal.line, lambda error: update.explain(machine, error))
 
 
 def _is_agreed(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> bool:
     """Show the plan, and return True if it is confirmed. Raises errors.Failed to refuse."""
-    with access.other_node(machine, update.require_supported(roles.look(machine))) as other:
+    with access.other_node(machine, update.require_supported(roles.read_view(machine))) as other:
         nodes = [local(machine), other]
         update.require_tools(nodes)
         for node in nodes:
             _wait_for_apt(terminal, node)
             upgrades.refresh(node)
-        planned = update.plan(machine, roles.look(machine), other)
+        planned = update.plan(machine, roles.read_view(machine), other)
         if not planned.is_empty:
             update.require_healthy(machine, planned, options.ignore)
     for member in (planned.standby, planned.active):
@@ -90,7 +90,7 @@ def _is_agreed(machine: Machine, terminal: Terminal, options: argparse.Namespace
     if planned.is_empty:
         terminal.say("There is nothing to update, and no node needs a reboot.")
         if planned.differing:
-            terminal.warn(f"the nodes have different versions of {errors.listed(planned.differing)}"
+            terminal.warn(f"the nodes have different versions of {errors.join_names(planned.differing)}"
                           ", and apt offers no update; compare 'apt-cache policy NAME' on both")
         return False
     _introduce(terminal, planned)
@@ -102,7 +102,7 @@ def _is_agreed(machine: Machine, terminal: Terminal, options: argparse.Namespace
 def _wait_for_apt(terminal: Terminal, node: SiteNode) -> None:
     if upgrades.is_installing(node):
         terminal.say(f"apt is still running on {node.name}; its output is in {upgrades.LOG} there.")
-        in_time(apt.TIMEOUT, lambda: not upgrades.is_installing(node))
+        wait_until(apt.TIMEOUT, lambda: not upgrades.is_installing(node))
 
 
 def _introduce(terminal: Terminal, planned: UpdatePlan) -> None:
@@ -121,11 +121,11 @@ def _introduce(terminal: Terminal, planned: UpdatePlan) -> None:
     if planned.new_release:
         terminal.say(f"{planned.new_release} is approved, and will first start on {standby.name}.")
     reboots = [member.name for member in (standby, active) if update.needs_reboot(member.offer)]
-    terminal.say(f"Reboot: {errors.listed(reboots) or 'none, unless a package asks for one'}.")
+    terminal.say(f"Reboot: {errors.join_names(reboots) or 'none, unless a package asks for one'}.")
     terminal.say(f"Switchover: one, to {standby.name}. Users are disconnected for a moment."
                  if planned.needs_move else
                  f"Switchover: none, unless {active.name} needs a reboot.")
     here = planned.view.situation.here
     terminal.say(f"{'When' if here in reboots else 'If'} {here} reboots, this connection ends. The "
-                 f"update continues on {roles.other_than(planned.view, here)}; run 'mailha update' "
+                 f"update continues on {roles.other_node(planned.view, here)}; run 'mailha update' "
                  "there to follow it.")

@@ -168,9 +168,9 @@ def _parse_since(text: str) -> float:
     if ago:
         return now - int(ago[1]) * {"m": 60, "h": 3600, "d": 86400}[ago[2]]
     if text in ("today", "yesterday"):
-        return record.moment(today + "00:00") - 86400 * (text == "yesterday")
+        return record.parse_time(today + "00:00") - 86400 * (text == "yesterday")
     is_time_of_day = re.fullmatch(r"\d\d?:\d\d", text)
-    since = record.moment(today + text.rjust(5, "0") if is_time_of_day else text)
+    since = record.parse_time(today + text.rjust(5, "0") if is_time_of_day else text)
     if not since:
         raise Invalid(f"--since: '{text}' is not a valid time; examples: --since yesterday, "
                       "--since '2026-12-24 02:00', --since 02:00, --since 3h")

@@ -47,7 +47,7 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     witness.require_name(cluster)
     if options.serve:
         terminal.line(witness.serve(machine, cluster, os.environ.get("SSH_ORIGINAL_COMMAND", ""),
-                                    sys.stdin.read(witness.LARGEST)))
+                                    sys.stdin.read(witness.MAX_REQUEST_SIZE)))
     elif options.remove:
         witness.remove(machine, cluster)
         terminal.say(f"The name '{cluster}' is free again.")

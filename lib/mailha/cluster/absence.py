@@ -31,7 +31,7 @@ _DEVICE_SUCCEEDED = re.compile(
 """The node and the device in the fencer's log, for Pacemaker 2.0 to 3.0."""
 
 
-class Sighting(NamedTuple):
+class MembershipSample(NamedTuple):
     """The state of a node in Corosync's membership at one moment.
 
     uptime: of this machine. joins: how often the node has joined; -1 if Corosync did not answer.
@@ -42,17 +42,18 @@ class Sighting(NamedTuple):
     is_member: bool
 
 
-def sighting(uptime: float, members: str, identifier: str) -> Sighting:
+def parse_sample(uptime: float, members: str, identifier: str) -> MembershipSample:
     """Parse the state of one node id from the output of MEMBERS."""
     values = {(node, key): value for node, key, value in
               re.findall(r"runtime\.members\.(\d+)\.(join_count|status) \(\w+\) = (\w+)", members)}
     joins = values.get((identifier, "join_count"), "0")
     if not values or not joins.isdecimal() or not identifier.isdecimal():
-        return Sighting(uptime, -1, True)
-    return Sighting(uptime, int(joins), values.get((identifier, "status"), "left") != "left")
+        return MembershipSample(uptime, -1, True)
+    return MembershipSample(uptime, int(joins),
+                            values.get((identifier, "status"), "left") != "left")
 
 
-def longest_absence(sightings: list[Sighting], after: float) -> float:
+def longest_absence(sightings: list[MembershipSample], after: float) -> float:
     """Return the seconds of the longest continuous absence that ended at `after` or later.
 
     The join count reveals a rejoin between two samples.
@@ -113,7 +114,7 @@ class FencedPeers:
     def _last_fencing(self, node: str, timeout: float) -> float | None:
         """Return our uptime at the last successful fencing of a node; None if there was none."""
         # Without --verbose, Pacemaker 2.1.5 shows only the oldest success.
-        history = pacemaker.ask_xml(self._machine, (
+        history = pacemaker.query_xml(self._machine, (
             devices.FENCER, "--output-as=xml", "--history", node, "--verbose"), timeout)
         # Each time is converted only once, so that a step of the wall clock does not change it.
         return max((self._fenced.setdefault((node, completed),
@@ -130,17 +131,17 @@ class FencedPeers:
             return 0.0
         return max(0.0, self._machine.clock.wall() - moment.timestamp())
 
-    def _sightings(self, node: Node, timeout: float) -> list[Sighting]:
+    def _sightings(self, node: Node, timeout: float) -> list[MembershipSample]:
         """Return the samples of mailha-vote and of this object, oldest first. The last is new."""
         try:
             record = text_files.decode(self._machine.files.read(RECORD))
         except (OSError, errors.MailhaError):
             record = ""     # the absence then counts from our first sample
-        members = text_files.decode(pacemaker.ask(self._machine, MEMBERS, timeout))
+        members = text_files.decode(pacemaker.run_tool(self._machine, MEMBERS, timeout))
         self._samples.append((self._uptime(), members))
         recorded = [(float(uptime), line)
                     for uptime, line in re.findall(r"(?m)^(\d+\.\d+) (.*)$", record)]
-        return [sighting(uptime, text, node.identifier)
+        return [parse_sample(uptime, text, node.identifier)
                 for uptime, text in sorted(recorded + self._samples, key=lambda sample: sample[0])]
 
     def _has_rejoined(self, node: Node, timeout: float) -> bool:
@@ -150,8 +151,9 @@ class FencedPeers:
         shutdown keeps it.
         """
         try:
-            pacemaker.ask(self._machine, (*pacemaker.NODE_STATES[:-1],
-                                          f"//node_state[@id='{node.identifier}']/lrm"), timeout)
+            pacemaker.run_tool(self._machine, (*pacemaker.NODE_STATES[:-1],
+                                               f"//node_state[@id='{node.identifier}']/lrm"),
+                               timeout)
         except ChildFailed as error:
             if error.exit_code == _NO_SUCH_OBJECT:
                 return False
@@ -174,6 +176,7 @@ class FencedPeers:
                 timeout=timeout).stdout
         except errors.MailhaError:
             return False
-        effective = {name for name, device in devices.devices(cib).items() if not device.flaw}
+        effective = {name
+                     for name, device in devices.devices(cib).items() if not device.why_unproven}
         return any(target.lower() == node.lower() and device in effective
                    for target, device in _DEVICE_SUCCEEDED.findall(text_files.decode(log)))

@@ -24,7 +24,7 @@ REPORT = 10.0
 STORED_CIB = "/var/lib/pacemaker/cib/cib.xml"
 
 
-def detection(corosync: str) -> float:
+def detection_time(corosync: str) -> float:
     """Return the seconds that Corosync needs to drop a dead node. corosync: corosync.conf."""
     values, nodes, _ = quorum.settings(corosync)
 
@@ -54,8 +54,8 @@ def watchdog_time(machine: Machine) -> float:
         return watchdog.MESSAGE_WAIT if sbd.disks else watchdog.FENCING
 
 
-def remaining(machine: Machine, corosync: str) -> float:
+def remaining_delay(machine: Machine, corosync: str) -> float:
     """Return the seconds that Corosync must still wait. The delay begins when systemd starts."""
-    delay = detection(corosync) + REPORT + watchdog_time(machine)
+    delay = detection_time(corosync) + REPORT + watchdog_time(machine)
     init = machine.processes.read(1)
     return max(0.0, delay - (machine.processes.age(init) if init else 0.0))

@@ -69,7 +69,7 @@ def read(machine: Machine, timeout: float) -> Cib:
         try:
             share = min(left, max(_SHORTEST_ATTEMPT, timeout / 3))
             # Rounded down to tenths, because the value appears in the timeout message.
-            data = pacemaker.ask(machine, QUERY, max(0.1, int(share * 10) / 10))
+            data = pacemaker.run_tool(machine, QUERY, max(0.1, int(share * 10) / 10))
             if len(data) >= LARGEST:
                 raise CibUnreadable(
                     f"the configuration has {LARGEST} bytes or more, which is more than mailha "
@@ -215,7 +215,7 @@ class Resource:
 
     def value(self, parameter: str) -> str:
         """Return the value of a parameter; empty if it is not set, or not certain."""
-        return certain(self.values(parameter))
+        return only_value(self.values(parameter))
 
     def parameters(self) -> dict[str, str]:
         """Return the parameters that have one certain value."""
@@ -244,7 +244,7 @@ class Resource:
     @property
     def migration_threshold(self) -> int:
         """The number of failures after which it must leave a node; 0 for never or uncertain."""
-        text = certain(self.meta("migration-threshold"))
+        text = only_value(self.meta("migration-threshold"))
         return int(text) if text.isdigit() else 0
 
     @property
@@ -253,7 +253,7 @@ class Resource:
         if any(operation.get("on-fail") == "block" for operation in self.operations()):
             return 0.0
         try:
-            return Seconds(maximum=math.inf).parse(certain(self.meta("failure-timeout")))
+            return Seconds(maximum=math.inf).parse(only_value(self.meta("failure-timeout")))
         except Invalid:
             return 0.0
 
@@ -266,7 +266,7 @@ class Resource:
     def promoted_max(self) -> int:
         """How many instances can be promoted at once; 0 if the resource is not promotable."""
         def setting(name: str) -> str:
-            return certain(self._possible_values(self._clones, "meta_attributes", name))
+            return only_value(self._possible_values(self._clones, "meta_attributes", name))
 
         if not any(clone.tag == "master" for clone in self._clones) \
                 and not boolean(setting("promotable")):
@@ -309,12 +309,12 @@ class Resource:
             for layer in layers)
 
 
-def certain(values: frozenset[str | None]) -> str:
+def only_value(values: frozenset[str | None]) -> str:
     """Return the only value; empty if it means "not set", or if there are several."""
     return (next(iter(values)) or "") if len(values) == 1 else ""
 
 
-def every(cib: Cib) -> list[Resource]:
+def all_resources(cib: Cib) -> list[Resource]:
     """Return all primitive resources in document order."""
     resources: list[Resource] = []
     for element in cib.section("resources"):
@@ -325,7 +325,8 @@ def every(cib: Cib) -> list[Resource]:
 def find(cib: Cib, name: str) -> Resource | None:
     """Return the resource with this name, which may end in ":N"; None if there is none."""
     identifier = without_instance(name)
-    return next((resource for resource in every(cib) if resource.identifier == identifier), None)
+    return next((resource
+                 for resource in all_resources(cib) if resource.identifier == identifier), None)
 
 
 def without_instance(name: str) -> str:

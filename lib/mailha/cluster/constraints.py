@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Iterable, Sequence
 from xml.etree.ElementTree import Element
 
-from mailha.cluster.cib import INFINITY, Cib, boolean, every, score
+from mailha.cluster.cib import INFINITY, Cib, all_resources, boolean, score
 
 Pair = tuple[frozenset[str], frozenset[str]]
 """Two sets of resources. The second set depends on the first."""
@@ -80,7 +80,7 @@ def closure(start: Iterable[str], pairs: Sequence[Pair]) -> set[str]:
 def _members(cib: Cib) -> dict[str, frozenset[str]]:
     """Map each id to its primitives: the resource itself, or the members of a group or clone."""
     members: dict[str, set[str]] = {}
-    for resource in every(cib):
+    for resource in all_resources(cib):
         for name in (resource.identifier, *resource.containers):
             members.setdefault(name, set()).add(resource.identifier)
     return {name: frozenset(resources) for name, resources in members.items()}

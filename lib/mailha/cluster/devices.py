@@ -12,15 +12,15 @@ import re
 from typing import Collection, Iterator, Mapping, NamedTuple
 
 from mailha.cluster import pacemaker, watchdog
-from mailha.cluster.cib import (Cib, Node, Resource, boolean, every, is_zero, property_values,
-                                renamed_property_values)
-from mailha.cluster.fence_agents import CONTROLLER, PLUG, FencingMethod, method_of
+from mailha.cluster.cib import (Cib, Node, Resource, all_resources, boolean, is_zero,
+                                property_values, renamed_property_values)
+from mailha.cluster.fence_agents import BMC_DEVICE, PLUG, FencingMethod, method_of
 from mailha.common import errors
 from mailha.node.machine import Machine
 
 FENCER = "/usr/sbin/stonith_admin"
 
-LONGEST = 5.0
+QUERY_TIMEOUT = 5.0
 """Seconds for one query of the fencer, which may sleep 1 s before it retries a device."""
 
 PAUSE = 1.0
@@ -55,7 +55,7 @@ class Device(NamedTuple):
         return method_of(self.agent)
 
     @property
-    def flaw(self) -> str:
+    def why_unproven(self) -> str:
         """Why the device's success does not prove a power off; "" if it does."""
         return self.method.unproven
 
@@ -67,7 +67,7 @@ class Device(NamedTuple):
 def devices(cib: Cib) -> dict[str, Device]:
     """Return the fencing devices by id, except fence_watchdog."""
     by_name = {}
-    for resource in every(cib):
+    for resource in all_resources(cib):
         standard, _, agent = resource.agent.partition(":")
         if standard.lower() == "stonith" and agent != WATCHDOG_AGENT:
             node = resource.value("node").lower() if method_of(agent).one_node else ""
@@ -96,10 +96,10 @@ def shared_addresses(cib: Cib) -> Iterator[tuple[str, str, str]]:
     """Yield each two devices that use one BMC for different nodes, and the BMC's address."""
     by_name = devices(cib)
     by_address: dict[tuple[str, ...], str] = {}
-    for resource in every(cib):
+    for resource in all_resources(cib):
         name = resource.identifier
         address = next(filter(None, map(resource.value, ("ip", "ipaddr", "hostname"))), "")
-        if name not in by_name or not address or by_name[name].method.kind != CONTROLLER:
+        if name not in by_name or not address or by_name[name].method.kind != BMC_DEVICE:
             continue
         first = by_address.setdefault((address, *_machine_behind(resource, by_name[name])), name)
         nodes, first_nodes = by_name[name].nodes, by_name[first].nodes
@@ -152,7 +152,7 @@ def _ask_fencer(machine: Machine, node: str, timeout: float) -> frozenset[str]:
     while True:
         left = deadline - machine.clock.monotonic()
         try:
-            answer = pacemaker.ask_xml(machine, command, max(1.0, min(left, LONGEST)))
+            answer = pacemaker.query_xml(machine, command, max(1.0, min(left, QUERY_TIMEOUT)))
             names = frozenset((item.text or "").strip() for item in answer.iter("item")
                               if item.get("name") == "device")
             if names or is_retry:
@@ -183,12 +183,12 @@ def ways_to_fence(cib: Cib, node: Node, usable: Collection[str]) -> list[list[De
             if all(name in usable and name in by_name for name in names)]
 
 
-def switches_off(way: list[Device]) -> bool:
+def powers_off(way: list[Device]) -> bool:
     """Return True if the node is really off after all these devices have reported success."""
-    return any(not device.flaw for device in way)
+    return any(not device.why_unproven for device in way)
 
 
-def obstacle(cib: Cib, node: Node, usable: Collection[str], failed: Mapping[str, str]) -> str:
+def why_not_fenced(cib: Cib, node: Node, usable: Collection[str], failed: Mapping[str, str]) -> str:
     """Return why the node cannot be fenced, as the end of a sentence.
 
     usable: see :func:`ways_to_fence`. failed: the devices that do not run, each with its reason.
@@ -202,8 +202,8 @@ def obstacle(cib: Cib, node: Node, usable: Collection[str], failed: Mapping[str,
             return f"its device '{name}' has failed{reason}"
         if device.is_stopped:
             return f"its device '{name}' ({device.agent}) is stopped (target-role)"
-        if device.flaw:
-            return f"its device '{name}' ({device.agent}) {device.flaw}"
+        if device.why_unproven:
+            return f"its device '{name}' ({device.agent}) {device.why_unproven}"
         if name not in usable:
             return f"no other node may use its device '{name}' (location constraints)"
     if [watchdog.LEVEL] in levels(cib, node):
@@ -216,10 +216,10 @@ def obstacle(cib: Cib, node: Node, usable: Collection[str], failed: Mapping[str,
     return "there is no fencing device"
 
 
-def wrong_names(cib: Cib) -> list[errors.Degraded]:
+def unknown_node_warnings(cib: Cib) -> list[errors.Degraded]:
     """Return a warning for each device that names no node of the cluster (a typing error)."""
     valid_names = {node.name.lower() for node in cib.nodes()} | {resource.identifier
-                                                                 for resource in every(cib)}
+                                                                 for resource in all_resources(cib)}
     warnings = []
     for device in devices(cib).values():
         named = {"node": {device.node} - {""}, "pcmk_host_list": device.nodes or frozenset()}
@@ -278,7 +278,7 @@ def has_watchdog(cib: Cib, node: str) -> bool:
     values = property_values(cib, "have-watchdog")
     if any(value is None or boolean(value) is not True for value in values):
         return False
-    limits = [_nodes_of(resource) for resource in every(cib)
+    limits = [_nodes_of(resource) for resource in all_resources(cib)
               if resource.agent.endswith(f":{WATCHDOG_AGENT}") and not resource.is_stopped]
     return not limits or not limits[0] or node.lower() in limits[0]
 

@@ -16,7 +16,7 @@ import re
 from typing import Iterable, NamedTuple
 
 from mailha.cluster import pacemaker
-from mailha.cluster.cib import Cib, Resource, every
+from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.cluster.constraints import on_same_node, started_after
 from mailha.common import errors
 from mailha.node import disks, mounts
@@ -35,7 +35,7 @@ QUERY_TIMEOUT = 3.0
 PAUSE = 0.5
 
 
-class Held(NamedTuple):
+class HeldMount(NamedTuple):
     """A mount of one of the disks. process: the pid of a process that sees it, or "self"."""
 
     process: str
@@ -64,7 +64,7 @@ def damage(machine: Machine, cib: Cib, guard: str) -> errors.Degraded | None:
     """Return a warning if the file system on one of the guard's disks has recorded errors."""
     table = mounts.mounts(machine)
     for resource in _filesystems_after(cib, guard):
-        directory = mounts.lexical(resource.value("directory") or "/")
+        directory = mounts.normalize_path(resource.value("directory") or "/")
         mount = table.find(directory)
         if mount.mount_point != directory:
             continue
@@ -107,7 +107,7 @@ def release(machine: Machine, cib: Cib, guard: str, node: str, seconds: float) -
 
 # Where the disks are mounted
 
-def mounts_of(machine: Machine, numbers: Iterable[str]) -> list[Held]:
+def mounts_of(machine: Machine, numbers: Iterable[str]) -> list[HeldMount]:
     """Return all mounts of these devices: first in our mount namespace, then in the others."""
     namespaces = {machine.files.link("/proc/self/ns/mnt"): "self"}
     for process in sorted(filter(str.isdigit, machine.files.names("/proc")), key=int):
@@ -118,7 +118,7 @@ def mounts_of(machine: Machine, numbers: Iterable[str]) -> list[Held]:
     held_mounts = []
     for process in namespaces.values():
         try:
-            held_mounts += [Held(process, mount) for mount in mounts.mounts(machine, process)
+            held_mounts += [HeldMount(process, mount) for mount in mounts.mounts(machine, process)
                             if _device_of(machine, mount) in numbers]
         except mounts.MountTableDamaged:
             if process == "self":
@@ -145,7 +145,7 @@ def _in_use(machine: Machine, cib: Cib, node: str, numbers: Iterable[str]) -> se
     return used
 
 
-def _unmount(machine: Machine, held: Held) -> None:
+def _unmount(machine: Machine, held: HeldMount) -> None:
     """Try to unmount once. A lazy unmount is never used, because it only hides the mount."""
     mount_point = held.mount.mount_point
     inside = [] if held.process == "self" else ["--namespace", held.process]
@@ -167,7 +167,7 @@ def _is_open(machine: Machine, number: str) -> bool:
                               for kind in ("ext4", "xfs", "f2fs"))
 
 
-def _description(machine: Machine, held_mounts: list[Held], hidden: list[str]) -> str:
+def _description(machine: Machine, held_mounts: list[HeldMount], hidden: list[str]) -> str:
     """Return a message that names the disk that is still held, and its holder."""
     if not held_mounts:
         return f"{hidden[0]} is still in use by a process that had a file open during the unmount"
@@ -194,7 +194,7 @@ def _filesystems_after(cib: Cib, guard: str) -> list[Resource]:
 def filesystems(cib: Cib) -> list[Resource]:
     """Return the Filesystem resources whose file system only one node may mount."""
     shared = (mounts.CLUSTER, mounts.NFS, mounts.NETWORK)
-    return [resource for resource in every(cib) if resource.agent == FILESYSTEM
+    return [resource for resource in all_resources(cib) if resource.agent == FILESYSTEM
             and mounts.kind_of(resource.value("fstype")) not in shared]
 
 

@@ -25,7 +25,7 @@ from mailha.node.machine import Machine
 
 FAILED = 1
 """With this exit code DRBD suspends writes until the peer is back, or refuses the promotion."""
-OUTDATED, GONE, SWITCHED_OFF = 4, 5, 7
+OUTDATED, GONE, POWERED_OFF = 4, 5, 7
 """The exit codes of "fence-peer": the peer's copy is outdated; the peer is unreachable; the peer is
 powered off."""
 
@@ -39,14 +39,14 @@ describes what is lost in that case.
 PROMOTION = 60.0
 """The same wait during a promotion, for which Pacemaker allows 90 s. If a node is lost meanwhile,
 Pacemaker fences it only after the promotion, and starts nothing else before."""
-LONGEST = 400.0
+CONSTRAINT_TIMEOUT = 400.0
 """Further seconds for Pacemaker to accept the constraint. drbdadm ends a handler after 600 s."""
-LONGEST_REMOVAL = 30.0
+REMOVAL_TIMEOUT = 30.0
 """Seconds for removing the constraint. DRBD sends nothing meanwhile."""
 PAUSE = 1.0
-QUESTION = 30.0
+QUERY_TIMEOUT = 30.0
 """Seconds for one query of Pacemaker or DRBD. The node may be busy."""
-ANSWER = 5.0
+REPLY_TIMEOUT = 5.0
 """Seconds for another node to reply. A dead node does not reply, and is fenced meanwhile."""
 
 
@@ -58,12 +58,12 @@ def fence(machine: Machine, resource: str, peers: set[str]) -> int:
     timeout = PROMOTION if _is_secondary(machine, resource) else FENCING
     step = functools.partial(_fence, machine, resource, peers, FencedPeers(machine))
     return _retry(machine, resource, timeout, step) \
-        or _retry(machine, resource, LONGEST, lambda: step(sure=False)) or FAILED
+        or _retry(machine, resource, CONSTRAINT_TIMEOUT, lambda: step(sure=False)) or FAILED
 
 
 def unfence(machine: Machine, resource: str) -> int:
     """Allow the promotion of other nodes again if their copies are in sync."""
-    code = _retry(machine, resource, LONGEST_REMOVAL, lambda: _unfence(machine, resource))
+    code = _retry(machine, resource, REMOVAL_TIMEOUT, lambda: _unfence(machine, resource))
     return FAILED if code is None else code
 
 
@@ -88,14 +88,14 @@ def _fence(machine: Machine, resource: str, peers: set[str], fenced: FencedPeers
 
     sure: True if an unresponsive node must be known to be off.
     """
-    configuration = cib.read(machine, QUESTION)
+    configuration = cib.read(machine, QUERY_TIMEOUT)
     if not mirrors.clone_of(configuration, resource):
         _log(resource, "is not a cluster resource, so the cluster promotes no other copy of it")
         return GONE
-    this_node, states = pacemaker.own_name(machine, QUESTION), pacemaker.node_states(machine,
-                                                                                     QUESTION)
+    this_node, states = pacemaker.own_name(machine, QUERY_TIMEOUT), pacemaker.node_states(machine,
+                                                                                          QUERY_TIMEOUT)
     if sure:
-        fenced.require_off(configuration, this_node, QUESTION)
+        fenced.require_off(configuration, this_node, QUERY_TIMEOUT)
     others = [member.name for member in configuration.members() if member.name != this_node]
     # If the cluster and DRBD use different node names, all other nodes count.
     others = [node for node in others if _short(node) in map(_short, peers)] or others
@@ -106,31 +106,31 @@ def _fence(machine: Machine, resource: str, peers: set[str], fenced: FencedPeers
     for node in online:
         _require_answer(machine, node, states)
     with mirrors.locked(machine, resource):
-        newest = mirrors.newest(cib.read(machine, QUESTION), resource)
+        newest = mirrors.newest(cib.read(machine, QUERY_TIMEOUT), resource)
         if newest not in ("", this_node):
             _log(resource, f"is newer on {newest}")
             return FAILED
         # OUTDATED and SWITCHED_OFF turn any Consistent disk into an UpToDate one, however old it
         # is. On a node that is alone the constraint proves nothing, because its CIB may be old.
-        mirror = drbd.status(machine, QUESTION).get(resource)
+        mirror = drbd.status(machine, QUERY_TIMEOUT).get(resource)
         if not (mirror and mirror.is_up_to_date or newest and alive == others):
             _log(resource, "may be older here than on the other node: bring that node online, too")
             # If only some of the disks are good, DRBD would continue after GONE.
             return FAILED if mirror and drbd.UP_TO_DATE in mirror.own else GONE
         if not newest:
-            mirrors.reserve(machine, configuration, resource, this_node, QUESTION)
+            mirrors.reserve(machine, configuration, resource, this_node, QUERY_TIMEOUT)
     # Cluster messages arrive in order, so a node that replies now also has the constraint.
     for node in online:
         _require_answer(machine, node, states)
     # If DRBD has reconnected meanwhile, it never calls "unfence-peer".
-    if mirrors.release(machine, resource, QUESTION):
+    if mirrors.release(machine, resource, QUERY_TIMEOUT):
         _log(resource, f"may be promoted only on {this_node} until the copies are in sync again")
-    return GONE if not sure else OUTDATED if alive else SWITCHED_OFF
+    return GONE if not sure else OUTDATED if alive else POWERED_OFF
 
 
 def _unfence(machine: Machine, resource: str) -> int:
     """Make one attempt to remove the constraint. Raises errors.Failed if it must be retried."""
-    behind = mirrors.release(machine, resource, QUESTION)
+    behind = mirrors.release(machine, resource, QUERY_TIMEOUT)
     _log(resource, f"may not be promoted elsewhere yet: {behind}" if behind else
          "may be promoted on every node: the copies are in sync")
     return FAILED if behind else 0
@@ -140,7 +140,7 @@ def _require_answer(machine: Machine, node: str, states: Mapping[str, str]) -> N
     """Raise errors.Failed unless pacemaker-controld on the node replies."""
     if node.lower() not in states:
         raise errors.Failed(f"{node} is lost, and not fenced yet")
-    output = pacemaker.ask(machine, ["/usr/sbin/crmadmin", f"--status={node}"], ANSWER)
+    output = pacemaker.run_tool(machine, ["/usr/sbin/crmadmin", f"--status={node}"], REPLY_TIMEOUT)
     if b" S_" not in output:
         raise errors.Failed(f"{node} does not answer")
 
@@ -148,7 +148,7 @@ def _require_answer(machine: Machine, node: str, states: Mapping[str, str]) -> N
 def _is_secondary(machine: Machine, resource: str) -> bool:
     """Return True if DRBD called the handler for a promotion, not for suspended writes."""
     try:
-        mirror = drbd.status(machine, QUESTION).get(resource)
+        mirror = drbd.status(machine, QUERY_TIMEOUT).get(resource)
     except errors.MailhaError:
         return False
     return mirror is not None and not mirror.is_primary

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-CONTROLLER = "controller"
+BMC_DEVICE = "controller"
 """The BMC of the machine. It loses power together with the machine."""
 
 POWER = "power"
@@ -24,13 +24,13 @@ STORAGE = "storage"
 WATCHDOG = "watchdog"
 """The node resets itself when it reads a fencing request from a shared disk."""
 
-NEEDS_LIFE = "needs life"
+NEEDS_RUNNING_NODE = "needs life"
 """Succeeds only while the node responds. It cannot fence a node that is off or unreachable."""
 
-PRETENDS = "pretends"
+NO_POWER_OFF = "pretends"
 """Reports success without powering anything off."""
 
-BY_HAND = "by hand"
+MANUAL_CONFIRMATION = "by hand"
 """Waits until an administrator confirms that the node is off."""
 
 
@@ -58,17 +58,17 @@ PLUG = ("plug", "port")
 """The new and the old name of the parameter that passes the target machine to an agent."""
 
 _TABLE = (
-    (FencingMethod(CONTROLLER, one_node=True), "fence_ipmi"),
-    (FencingMethod(CONTROLLER, chosen_by=("systems_uri",), one_node=True), "fence_bmc_redfish"),
-    (FencingMethod(CONTROLLER, chosen_by=("module", *PLUG), one_node=True), "fence_racadm"),
+    (FencingMethod(BMC_DEVICE, one_node=True), "fence_ipmi"),
+    (FencingMethod(BMC_DEVICE, chosen_by=("systems_uri",), one_node=True), "fence_bmc_redfish"),
+    (FencingMethod(BMC_DEVICE, chosen_by=("module", *PLUG), one_node=True), "fence_racadm"),
     (FencingMethod(MANAGER, chosen_by=PLUG, one_node=True), "fence_libvirt"),
     (FencingMethod(MANAGER, chosen_by=PLUG, resumes=True), "fence_virsh fence_vmware*"),
-    (FencingMethod(CONTROLLER, chosen_by=("systems_uri",)), "fence_redfish"),
+    (FencingMethod(BMC_DEVICE, chosen_by=("systems_uri",)), "fence_redfish"),
     # The management module of a Dell chassis has the same interface as the BMC of one server.
-    (FencingMethod(CONTROLLER, chosen_by=PLUG), "fence_drac5"),
+    (FencingMethod(BMC_DEVICE, chosen_by=PLUG), "fence_drac5"),
     # These two manage a chassis, but would match the patterns below.
     (FencingMethod(MANAGER, chosen_by=PLUG), "fence_ilo_moonshot external/dracmc-telnet"),
-    (FencingMethod(CONTROLLER, addressed_by=("ipport", "target")),
+    (FencingMethod(BMC_DEVICE, addressed_by=("ipport", "target")),
      "fence_ipmilan* fence_idrac* fence_ilo* fence_imm fence_drac fence_rsa fence_rsb fence_amt* "
      "fence_alom ipmilan drac3 external/ipmi* external/drac* external/riloe external/ibmrsa*"),
     (FencingMethod(POWER, chosen_by=PLUG),
@@ -79,20 +79,21 @@ _TABLE = (
     (FencingMethod(STORAGE, chosen_by=PLUG),
      "fence_scsi fence_mpath fence_brocade fence_cisco_mds fence_sanbox2 fence_ifmib"),
     (FencingMethod(WATCHDOG, chosen_by=PLUG), "fence_sbd external/sbd"),
-    (FencingMethod(NEEDS_LIFE), "fence_kdump external/kdumpcheck suicide external/suicide"),
-    (FencingMethod(NEEDS_LIFE, "reports success as soon as it has sent the shutdown command"),
+    (FencingMethod(NEEDS_RUNNING_NODE), "fence_kdump external/kdumpcheck suicide external/suicide"),
+    (FencingMethod(NEEDS_RUNNING_NODE,
+                   "reports success as soon as it has sent the shutdown command"),
      "fence_ssh"),
-    (FencingMethod(PRETENDS, "reports success without doing anything"),
+    (FencingMethod(NO_POWER_OFF, "reports success without doing anything"),
      "null external/null fence_null fence_dummy"),
-    (FencingMethod(PRETENDS, "reports success for a node that it cannot reach"),
+    (FencingMethod(NO_POWER_OFF, "reports success for a node that it cannot reach"),
      "ssh external/ssh"),
-    (FencingMethod(PRETENDS, "treats a node that does not answer a ping as powered off"),
+    (FencingMethod(NO_POWER_OFF, "treats a node that does not answer a ping as powered off"),
      "fence_crosslink"),
-    (FencingMethod(PRETENDS, "reports success when a gateway answers, and powers nothing off"),
+    (FencingMethod(NO_POWER_OFF, "reports success when a gateway answers, and powers nothing off"),
      "fence_heuristics_ping"),
-    (FencingMethod(PRETENDS, "marks the node as down in OpenStack, and powers nothing off"),
+    (FencingMethod(NO_POWER_OFF, "marks the node as down in OpenStack, and powers nothing off"),
      "fence_compute fence_evacuate"),
-    (FencingMethod(BY_HAND), "meatware fence_manual fence_ack_manual"))
+    (FencingMethod(MANUAL_CONFIRMATION), "meatware fence_manual fence_ack_manual"))
 """The agents of each method. A trailing "*" matches any characters; the first match counts."""
 
 LISTS_NO_NAMES = ("fence_aws",)
@@ -123,9 +124,9 @@ class SetupOffer(NamedTuple):
     title: str
     agent: str = ""
     plug: str = ""
-    given: tuple[tuple[str, str], ...] = ()
+    fixed_parameters: tuple[tuple[str, str], ...] = ()
     needs: str = ""
-    apart: bool = False
+    address_per_node: bool = False
 
 
 BMC = "bmc"
@@ -145,7 +146,7 @@ SETUP_OFFERS = {
         (("pve_node_auto", "1"), ("vmtype", "qemu")),
         "a user such as fencing@pve with VM.Audit and VM.PowerMgmt, and a copy of a host's "
         "/etc/pve/pve-root-ca.pem as /usr/local/share/ca-certificates/pve.crt on both machines "
-        "(then run update-ca-certificates)", apart=True),
+        "(then run update-ca-certificates)", address_per_node=True),
     "vmware": SetupOffer(
         "VMware vCenter, for virtual machines", "fence_vmware_rest",
         "name of the virtual machine {} in vCenter", (),
@@ -157,7 +158,7 @@ SETUP_OFFERS = {
         (("identity_file", KEY), ("known_hosts_file", "/etc/mailha/fencing-known-hosts"),
          ("host_key_checking", "accept-new")),
         "virtual machines that never migrate, because the previous host would keep reporting "
-        "them as off", apart=True),
+        "them as off", address_per_node=True),
     "apc": SetupOffer(
         "a switched power strip from APC", "fence_apc", "outlet of {}", (), _STRIP_NEEDS),
     "raritan": SetupOffer(
@@ -171,8 +172,8 @@ def setup_offer(answer: str) -> SetupOffer | None:
     if answer in SETUP_OFFERS or not answer.startswith("fence_"):
         return SETUP_OFFERS.get(answer)
     method = method_of(answer)
-    if method.unproven or method.kind not in (CONTROLLER, POWER, MANAGER):
+    if method.unproven or method.kind not in (BMC_DEVICE, POWER, MANAGER):
         return None
-    if method.kind == CONTROLLER:
-        return SetupOffer(answer, answer, apart=True)
+    if method.kind == BMC_DEVICE:
+        return SetupOffer(answer, answer, address_per_node=True)
     return SetupOffer(answer, answer, "outlet or virtual machine of {}, as named on the device")

@@ -17,7 +17,7 @@ import contextlib
 from typing import Iterator
 
 from mailha.agent.declaration import Action, Agent, Call, Parameter
-from mailha.agent.state_file import Mark
+from mailha.agent.state_file import StateFile
 from mailha.agent.values import Name
 from mailha.cluster import cib, devices, disks, mirrors, pacemaker, power, quorum, stonith, watchdog
 from mailha.cluster.absence import FencedPeers
@@ -27,14 +27,14 @@ from mailha.node.machine import Machine
 
 DIRECTORY = "/run/mailha/fencing-guard"
 
-LONGEST_QUESTION = 40.0
+QUERY_TIMEOUT = 40.0
 """Seconds for one query of Pacemaker, which normally takes 0.1 s. A longer limit would only delay
 the error message if start has more than the advertised 60 s."""
 
-SHORT_QUESTION = 1.5
+VALIDATE_TIMEOUT = 1.5
 """Seconds for reading the CIB in validate-all, where an administrator waits."""
 
-LONGEST_RELEASE = 8.0
+UNMOUNT_TIMEOUT = 8.0
 """Promise: foreign mounts of the disks are unmounted within this many seconds. Existing
 configurations give stop a timeout of 20 s."""
 
@@ -50,12 +50,12 @@ def start(call: Call, machine: Machine) -> None:
     Raises errors.NotAllowedHere if it may not. Raises errors.Failed if the check cannot be made or
     the state file cannot be written.
     """
-    mark = Mark(machine, DIRECTORY, call.resource)
+    mark = StateFile(machine, DIRECTORY, call.resource)
     if call.in_cluster:
         # 40 % of the time for each of two queries, and 20 % for the disks and the state file.
         warning = stonith.verdict(machine, node=call.node, resource=call.resource,
                                   manual_node=call.parameters["manual_node"],
-                                  timeout=min(LONGEST_QUESTION, call.left() * 0.4))
+                                  timeout=min(QUERY_TIMEOUT, call.time_left() * 0.4))
         if warning is not None:
             call.log.warning(str(warning))
         configuration = _configuration(call, machine)
@@ -81,11 +81,12 @@ def _wait_for_watchdogs(call: Call, machine: Machine, configuration: cib.Cib | N
                                 remedy="check that pacemaker-based runs on this node")
         return
     peers, reported = FencedPeers(machine), ""
-    deadline = machine.clock.monotonic() + call.left() - LONGEST_RELEASE
+    deadline = machine.clock.monotonic() + call.time_left() - UNMOUNT_TIMEOUT
     while True:
         try:
             # Four queries, and time for the disks.
-            peers.require_off(configuration, call.node, min(devices.LONGEST, call.left() / 5))
+            peers.require_off(configuration, call.node,
+                              min(devices.QUERY_TIMEOUT, call.time_left() / 5))
             return
         except errors.Failed as error:
             if machine.clock.monotonic() + PAUSE > deadline:
@@ -102,7 +103,7 @@ def monitor(call: Call, machine: Machine) -> None:
     A recurring monitor also raises errors.Degraded for a problem with fencing or the disks. It
     reports nothing while Pacemaker does not answer.
     """
-    if not Mark(machine, DIRECTORY, call.resource).is_set():
+    if not StateFile(machine, DIRECTORY, call.resource).is_set():
         raise errors.NotRunning("the guard has not been started since this node booted")
     if call.in_cluster and call.is_recurring:
         try:
@@ -113,16 +114,16 @@ def monitor(call: Call, machine: Machine) -> None:
 
 def _check_fencing(call: Call, machine: Machine) -> None:
     """Raise errors.Degraded for a problem, and errors.Failed if Pacemaker does not answer."""
-    configuration = cib.read(machine, call.left() / 4)
+    configuration = cib.read(machine, call.time_left() / 4)
     # One query for each node, one for the resources, and one for the state of the nodes.
-    share = call.left() / (len(configuration.members()) + 2)
+    share = call.time_left() / (len(configuration.members()) + 2)
     mirrors.watch(machine, configuration, call.resource, call.node)
     manual_node = call.parameters["manual_node"]
     failed = pacemaker.status(machine, share).failed
-    result = stonith.examine(machine, configuration, call.node, call.resource, share,
-                             _still_failed(call, machine, configuration, failed))
+    result = stonith.check_fencing(machine, configuration, call.node, call.resource, share,
+                                   _still_failed(call, machine, configuration, failed))
     try:
-        stonith.judge(result, node=call.node, manual_node=manual_node)
+        stonith.require_allowed(result, node=call.node, manual_node=manual_node)
     except errors.NotAllowedHere as error:
         raise errors.Degraded(error.reason, remedy=error.remedy) from None
     warning = (result.warning or _watchdog_warning(call, machine, configuration)
@@ -148,8 +149,8 @@ def _watchdog_warning(call: Call, machine: Machine, configuration: cib.Cib
         return findings[0]
     with contextlib.suppress(errors.MailhaError):
         if quorum.parse_partial(corosync).device_votes \
-                and not watchdog.ask_witness(machine, call.left() / 4):
-            return watchdog.witness_away(corosync)
+                and not watchdog.query_witness_vote(machine, call.time_left() / 4):
+            return watchdog.no_vote_finding(corosync)
     return None
 
 
@@ -163,9 +164,9 @@ def _still_failed(call: Call, machine: Machine, configuration: cib.Cib, failed: 
     candidates = [device for name, device in devices.devices(configuration).items()
                   if name in failed and power.can_be_called(device)
                   and device.nodes != frozenset({call.node.lower()})]
-    share = call.left() / (len(candidates) + 1)
+    share = call.time_left() / (len(candidates) + 1)
     recovered = {device.name for device in candidates
-                 if power.answers(machine, configuration, device, share)}
+                 if power.responds(machine, configuration, device, share)}
     return {name: reason for name, reason in failed.items() if name not in recovered}
 
 
@@ -175,7 +176,7 @@ def stop(call: Call, machine: Machine) -> None:
     The other node is about to mount that disk. Without a state file nothing was started here, so
     nothing is unmounted.
     """
-    mark = Mark(machine, DIRECTORY, call.resource)
+    mark = StateFile(machine, DIRECTORY, call.resource)
     if call.in_cluster and _was_started(mark):
         held = _release(call, machine, _configuration(call, machine))
         if held:
@@ -187,7 +188,7 @@ def stop(call: Call, machine: Machine) -> None:
         call.log.warning(warning)
 
 
-def _was_started(mark: Mark) -> bool:
+def _was_started(mark: StateFile) -> bool:
     """Return True if the state file exists; False if it does not or cannot be checked."""
     try:
         return mark.is_set()
@@ -198,7 +199,7 @@ def _was_started(mark: Mark) -> bool:
 def _configuration(call: Call, machine: Machine) -> cib.Cib | None:
     """Return the cluster's configuration; None, with a warning, if it cannot be read."""
     try:
-        return cib.read(machine, min(5.0, call.left() / 4))
+        return cib.read(machine, min(5.0, call.time_left() / 4))
     except errors.Failed as error:
         call.log.warning(f"{_DISKS_UNKNOWN}: {error}")
         return None
@@ -213,7 +214,7 @@ def _release(call: Call, machine: Machine, configuration: cib.Cib | None) -> str
         return ""
     try:
         return disks.release(machine, configuration, call.resource, call.node,
-                             min(LONGEST_RELEASE, call.left() / 2))
+                             min(UNMOUNT_TIMEOUT, call.time_left() / 2))
     except errors.Failed as error:
         call.log.warning(f"{_DISKS_UNKNOWN}: {error}")
         return ""
@@ -233,17 +234,17 @@ def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
     without a cluster, or as an unprivileged user.
     """
     manual_node = call.parameters["manual_node"]
-    timeout = min(SHORT_QUESTION, call.left())
+    timeout = min(VALIDATE_TIMEOUT, call.time_left())
     try:
         configuration = cib.read(machine, timeout)
         node = call.node or pacemaker.own_name(machine, timeout)
-        result = stonith.examine(machine, configuration, node, call.resource, timeout)
+        result = stonith.check_fencing(machine, configuration, node, call.resource, timeout)
     except errors.Failed as error:
         call.log.debug(f"fencing was not checked: {error}")
         return
     try:
         # crm and pcs pass no node name. In that case, check whether manual_node could start.
-        stonith.judge(result, node=call.node or manual_node, manual_node=manual_node)
+        stonith.require_allowed(result, node=call.node or manual_node, manual_node=manual_node)
     except errors.NotAllowedHere as error:
         yield error
 

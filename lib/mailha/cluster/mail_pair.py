@@ -6,7 +6,7 @@ Both commands work on any cluster and cannot import the products, so the test us
 
 from __future__ import annotations
 
-from mailha.cluster.cib import Cib, every
+from mailha.cluster.cib import Cib, all_resources
 
 _HELPERS = ("fencing-guard", "config-sync", "mariadb", "postfix", "site-mounts")
 """Agents of mailha that also run in a cluster without a mail server."""
@@ -15,4 +15,5 @@ _HELPERS = ("fencing-guard", "config-sync", "mariadb", "postfix", "site-mounts")
 def is_mail_pair(cib: Cib) -> bool:
     """Return True if the cluster has two nodes and runs a mail server with a mailha agent."""
     return len(cib.nodes()) == 2 and any(
-        resource.provider == "mailha" and resource.type not in _HELPERS for resource in every(cib))
+        resource.provider == "mailha" and resource.type not in _HELPERS
+        for resource in all_resources(cib))

@@ -13,7 +13,7 @@ import contextlib
 from typing import Iterator, Mapping, Sequence
 
 from mailha.cluster import cib, pacemaker
-from mailha.cluster.cib import Cib, every
+from mailha.cluster.cib import Cib, all_resources
 from mailha.cluster.constraints import started_after
 from mailha.common import errors
 from mailha.node import drbd
@@ -23,7 +23,7 @@ AGENT = "ocf:linbit:drbd"
 
 DIRECTORY = "/run/mailha"
 
-BRIEF = 1.5
+GUARD_TIMEOUT = 1.5
 """Seconds for each query by the guard, whose monitor and stop have 20 s in total. The next monitor
 retries, and the handler refuses an outdated copy even without the constraint."""
 
@@ -43,7 +43,7 @@ def newest(configuration: Cib, resource: str) -> str:
 
 def clone_of(configuration: Cib, resource: str) -> str:
     """Return the id of the clone that manages a DRBD resource; "" if there is none."""
-    return next((primitive.containers[0] for primitive in every(configuration)
+    return next((primitive.containers[0] for primitive in all_resources(configuration)
                  if primitive.agent == AGENT and primitive.is_cloned
                  and primitive.value("drbd_resource") == resource), "")
 
@@ -64,7 +64,7 @@ def locked(machine: Machine, resource: str) -> Iterator[None]:
 def reserve(machine: Machine, configuration: Cib, resource: str, node: str, timeout: float) -> None:
     """Allow the promotion of only one node. The caller holds the lock. Raises errors.Failed."""
     name = constraint(resource)
-    version = cib.certain(cib.property_values(configuration, "dc-version"))
+    version = cib.only_value(cib.property_values(configuration, "dc-version"))
     role = "Master" if version.startswith("2.0.") else "Promoted"
     _change(machine, "--create", timeout,
             f'<rsc_location id="{name}" rsc="{clone_of(configuration, resource)}">'
@@ -80,7 +80,7 @@ def release(machine: Machine, resource: str, timeout: float) -> str:
     with locked(machine, resource):
         # The connection may be lost again by now.
         mirror = drbd.status(machine, timeout).get(resource)
-        behind = mirror.behind if mirror else "DRBD does not run"
+        behind = mirror.why_behind if mirror else "DRBD does not run"
         if not behind and newest(cib.read(machine, timeout), resource):
             _change(machine, "--delete", timeout, f'<rsc_location id="{constraint(resource)}"/>')
         return behind
@@ -88,8 +88,8 @@ def release(machine: Machine, resource: str, timeout: float) -> str:
 
 def _change(machine: Machine, verb: str, timeout: float, element: str) -> None:
     """Change the constraints of the cluster. Raises errors.Failed."""
-    pacemaker.ask(machine, ["/usr/sbin/cibadmin", verb, "--scope", "constraints", "--xml-text",
-                            element], timeout)
+    pacemaker.run_tool(machine, ["/usr/sbin/cibadmin", verb, "--scope", "constraints", "--xml-text",
+                                 element], timeout)
 
 
 # For the guard
@@ -104,12 +104,12 @@ def watch(machine: Machine, configuration: Cib, guard: str, node: str) -> None:
         mirrors = _promoted_after_guard(machine, configuration, guard)
         _bar_bad_copies(machine, configuration, mirrors, node)
         if mirrors:
-            problem = next(filter(None, (drbd.trouble(machine, mirror)
+            problem = next(filter(None, (drbd.describe_problem(machine, mirror)
                                          for mirror in mirrors.values())), "")
             _update(machine, guard, ["--update", problem] if problem else ["--delete"])
         for name, mirror in mirrors.items():
-            if not mirror.behind and newest(configuration, name):
-                release(machine, name, BRIEF)
+            if not mirror.why_behind and newest(configuration, name):
+                release(machine, name, GUARD_TIMEOUT)
 
 
 def leave(machine: Machine, guard: str, node: str) -> None:
@@ -117,7 +117,7 @@ def leave(machine: Machine, guard: str, node: str) -> None:
     if not machine.files.exists(drbd.PROGRESS):
         return
     with contextlib.suppress(errors.Failed):
-        configuration = cib.read(machine, BRIEF)
+        configuration = cib.read(machine, GUARD_TIMEOUT)
         _bar_bad_copies(machine, configuration,
                         _promoted_after_guard(machine, configuration, guard), node)
     with contextlib.suppress(errors.Failed):
@@ -128,9 +128,9 @@ def _promoted_after_guard(machine: Machine, configuration: Cib, guard: str) -> d
                                                                                     drbd.Mirror]:
     """Return the DRBD resources that are promoted after a guard. Raises errors.Failed."""
     after = started_after(configuration, guard)
-    names = [primitive.value("drbd_resource") for primitive in every(configuration)
+    names = [primitive.value("drbd_resource") for primitive in all_resources(configuration)
              if primitive.agent == AGENT and primitive.identifier in after]
-    running = drbd.status(machine, BRIEF) if names else {}
+    running = drbd.status(machine, GUARD_TIMEOUT) if names else {}
     return {name: running[name] for name in names if name in running}
 
 
@@ -141,10 +141,10 @@ def _bar_bad_copies(machine: Machine, configuration: Cib, mirrors: Mapping[str, 
         if mirror.is_ahead and not newest(configuration, name):
             with contextlib.suppress(errors.Failed), locked(machine, name):
                 # A resync may have just ended, and its handler found no constraint to remove.
-                if drbd.status(machine, BRIEF).get(name, mirror).is_ahead:
-                    reserve(machine, configuration, name, node, BRIEF)
+                if drbd.status(machine, GUARD_TIMEOUT).get(name, mirror).is_ahead:
+                    reserve(machine, configuration, name, node, GUARD_TIMEOUT)
 
 
 def _update(machine: Machine, name: str, value: Sequence[str]) -> None:
     """Change an attribute of this node. Raises errors.Failed."""
-    pacemaker.ask(machine, ["/usr/sbin/attrd_updater", "--name", name, *value], BRIEF)
+    pacemaker.run_tool(machine, ["/usr/sbin/attrd_updater", "--name", name, *value], GUARD_TIMEOUT)

@@ -34,7 +34,7 @@ STOPPED = "stopped"
 OFF = "off"
 
 
-def ask(machine: Machine, command: Sequence[str], timeout: float) -> bytes:
+def run_tool(machine: Machine, command: Sequence[str], timeout: float) -> bytes:
     """Run a Pacemaker tool in a clean environment and return its output.
 
     With CIB_file or CIB_shadow from an administrator's shell, the tool would read a draft. Without
@@ -57,7 +57,7 @@ def node_states(machine: Machine, timeout: float) -> dict[str, str]:
     that it has never seen. Raises errors.Failed.
     """
     states = {}
-    for state in ask_xml(machine, NODE_STATES, timeout).iter("node_state"):
+    for state in query_xml(machine, NODE_STATES, timeout).iter("node_state"):
         # in_ccm of an absent node is "false", or 0 since Pacemaker 2.1.7 (the time of joining).
         name, has_left = state.get("uname", "").lower(), state.get("expected") == "down"
         if state.get("in_ccm", "false") not in ("false", "0"):
@@ -69,13 +69,13 @@ def node_states(machine: Machine, timeout: float) -> dict[str, str]:
 
 def own_name(machine: Machine, timeout: float) -> str:
     """Return the name of this node in the cluster. Raises errors.Failed."""
-    return ask(machine, OWN_NAME, timeout).decode("utf-8", "replace").strip()
+    return run_tool(machine, OWN_NAME, timeout).decode("utf-8", "replace").strip()
 
 
 def attributes(machine: Machine, name: str, timeout: float) -> dict[str, str]:
     """Return the value of a node attribute by node; {} if Pacemaker does not answer."""
     try:
-        output = ask(machine, [ATTRIBUTES, "--name", name, "--query", "--all"], timeout)
+        output = run_tool(machine, [ATTRIBUTES, "--name", name, "--query", "--all"], timeout)
     except errors.Failed:
         return {}
     return dict(re.findall(r'host="([^"]+)" value="([^"]+)"', output.decode("utf-8", "replace")))
@@ -87,8 +87,8 @@ def set_attribute(machine: Machine, name: str, value: str, timeout: float) -> No
     All nodes can read it until this node leaves the cluster. It is private: Pacemaker does not
     write it to the CIB, so it starts no transition.
     """
-    ask(machine, [ATTRIBUTES, "--name", name,
-                  *(["--private", "--update", value] if value else ["--delete"])], timeout)
+    run_tool(machine, [ATTRIBUTES, "--name", name,
+                       *(["--private", "--update", value] if value else ["--delete"])], timeout)
 
 
 DEGRADED = ("190", "191")
@@ -185,7 +185,7 @@ class Status:
             for resource in node.findall("resource_history")
             for start in resource.findall("operation_history[@task='start'][@rc='0']")
             for moment in [_parse_time(start.get("last-rc-change", ""))] if moment}
-        self.worn_out = [
+        self.at_threshold = [
             (history.get("id", ""), node.get("name", ""))
             for node in root.findall("node_history/node")
             for history in node.findall("resource_history")
@@ -269,12 +269,12 @@ def _is(element: Element, name: str) -> bool:
 
 def status(machine: Machine, timeout: float) -> Status:
     """Return what crm_mon shows. Raises errors.Failed."""
-    return Status(ask_xml(machine, MONITOR, timeout))
+    return Status(query_xml(machine, MONITOR, timeout))
 
 
-def ask_xml(machine: Machine, command: tuple[str, ...], timeout: float) -> Element:
+def query_xml(machine: Machine, command: tuple[str, ...], timeout: float) -> Element:
     """Run a Pacemaker tool and parse its XML output. Raises errors.Failed."""
     try:
-        return ElementTree.fromstring(ask(machine, command, timeout))
+        return ElementTree.fromstring(run_tool(machine, command, timeout))
     except ElementTree.ParseError as error:
         raise errors.Failed(f"'{' '.join(command)}' did not print valid XML: {error}") from None

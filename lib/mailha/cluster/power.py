@@ -4,15 +4,15 @@
 from __future__ import annotations
 
 from mailha.cluster import fence_agents
-from mailha.cluster.cib import Cib, Resource, every
+from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.cluster.devices import Device, hosts_of_map
 from mailha.common import errors
-from mailha.node.commands import Finished
+from mailha.node.commands import ChildResult
 from mailha.node.machine import Machine
 
-_CUTS_POWER = (fence_agents.CONTROLLER, fence_agents.POWER, fence_agents.MANAGER)
+_CUTS_POWER = (fence_agents.BMC_DEVICE, fence_agents.POWER, fence_agents.MANAGER)
 
-LONGEST_OFF = 60.0
+POWER_OFF_TIMEOUT = 60.0
 
 IS_OFF = 2
 """The exit code of "status" for a node without power. 0 is on."""
@@ -32,9 +32,9 @@ def can_be_read(device: Device) -> bool:
     return can_be_called(device) and device.method.kind in _CUTS_POWER
 
 
-def switch_off(machine: Machine, cib: Cib, device: Device, node: str) -> None:
+def power_off(machine: Machine, cib: Cib, device: Device, node: str) -> None:
     """Power a node off with a device. Raises errors.Failed."""
-    _call(machine, cib, device, node, "off", LONGEST_OFF)
+    _call(machine, cib, device, node, "off", POWER_OFF_TIMEOUT)
 
 
 def is_on(machine: Machine, cib: Cib, device: Device, node: str, timeout: float) -> bool:
@@ -42,7 +42,7 @@ def is_on(machine: Machine, cib: Cib, device: Device, node: str, timeout: float)
     return _call(machine, cib, device, node, "status", timeout).code != IS_OFF
 
 
-def answers(machine: Machine, cib: Cib, device: Device, timeout: float) -> bool:
+def responds(machine: Machine, cib: Cib, device: Device, timeout: float) -> bool:
     """Return True if the device's monitor action succeeds now."""
     try:
         _call(machine, cib, device, "", "monitor", timeout)
@@ -52,8 +52,9 @@ def answers(machine: Machine, cib: Cib, device: Device, timeout: float) -> bool:
 
 
 def _call(machine: Machine, cib: Cib, device: Device, node: str, action: str, timeout: float
-          ) -> Finished:
-    resource = next(resource for resource in every(cib) if resource.identifier == device.name)
+          ) -> ChildResult:
+    resource = next(resource
+                    for resource in all_resources(cib) if resource.identifier == device.name)
     return machine.children.run([f"/usr/sbin/{device.agent}"], timeout=timeout,
                                 stdin=_settings(resource, device, node, action).encode(),
                                 accept=(0, IS_OFF) if action == "status" else (0,))

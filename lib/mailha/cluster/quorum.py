@@ -106,7 +106,7 @@ def settings(text: str) -> tuple[dict[str, str], list[dict[str, str]], list[str]
     nodes: list[dict[str, str]] = []
     notes: list[str] = []
     for number, line in enumerate(text.splitlines(), 1):
-        clean = text_files.value(line)
+        clean = text_files.parse_value(line)
         match = _LINE.fullmatch(clean)
         if not match:
             continue
@@ -133,7 +133,7 @@ def _ids(text: str) -> list[int]:
 
 # The current votes
 
-class Ballot(NamedTuple):
+class QuorumVotes(NamedTuple):
     """The votes that corosync-quorumtool reports.
 
     members: for each Corosync member by name, True if the witness votes for it. needed: the votes
@@ -147,12 +147,12 @@ class Ballot(NamedTuple):
     has_witness_vote: bool = False
 
     @property
-    def trouble(self) -> str:
+    def witness_problem(self) -> str:
         """A clause that names the nodes without the witness's vote; "" if all have it."""
         without = [node for node, has_vote in self.members.items() if not has_vote]
         if len(without) == len(self.members):
             return "the witness does not vote"
-        return f"the witness does not vote for {errors.listed(without)}" if without else ""
+        return f"the witness does not vote for {errors.join_names(without)}" if without else ""
 
     @property
     def can_spare_a_node(self) -> bool:
@@ -165,9 +165,9 @@ class Ballot(NamedTuple):
         return len(self.members) < self.needed
 
 
-def parse_votes(output: str) -> Ballot:
+def parse_votes(output: str) -> QuorumVotes:
     """Parse the output of 'corosync-quorumtool -s'. A missing number is returned as 0."""
     numbers = dict(re.findall(r"(?m)^(Total votes|Quorum): +(\d+)", output))
-    return Ballot({name: flags.startswith("A,V,") for flags, name in _MEMBER.findall(output)},
-                  int(numbers.get("Quorum", 0)), int(numbers.get("Total votes", 0)),
-                  _DEVICE_WITH_VOTE.search(output) is not None)
+    return QuorumVotes({name: flags.startswith("A,V,") for flags, name in _MEMBER.findall(output)},
+                       int(numbers.get("Quorum", 0)), int(numbers.get("Total votes", 0)),
+                       _DEVICE_WITH_VOTE.search(output) is not None)

@@ -12,7 +12,7 @@ from xml.etree.ElementTree import Element
 from mailha.cluster.cib import INFINITY, score
 from mailha.cluster.pacemaker import DEGRADED
 
-ONLINE, COMING, LOST, DEAF, LEFT = "online", "coming", "lost", "deaf", "left"
+ONLINE, JOINING, LOST, UNRESPONSIVE, LEFT = "online", "coming", "lost", "deaf", "left"
 """The states of a node. LOST: it left without notice and must be fenced. UNRESPONSIVE: its Corosync
 answers, but its Pacemaker does not. LEFT: it was shut down or fenced."""
 
@@ -38,7 +38,7 @@ class FailedRun(NamedTuple):
     when: int
 
 
-def use_old_words(state: Element) -> None:
+def normalize_membership(state: Element) -> None:
     """Rewrite in_ccm and crmd with the values that every Pacemaker version understands.
 
     Since 2.1.7 these two attributes contain the time of joining.
@@ -53,11 +53,11 @@ def membership(state: Element | None) -> str:
     if state is None or state.get("in_ccm") != "true":
         return LOST if expected else LEFT
     if state.get("crmd") == "online":
-        return ONLINE if state.get("join") == "member" else COMING
-    return DEAF if expected else COMING
+        return ONLINE if state.get("join") == "member" else JOINING
+    return UNRESPONSIVE if expected else JOINING
 
 
-def revive(state: Element) -> None:
+def mark_online(state: Element) -> None:
     """Mark a lost node as online again. Its resource history is kept."""
     state.attrib.update(_AS_ONLINE)
 
@@ -118,7 +118,7 @@ def failures(state: Element) -> dict[str, FailedRun]:
     return by_resource
 
 
-def heal(history: Element, before: Iterable[Element] = ()) -> None:
+def remove_failures(history: Element, before: Iterable[Element] = ()) -> None:
     """Remove the failed operations of a resource, or replace them by their entries in before."""
     earlier = {entry.get("id"): entry for entry in before if not has_failed(entry)}
     entries = [earlier.get(entry.get("id")) if has_failed(entry) else entry for entry in history]

@@ -22,7 +22,7 @@ from typing import Mapping, NamedTuple
 from mailha.cluster import devices, pacemaker, quorum
 from mailha.cluster.cib import (Cib, boolean, find, knows_new_names, property_values, read,
                                 renamed_property_values)
-from mailha.cluster.devices import has_watchdog, obstacle, switches_off, ways_to_fence
+from mailha.cluster.devices import has_watchdog, powers_off, ways_to_fence, why_not_fenced
 from mailha.cluster.mail_pair import is_mail_pair
 from mailha.common import errors, text_files
 from mailha.node.files import pack, unpack
@@ -71,10 +71,10 @@ def verdict(machine: Machine, *, node: str, manual_node: str, resource: str, tim
     try:
         configuration = read(machine, timeout)
         deadline = machine.clock.monotonic() + timeout
-        result = examine(machine, configuration, node, resource, timeout)
+        result = check_fencing(machine, configuration, node, resource, timeout)
         while result.may_pass and machine.clock.monotonic() + PAUSE < deadline:
             machine.clock.sleep(PAUSE)
-            result = examine(machine, configuration, node, resource, timeout)
+            result = check_fencing(machine, configuration, node, resource, timeout)
     except errors.Failed as error:
         recorded = _recorded(machine)
         if recorded is None:
@@ -84,11 +84,11 @@ def verdict(machine: Machine, *, node: str, manual_node: str, resource: str, tim
         result = recorded
     else:
         _record(machine, result)
-    judge(result, node=node, manual_node=manual_node)
+    require_allowed(result, node=node, manual_node=manual_node)
     return result.warning
 
 
-def judge(result: FencingVerdict, *, node: str, manual_node: str) -> None:
+def require_allowed(result: FencingVerdict, *, node: str, manual_node: str) -> None:
     """Raise errors.NotAllowedHere unless the result, or manual_node, allows the node to start.
 
     Node names are case-insensitive, as in Pacemaker.
@@ -113,8 +113,8 @@ def judge(result: FencingVerdict, *, node: str, manual_node: str) -> None:
                    f"manual_node={shlex.quote(node)}'")
 
 
-def examine(machine: Machine, cib: Cib, node: str, resource: str, timeout: float,
-            failed: Mapping[str, str] = {}) -> FencingVerdict:
+def check_fencing(machine: Machine, cib: Cib, node: str, resource: str, timeout: float,
+                  failed: Mapping[str, str] = {}) -> FencingVerdict:
     """Check whether fencing allows this node to start the resource, and collect any problems.
 
     failed: the fencing devices that do not run, each with its reason. A start passes none, because
@@ -142,17 +142,18 @@ def examine(machine: Machine, cib: Cib, node: str, resource: str, timeout: float
     for peer in peers:
         usable = devices.usable_devices(machine, cib, peer, timeout)
         ways = ways_to_fence(cib, peer, usable.difference(failed))
-        ineffective = [way for way in ways if not switches_off(way)]
+        ineffective = [way for way in ways if not powers_off(way)]
         if len(ineffective) < len(ways):
             warnings += [errors.Degraded(
                 f"node '{peer.name}' can count as fenced while it runs: device '{way[0].name}' "
-                f"({way[0].agent}) {way[0].flaw}", remedy="delete the device, or put it into the "
+                f"({way[0].agent}) {way[0].why_unproven}",
+                remedy="delete the device, or put it into the "
                 "same fencing level as a real device") for way in ineffective]
         elif has_watchdog(cib, peer.name):
             warnings += _only_watchdogs(machine, cib)
         else:
             reason = (f"node '{peer.name}' cannot be fenced: "
-                      f"{obstacle(cib, peer, usable, failed)}")
+                      f"{why_not_fenced(cib, peer, usable, failed)}")
             remedy = "repair that device" if usable.intersection(failed) else \
                 f"give every node a fencing device that another node may use: {_CREATE}"
             # Pacemaker starts nothing before a lost node is off. Without any device, OFF means that
@@ -161,7 +162,7 @@ def examine(machine: Machine, cib: Cib, node: str, resource: str, timeout: float
                     peer.name.lower()) != pacemaker.OFF:
                 return FencingVerdict(names, reason, remedy)
             warnings.append(errors.Degraded(reason, remedy=remedy))
-    warnings += devices.wrong_names(cib)
+    warnings += devices.unknown_node_warnings(cib)
     warnings += _no_takeover(cib, node, failed) if peers else []
     return FencingVerdict(names, warning=warnings[0] if warnings else None)
 
@@ -214,11 +215,11 @@ def _no_takeover(cib: Cib, node: str, failed: Mapping[str, str]) -> list[errors.
     if this_node is None or has_watchdog(cib, node):
         return []
     usable = devices.configured_devices(cib, this_node)
-    if any(map(switches_off, ways_to_fence(cib, this_node, usable.difference(failed)))):
+    if any(map(powers_off, ways_to_fence(cib, this_node, usable.difference(failed)))):
         return []
     return [errors.Degraded(
         f"no other node can take over from '{this_node.name}', which cannot be fenced: "
-        f"{obstacle(cib, this_node, usable, failed)}",
+        f"{why_not_fenced(cib, this_node, usable, failed)}",
         remedy="check 'crm_mon' and the journal of the fence agent")]
 
 
@@ -252,7 +253,8 @@ def _record(machine: Machine, result: FencingVerdict) -> None:
     lines = ["nodes " + " ".join(result.nodes)]
     if result.reason:
         # A node name in a CIB could contain a line break.
-        lines += [f"reason {errors.plain(result.reason)}", f"remedy {errors.plain(result.remedy)}"]
+        lines += [f"reason {errors.one_line(result.reason)}",
+                  f"remedy {errors.one_line(result.remedy)}"]
     try:
         machine.files.make_directory("/run/mailha", 0o755)
         machine.files.write_atomic(RECORD, pack(lines))

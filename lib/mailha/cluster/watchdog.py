@@ -81,7 +81,7 @@ class SbdSettings(NamedTuple):
 
 def parse(text: str) -> SbdSettings:
     """Return the settings in the text of one of FILES."""
-    values = {name: text_files.value(value) for name, value in
+    values = {name: text_files.parse_value(value) for name, value in
               re.findall(r"(?m)^\s*(?:export\s+)?SBD_(\w+)=(.*)$", text)}
     defaults, timeout = SbdSettings(), values.get("WATCHDOG_TIMEOUT", "")
     return SbdSettings(
@@ -157,14 +157,14 @@ def witness_votes(quorumtool: str) -> bool:
     return quorum.parse_votes(quorumtool).has_witness_vote
 
 
-def ask_witness(machine: Machine, timeout: float) -> bool:
+def query_witness_vote(machine: Machine, timeout: float) -> bool:
     """Return True if the witness votes for this node. Raises errors.Failed if the query fails."""
     # Exit code 2 means "no quorum".
     output = machine.children.run(VOTES, timeout=timeout, accept=(0, 2)).stdout
     return witness_votes(text_files.decode(output))
 
 
-def witness_away(corosync: str) -> errors.Degraded:
+def no_vote_finding(corosync: str) -> errors.Degraded:
     """Return the finding for a witness without a vote. corosync: the text of corosync.conf."""
     host = quorum.settings(corosync)[0].get("quorum.device.net.host", "")
     # check/watchdog.py recognises this reason by the words before the colon, also from an older

@@ -8,7 +8,7 @@ if a second vote is lost. With a watchdog, the active node then resets itself.
 from __future__ import annotations
 
 from mailha.cluster import quorum, watchdog
-from mailha.cluster.quorum import Ballot
+from mailha.cluster.quorum import QuorumVotes
 from mailha.cluster.stonith import COROSYNC
 from mailha.common import errors, text_files
 from mailha.node.machine import Machine
@@ -23,7 +23,7 @@ ALONE = "corosync-cmapctl -s quorum.device.votes u32 0; corosync-quorumtool -e 1
 cannot be undone, and corosync-qdevice then refuses to start."""
 
 
-def parse(output: str) -> Ballot:
+def parse(output: str) -> QuorumVotes:
     """Return the votes in the output of corosync-quorumtool. Raises errors.Failed."""
     ballot = quorum.parse_votes(output)
     if not ballot.members or not ballot.needed:
@@ -32,20 +32,20 @@ def parse(output: str) -> Ballot:
     return ballot
 
 
-def ask(machine: Machine, timeout: float) -> Ballot:
+def query_votes(machine: Machine, timeout: float) -> QuorumVotes:
     """Return the current votes. Raises errors.Failed."""
     answer = machine.children.run(watchdog.VOTES, timeout=timeout, accept=(0, 1, NOT_QUORATE))
     return parse(text_files.decode(answer.stdout))
 
 
-def repair(corosync: str) -> str:
+def no_vote_remedy(corosync: str) -> str:
     """Return the remedy for a witness that does not vote. corosync: the text of corosync.conf."""
     host = quorum.settings(corosync)[0].get("quorum.device.net.host", "the witness")
     return f"power on {host}; start corosync-qnetd there, and corosync-qdevice on each node; " \
         "'corosync-qdevice-tool -s' shows the connection"
 
 
-def go_on_alone(corosync: str, other: str) -> str:
+def single_node_remedy(corosync: str, other: str) -> str:
     """Return the remedy for a node that has lost both the other node and the witness."""
     host = quorum.settings(corosync)[0].get("quorum.device.net.host", "")
     return (f"start {other} or the witness {host}, and the mail starts automatically. If both are "
@@ -67,12 +67,12 @@ def require_spare_vote(machine: Machine, action: str) -> None:
         return
     if not quorum.parse_partial(corosync).device_votes:
         return
-    ballot = ask(machine, TIMEOUT)
+    ballot = query_votes(machine, TIMEOUT)
     if ballot.can_spare_a_node:
         return
     refusal = f"so {action} could cost the quorum and stop the mail"
-    if ballot.trouble:
-        raise errors.Failed(f"{ballot.trouble}, {refusal}", remedy=repair(corosync))
+    if ballot.witness_problem:
+        raise errors.Failed(f"{ballot.witness_problem}, {refusal}", remedy=no_vote_remedy(corosync))
     if ballot.needs_witness:
         raise errors.Failed(f"a node is off, {refusal}", remedy="start that node first; until "
                             "then, do not restart the witness or corosync-qdevice")

@@ -45,7 +45,7 @@ class Failed(MailhaError):
     """The action failed, or its result is unclear. Pacemaker recovers the resource."""
 
 
-class BudgetSpent(Failed):
+class ActionTimedOut(Failed):
     """The action has used up its timeout."""
 
 
@@ -98,7 +98,7 @@ class Degraded(MailhaError):
     code = DEGRADED
 
 
-def plain(text: str) -> str:
+def one_line(text: str) -> str:
     """Return the text as one printable line, for a message."""
     return printable(" ".join(text.split()))
 
@@ -112,7 +112,7 @@ def printable(text: str) -> str:
         else char.encode("unicode_escape", "surrogatepass").decode("ascii") for char in text)
 
 
-def listed(names: list[str]) -> str:
+def join_names(names: list[str]) -> str:
     """Join names as in "a, b and c". A long list is shortened to "a, b, c and 2 more"."""
     if len(names) > 4:      # "and 1 more" would be no shorter than the fourth name
         return f"{', '.join(names[:3])} and {len(names) - 3} more"

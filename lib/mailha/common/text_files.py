@@ -13,7 +13,7 @@ from typing import Iterator
 
 from mailha.common import errors
 
-LARGEST = 1 << 20
+MAX_SIZE = 1 << 20
 """Maximum size of a settings file, in bytes."""
 
 _BOMS = re.compile(b"^(?:" + codecs.BOM_UTF8 + b")+", re.MULTILINE)
@@ -37,7 +37,7 @@ def decode(data: bytes, invalid: str = "replace") -> str:
     return normalize(data).decode("utf-8", invalid)
 
 
-def load(path: str, limit: int = LARGEST) -> bytes:
+def load(path: str, limit: int = MAX_SIZE) -> bytes:
     """Read a file that was named on the command line; "-" is the standard input.
 
     Raises errors.Failed if the file is unreadable or larger than limit bytes. It never reads
@@ -59,7 +59,7 @@ def require_size(path: str, data: bytes, limit: int) -> bytes:
     return data
 
 
-def value(text: str) -> str:
+def parse_value(text: str) -> str:
     """Remove the quotes around the words of a value, and a trailing comment.
 
     A comment begins with a space and "#", unless a digit follows: "Outlet #2" is a name. Never use
@@ -69,13 +69,13 @@ def value(text: str) -> str:
                                   text.strip()).strip()
 
 
-def names(text: str) -> list[str]:
+def parse_list(text: str) -> list[str]:
     """Parse a list with one entry per line."""
-    lines = [value(line) for line in text.splitlines() if not line.lstrip().startswith("#")]
+    lines = [parse_value(line) for line in text.splitlines() if not line.lstrip().startswith("#")]
     return [line for line in lines if line]
 
 
-def settings(data: bytes, path: str, title: str) -> dict[str, str]:
+def parse_settings(data: bytes, path: str, title: str) -> dict[str, str]:
     """Parse the "name: answer" lines of a file. title: the name of the file in messages.
 
     If a name is repeated with the same spelling, the last line wins, because scripts append to the
@@ -86,8 +86,8 @@ def settings(data: bytes, path: str, title: str) -> dict[str, str]:
     """
     answers = {}
     seen: dict[str, tuple[int, str, str]] = {}
-    for number, name, raw in pairs(decode(data, "surrogateescape"), title):
-        answer = raw if name.lower().endswith("password") else value(raw)
+    for number, name, raw in parse_pairs(decode(data, "surrogateescape"), title):
+        answer = raw if name.lower().endswith("password") else parse_value(raw)
         if re.search("[\udc80-\udcff]", answer):
             raise errors.Failed(f"line {number} of {title} is not in UTF-8",
                                 remedy=f"save {path} as UTF-8")
@@ -100,7 +100,7 @@ def settings(data: bytes, path: str, title: str) -> dict[str, str]:
     return answers
 
 
-def pairs(text: str, title: str) -> Iterator[tuple[int, str, str]]:
+def parse_pairs(text: str, title: str) -> Iterator[tuple[int, str, str]]:
     """Yield (line number, name, answer) for each line except comments. Raises errors.Failed."""
     for number, line in enumerate(text.splitlines(), 1):
         if line.strip() not in ("", "---") and not line.lstrip().startswith("#"):   # as in YAML

@@ -11,11 +11,11 @@ from typing import Callable, Iterable, Sequence, TypeVar
 from mailha.common import errors, text_files
 from mailha.console.terminal import WIDTH, wrap
 from mailha.node.machine import Machine
-from mailha.site.node import DIRECTORY, Unreachable
+from mailha.site.node import DIRECTORY, NodeUnreachable
 
 REMEMBERED = f"{DIRECTORY}/answers"
 
-OTHERWISE = "run the command in a terminal, or with --answers FILE"
+NO_TERMINAL_REMEDY = "run the command in a terminal, or with --answers FILE"
 
 YES, NO = ("yes", "y", "true"), ("no", "n", "false")
 """The valid answers to a yes/no question."""
@@ -29,11 +29,11 @@ Check = Callable[[str], str]
 T = TypeVar("T")
 
 
-class Hopeless(errors.Failed):
+class FatalError(errors.Failed):
     """A step has failed, and a different answer would not help."""
 
 
-class NobodyAnswers(Hopeless):
+class EndOfInput(FatalError):
     """A question cannot be asked, because standard input is at end of file.
 
     otherwise: the remedy.
@@ -93,7 +93,8 @@ class Questions:
         """Ask at the terminal and return the answer. It is not remembered, so it may be secret."""
         numbers = {str(number): choice for number, choice in enumerate(listed, 1)}
         while True:
-            answer = read(f"{text}{f' [{default}]' if default else ''}: ", OTHERWISE) or default
+            answer = read(f"{text}{f' [{default}]' if default else ''}: ",
+                          NO_TERMINAL_REMEDY) or default
             if listed:
                 answer = " ".join(numbers.get(word, word) for word in answer.split())
             problem = _validate(check, answer) if answer else "an answer is required"
@@ -133,7 +134,7 @@ class Questions:
             self._remembered.pop(name, None)
         self._save()
 
-    def until_right(self, step: Callable[[], T], *forget: str) -> T:
+    def retry(self, step: Callable[[], T], *forget: str) -> T:
         """Run a step that asks questions until it succeeds, and return its result.
 
         forget: the answers to forget after a failure. With an answers file, the step runs only
@@ -142,7 +143,7 @@ class Questions:
         while True:
             try:
                 return step()
-            except (Hopeless, Unreachable):
+            except (FatalError, NodeUnreachable):
                 raise
             except errors.Failed as error:
                 self._has_failed = True
@@ -158,9 +159,9 @@ class Questions:
         Raises errors.Failed if the file has neither yes nor no.
         """
         if self._given is None:
-            return name in self._agreed or agrees(text, OTHERWISE)
+            return name in self._agreed or ask_yes_no(text, NO_TERMINAL_REMEDY)
         answer = self._given.get(name.lower(), given)
-        problem = neither_yes_nor_no(answer)
+        problem = validate_yes_no(answer)
         if problem:
             raise errors.Failed(f"{name}: {problem}",
                                 remedy=f"write '{name}: yes' or '{name}: no' ({text})")
@@ -170,7 +171,7 @@ class Questions:
         """Ask for a word as confirmation, and return True if it matches. It is not remembered."""
         if self._given is not None:
             return expected in self._given.get(name.lower(), "").split()
-        return read(f"{text}: ", OTHERWISE) == expected
+        return read(f"{text}: ", NO_TERMINAL_REMEDY) == expected
 
     def password(self, name: str, text: str) -> str:
         """Ask for a password. It is not remembered."""
@@ -181,13 +182,13 @@ class Questions:
             return self._given[name.lower()]
         answer = ""
         while not answer:
-            answer = secret(f"? {text}: ", OTHERWISE)
+            answer = read_secret(f"? {text}: ", NO_TERMINAL_REMEDY)
         return answer
 
     def password_hint(self, name: str) -> str:
         """Return a hint if a password in the answers file seems to have quotes or a comment."""
         written = (self._given or {}).get(name, "")
-        return "" if text_files.value(written) == written else \
+        return "" if text_files.parse_value(written) == written else \
             f"quotes and '#' in {name} are part of the password; remove them if that is not meant"
 
     def require_known(self, names: Iterable[str], nodes: Sequence[str] = ()) -> None:
@@ -206,7 +207,7 @@ class Questions:
                                     remedy="correct the name in the answers file; the most similar "
                                            f"one is '{similar[0]}'")
 
-    def require_right(self, name: str, validate: Callable[[str, str], str]) -> None:
+    def require_valid(self, name: str, validate: Callable[[str, str], str]) -> None:
         """Validate answers in the file before their question comes up. Raises errors.Failed.
 
         name: as for require_known(). validate: gets a name and its answer, and returns the problem.
@@ -240,12 +241,12 @@ class Questions:
 
 def load(path: str) -> dict[str, str]:
     """Return the answers in a file. Raises errors.Failed."""
-    return text_files.settings(text_files.load(path), path, "the answers")
+    return text_files.parse_settings(text_files.load(path), path, "the answers")
 
 
 def parse(text: str) -> dict[str, str]:
     """Parse lines of the form "name: answer". Raises errors.Failed."""
-    return {name: answer for _, name, answer in text_files.pairs(text, "the answers")}
+    return {name: answer for _, name, answer in text_files.parse_pairs(text, "the answers")}
 
 
 def _new_name(name: str) -> str:
@@ -273,7 +274,7 @@ def _matches(given: str, name: str) -> bool:
     return given == name if stem == name else given.startswith(stem) and given != stem
 
 
-def neither_yes_nor_no(answer: str) -> str:
+def validate_yes_no(answer: str) -> str:
     """Return the problem with the answer to a yes/no question, "" if there is none."""
     return "" if answer.lower() in YES + NO else f"'{answer}' is neither yes nor no"
 
@@ -301,11 +302,11 @@ def read(prompt: str, otherwise: str) -> str:
     print("\n".join(wrap(f"? {prompt}", indent="  ", width=WIDTH - 1)), end=" ", flush=True)
     line = sys.stdin.readline()
     if not line:
-        raise NobodyAnswers(otherwise)
+        raise EndOfInput(otherwise)
     return line.strip()
 
 
-def agrees(prompt: str, otherwise: str) -> bool:
+def ask_yes_no(prompt: str, otherwise: str) -> bool:
     """Ask until the answer is yes or no, and return True for yes."""
     while True:
         answer = read(f"{prompt} [y/n]: ", otherwise).lower()
@@ -314,9 +315,9 @@ def agrees(prompt: str, otherwise: str) -> bool:
         print("  answer y or n", flush=True)
 
 
-def secret(prompt: str, otherwise: str) -> str:
+def read_secret(prompt: str, otherwise: str) -> str:
     """Like read(), but do not echo the input."""
     try:
         return getpass.getpass(prompt)
     except EOFError:
-        raise NobodyAnswers(otherwise) from None
+        raise EndOfInput(otherwise) from None

@@ -19,7 +19,7 @@ from mailha.common import errors
 WIDTH = 79
 """The width of wrapped text. It is not 80, because some terminals wrap at the last column."""
 
-PATIENT = 1.0
+PROGRESS_DELAY = 1.0
 """Seconds after which a command starts to show its progress."""
 
 
@@ -37,7 +37,7 @@ class Progress:
 
     def __call__(self, text: str) -> None:
         seconds = time.monotonic() - self._since
-        if sys.stderr is None or not sys.stderr.isatty() or seconds < PATIENT:
+        if sys.stderr is None or not sys.stderr.isatty() or seconds < PROGRESS_DELAY:
             return
         # \r and ESC[K overwrite the line. An empty text erases it.
         sys.stderr.write(f"\r\x1b[K{text} ({seconds:.0f} s)" if text else "\r\x1b[K")
@@ -90,11 +90,11 @@ class Terminal:
 
     def warn(self, text: str) -> None:
         """Print a warning as one line."""
-        _write(self._stderr, f"{self.program}: warning: {errors.plain(text)}\n")
+        _write(self._stderr, f"{self.program}: warning: {errors.one_line(text)}\n")
 
     def error(self, text: str) -> None:
         """Print an error as one line."""
-        _write(self._stderr, f"{self.program}: {errors.plain(text)}\n")
+        _write(self._stderr, f"{self.program}: {errors.one_line(text)}\n")
 
     def _print(self, lines: Sequence[str]) -> None:
         """Print lines to stdout, and remember the first failure."""
@@ -119,7 +119,7 @@ def open_standard_files() -> None:
             return
 
 
-class Negative(errors.Failed):
+class NegativeAnswer(errors.Failed):
     """A subcommand that answers a question has the answer "no".
 
     A script that asks whether the storage is suitable must be able to distinguish "no" from an

@@ -8,7 +8,7 @@ from datetime import datetime
 from typing import NamedTuple
 
 from mailha.cluster import pacemaker, power
-from mailha.cluster.cib import Cib, Resource, every
+from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.cluster.constraints import on_same_node
 from mailha.cluster.devices import configured_devices, ways_to_fence
 from mailha.common import errors
@@ -16,17 +16,17 @@ from mailha.node.machine import Machine
 from mailha.products.catalog import mail_servers, of_resource
 
 ADDRESS, DISK = "ocf:heartbeat:IPaddr2", "ocf:heartbeat:Filesystem"
-WITHIN = ("ocf:mailha:fencing-guard", "ocf:mailha:cyrus-storage", "ocf:mailha:config-sync",
-          "ocf:mailha:site-mounts", "ocf:linbit:drbd")
+OMITTED_AGENTS = ("ocf:mailha:fencing-guard", "ocf:mailha:cyrus-storage", "ocf:mailha:config-sync",
+                  "ocf:mailha:site-mounts", "ocf:linbit:drbd")
 """Agents that the timeline omits: they take almost no time, or no user waits for them."""
-QUESTION = 5.0
+QUERY_TIMEOUT = 5.0
 HISTORY = ("/usr/sbin/cibadmin", "--query", "--local", "--xpath", "//lrm_rsc_op")
 
 
-class Event(NamedTuple):
+class TimelineEvent(NamedTuple):
     """One step of the timeline. begin, end: seconds since 1970."""
 
-    what: str
+    label: str
     begin: float
     end: float
 
@@ -45,14 +45,15 @@ def find(machine: Machine, cib: Cib) -> MovingGroup:
 
     Raises errors.Failed if no mail server runs.
     """
-    places = pacemaker.status(machine, QUESTION).places
+    places = pacemaker.status(machine, QUERY_TIMEOUT).places
     group = None
     for name in (server.identifier for server in mail_servers(cib)):
         nodes = places.get(name)
         if nodes:
             colocated = on_same_node(cib, name)
             # DRBD runs on both nodes, and is back on the old node before the mail is.
-            members = [resource for resource in every(cib) if resource.identifier in colocated
+            members = [resource
+                       for resource in all_resources(cib) if resource.identifier in colocated
                        and not resource.is_cloned]
             address = next((member.value("ip") for member in members if member.agent == ADDRESS),
                            "")
@@ -71,14 +72,14 @@ def cut_power(machine: Machine, cib: Cib, node: str) -> None:
     """
     member = next(candidate for candidate in cib.members() if candidate.name == node)
     for level in ways_to_fence(cib, member, configured_devices(cib, member)):
-        usable = [device for device in level if not device.flaw]
+        usable = [device for device in level if not device.why_unproven]
         if usable and all(map(power.can_be_called, usable)):
             break
     else:
         raise errors.Failed(f"a drill cannot use any fencing device of {node}",
                             remedy="use --switchover; 'mailha check' shows more about fencing")
     for device in usable:
-        power.switch_off(machine, cib, device, node)
+        power.power_off(machine, cib, device, node)
 
 
 def move(machine: Machine, group: MovingGroup, target: str) -> None:
@@ -98,41 +99,41 @@ def release(machine: Machine, group: MovingGroup) -> None:
     machine.children.run(["crm_resource", "--resource", group.name, "--clear"], timeout=30.0)
 
 
-def is_over(machine: Machine, group: MovingGroup) -> bool:
+def has_moved(machine: Machine, group: MovingGroup) -> bool:
     """Return True if all members have moved to another node."""
     try:
-        places = pacemaker.status(machine, QUESTION).places
+        places = pacemaker.status(machine, QUERY_TIMEOUT).places
     except errors.MailhaError:
         return False
     return all(places.get(member.identifier) and group.node not in places[member.identifier]
                for member in group.members)
 
 
-def events(machine: Machine, group: MovingGroup, since: float) -> list[Event]:
+def events(machine: Machine, group: MovingGroup, since: float) -> list[TimelineEvent]:
     """Return Pacemaker's steps since a given time, in whole seconds as it records them.
 
     The steps are the detection of the dead node, fencing, and each start. Raises errors.Failed.
     """
     lost_at = _time_of_loss(machine, group.node, since)
-    steps = [Event(f"{group.node} found dead", since, lost_at)] if lost_at else []
+    steps = [TimelineEvent(f"{group.node} found dead", since, lost_at)] if lost_at else []
     # Without --verbose, Pacemaker 2.1.5 shows only the oldest success.
-    history = pacemaker.ask_xml(machine, ("/usr/sbin/stonith_admin", "--history", group.node,
-                                          "--output-as=xml", "--verbose"), QUESTION)
+    history = pacemaker.query_xml(machine, ("/usr/sbin/stonith_admin", "--history", group.node,
+                                            "--output-as=xml", "--verbose"), QUERY_TIMEOUT)
     for fencing in history.iter("fence_event"):
         completed = _parse_time(fencing.get("completed", ""))
         if completed >= since and fencing.get("status") == "success":
-            steps.append(Event(f"{group.node} fenced", lost_at or since, completed))
+            steps.append(TimelineEvent(f"{group.node} fenced", lost_at or since, completed))
     units = {member.identifier for member in group.members if member.agent.startswith("systemd:")}
     names = {member.identifier: label for member in group.members
              for label in [_label(member)] if label}
-    for operation in pacemaker.ask_xml(machine, HISTORY, QUESTION).iter("lrm_rsc_op"):
+    for operation in pacemaker.query_xml(machine, HISTORY, QUERY_TIMEOUT).iter("lrm_rsc_op"):
         resource, _, rest = operation.get("operation_key", "").rpartition("_start_")
         begin = float(operation.get("last-rc-change", "0"))
         if resource in names and rest and begin >= int(since) and operation.get("rc-code") == "0":
             seconds = int(operation.get("exec-time", "0")) / 1000
             # For a systemd unit, Pacemaker records the end of the start.
             end = begin if resource in units else begin + seconds
-            steps.append(Event(names[resource], end - seconds, end))
+            steps.append(TimelineEvent(names[resource], end - seconds, end))
     return sorted(steps, key=lambda step: step.end)
 
 
@@ -141,7 +142,7 @@ def _time_of_loss(machine: Machine, node: str, since: float) -> float:
     try:
         output = machine.children.run(
             ["journalctl", "--quiet", "--no-pager", "--output=short-unix", f"--since=@{int(since)}",
-             "--unit=pacemaker"], timeout=QUESTION).stdout.decode("utf-8", "replace")
+             "--unit=pacemaker"], timeout=QUERY_TIMEOUT).stdout.decode("utf-8", "replace")
     except errors.MailhaError:
         return 0.0
     return next((float(line.split()[0]) for line in output.splitlines()
@@ -150,7 +151,7 @@ def _time_of_loss(machine: Machine, node: str, since: float) -> float:
 
 def _label(resource: Resource) -> str:
     """Return the label of a resource in the timeline, "" to omit it."""
-    if resource.agent in WITHIN:
+    if resource.agent in OMITTED_AGENTS:
         return ""
     if resource.agent == DISK:
         bound = "bind" in resource.value("options").split(",")

@@ -13,7 +13,7 @@ import uuid
 from typing import NamedTuple
 
 from mailha.common import errors
-from mailha.drill.mail import DrillAccount, DrillSender, Imap, Smtp, is_put_off
+from mailha.drill.mail import DrillAccount, DrillSender, Imap, Smtp, is_deferred
 from mailha.flow.clients import REFUSED
 from mailha.node.machine import Machine
 from mailha.sync import ssh
@@ -25,7 +25,7 @@ PERSISTENT = 60.0
 """Seconds after which a refusal is final. Right after a boot, the network may be partly down."""
 
 
-class Visit(NamedTuple):
+class PathResult(NamedTuple):
     """The result of one delivery path. taken: the last word of each accepted subject."""
 
     place: str
@@ -35,7 +35,7 @@ class Visit(NamedTuple):
     @property
     def failed(self) -> bool:
         """True if the message was refused, and not only deferred."""
-        return bool(self.refusal) and not is_put_off(self.refusal)
+        return bool(self.refusal) and not is_deferred(self.refusal)
 
 
 def wait(machine: Machine, node: str, account: DrillAccount, longest: float
@@ -50,7 +50,7 @@ def wait(machine: Machine, node: str, account: DrillAccount, longest: float
     deadline = machine.clock.monotonic() + longest
     try:
         while machine.clock.monotonic() < deadline:
-            results = ask(machine, node, account)
+            results = request_test(machine, node, account)
             accepted += [word for result in results for word in result.taken]
             failed = [f"{result.place}: {result.refusal}" for result in results if result.failed]
             if results and not failed:
@@ -64,13 +64,13 @@ def wait(machine: Machine, node: str, account: DrillAccount, longest: float
     return accepted, refused
 
 
-def ask(machine: Machine, node: str, account: DrillAccount) -> list[Visit]:
+def request_test(machine: Machine, node: str, account: DrillAccount) -> list[PathResult]:
     """Make a node log in and send a message. Return no results while the node is unreachable."""
     request = json.dumps(account._asdict()).encode()
     with contextlib.suppress(errors.MailhaError):
-        for output in ssh.ask(machine, node, ssh.VISIT, LIMIT, request):
+        for output in ssh.run_remote(machine, node, ssh.VISIT, LIMIT, request):
             with contextlib.suppress(ValueError, TypeError):
-                return [Visit(**values) for values in json.loads(output)]
+                return [PathResult(**values) for values in json.loads(output)]
     return []
 
 
@@ -88,6 +88,6 @@ def answer(document: str) -> str:
     for sender in map(DrillSender, paths):
         with contextlib.suppress(*REFUSED):
             sender.deliver()
-        results.append(Visit(sender.way.place(), [word for word, _ in sender.taken],
-                             sender.refusal)._asdict())
+        results.append(PathResult(sender.path.endpoint(), [word for word, _ in sender.accepted],
+                                  sender.refusal)._asdict())
     return json.dumps(results)

@@ -42,7 +42,7 @@ class DrillAccount(NamedTuple):
     letters_to: str = ""
 
 
-class Way:
+class DeliveryPath:
     """One delivery path into the mailbox. name: the prefix of the last word of each subject."""
 
     def __init__(self, account: DrillAccount, name: str) -> None:
@@ -53,12 +53,12 @@ class Way:
         """Return when the server has acknowledged a message. Raises one of REFUSED."""
         raise NotImplementedError
 
-    def place(self) -> str:
+    def endpoint(self) -> str:
         """Return the server and port, for messages to the administrator."""
         raise NotImplementedError
 
 
-class Imap(Way):
+class Imap(DeliveryPath):
     """Log in as a user, and store a message. The login lasts until something fails."""
 
     def __init__(self, account: DrillAccount, name: str = "imap") -> None:
@@ -74,12 +74,12 @@ class Imap(Way):
             raise imaplib.IMAP4.error(reply[1][-1])
         self._client = client
 
-    def place(self) -> str:
+    def endpoint(self) -> str:
         """Return where users log in."""
         return f"Login at {self.account.server}, port {self.account.port}"
 
 
-class Smtp(Way):
+class Smtp(DeliveryPath):
     """Send each message by SMTP over a new connection."""
 
     def deliver(self, subject: str) -> None:
@@ -96,10 +96,10 @@ class Smtp(Way):
         with smtplib.SMTP(self.account.server, SMTP_PORT, timeout=TIMEOUT) as server:
             server.ehlo()
             if server.has_extn("starttls"):
-                server.starttls(context=clients.encryption())
+                server.starttls(context=clients.tls_context())
             server.sendmail("", [recipient], message.encode())
 
-    def place(self) -> str:
+    def endpoint(self) -> str:
         """Return where SMTP messages are sent."""
         return f"SMTP at {self.account.server}, port {SMTP_PORT}"
 
@@ -111,9 +111,9 @@ class DrillSender:
     acknowledged. refusal: why the server currently accepts no message, or "".
     """
 
-    def __init__(self, way: Way) -> None:
-        self.way = way
-        self.taken: list[tuple[str, float]] = []
+    def __init__(self, way: DeliveryPath) -> None:
+        self.path = way
+        self.accepted: list[tuple[str, float]] = []
         self.refusal = ""
         self._number = 0
         self._stopped = threading.Event()
@@ -131,14 +131,14 @@ class DrillSender:
 
     def deliver(self) -> None:
         """Deliver one message, and record the server's reply. Raises one of REFUSED."""
-        word = f"{self.way.name}-{self._number}"
+        word = f"{self.path.name}-{self._number}"
         self._number += 1
         try:
-            self.way.deliver(f"drill {self.way.account.mark} {word}")
+            self.path.deliver(f"drill {self.path.account.mark} {word}")
         except REFUSED as error:
             self.refusal = reply_of(error)
             raise
-        self.taken.append((word, time.time()))
+        self.accepted.append((word, time.time()))
         self.refusal = ""
 
     def outage(self, begin: float) -> tuple[float, float]:
@@ -147,7 +147,7 @@ class DrillSender:
         begin: when the drill began; the wait for the first SMTP message before that does not count.
         The gap is used because a quick switchover may cause no error, and only delay a connection.
         """
-        moments = [begin, *(moment for _, moment in self.taken if moment > begin)]
+        moments = [begin, *(moment for _, moment in self.accepted if moment > begin)]
         return max(zip(moments, moments[1:]), key=lambda gap: gap[1] - gap[0])
 
     def _send(self) -> None:
@@ -161,9 +161,9 @@ class DrillMailbox:
 
     def __init__(self, account: DrillAccount) -> None:
         self.account = account
-        self.found: set[str] = set()
+        self.arrived: set[str] = set()
 
-    def look(self, *, everywhere: bool = False) -> None:
+    def scan(self, *, everywhere: bool = False) -> None:
         """Record and delete the messages of this drill in the mailbox. Raises one of REFUSED.
 
         everywhere: search all folders, not only the inbox.
@@ -182,7 +182,7 @@ class DrillMailbox:
         for number in numbers:
             _, parts = client.fetch(number.decode(), "(BODY.PEEK[HEADER.FIELDS (SUBJECT)])")
             if isinstance(parts[0], tuple):
-                self.found.add(parts[0][1].split()[-1].decode("ascii", "replace"))
+                self.arrived.add(parts[0][1].split()[-1].decode("ascii", "replace"))
             client.store(number.decode(), "+FLAGS", "\\Deleted")
         if numbers and not marked:
             client.expunge()
@@ -195,7 +195,7 @@ def log_in(account: DrillAccount) -> imaplib.IMAP4:
     return client
 
 
-def takes_letters(server: str) -> bool:
+def has_smtp(server: str) -> bool:
     """Return True if an SMTP server sends a banner, even one that refuses the client."""
     try:
         smtplib.SMTP(server, SMTP_PORT, timeout=TIMEOUT).close()
@@ -206,6 +206,6 @@ def takes_letters(server: str) -> bool:
     return True
 
 
-def is_put_off(refusal: str) -> bool:
+def is_deferred(refusal: str) -> bool:
     """Return True if a refusal is temporary, as with greylisting."""
     return re.match(r"4\d\d ", refusal) is not None

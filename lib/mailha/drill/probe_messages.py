@@ -8,8 +8,8 @@ import re
 from typing import Callable, Sequence
 
 from mailha.common import errors
-from mailha.drill.mail import DrillMailbox, DrillSender, Smtp, is_put_off
-from mailha.drill.reasons import Reasons
+from mailha.drill.mail import DrillMailbox, DrillSender, Smtp, is_deferred
+from mailha.drill.reasons import RefusalPrinter
 from mailha.flow.clients import REFUSED, reply_of
 from mailha.node.machine import Machine
 from mailha.products.postfix import postqueue
@@ -21,7 +21,7 @@ ARRIVAL = 60.0
 SORTED = 10.0
 """Seconds after which all folders are searched, because a filter may have moved the message."""
 
-QUESTION = 10.0
+QUERY_TIMEOUT = 10.0
 
 
 def is_address(text: str) -> bool:
@@ -48,27 +48,27 @@ def choose(machine: Machine, mailbox: DrillMailbox, candidates: Sequence[str],
     deadline = begin + ARRIVAL
     while now < min(deadline, begin + longest):
         for sender in senders:
-            if not sender.taken and (not sender.refusal or is_put_off(sender.refusal)):
+            if not sender.accepted and (not sender.refusal or is_deferred(sender.refusal)):
                 with contextlib.suppress(*REFUSED):
                     sender.deliver()
                 deadline = now + ARRIVAL
-        if all(sender.refusal and not is_put_off(sender.refusal) for sender in senders):
+        if all(sender.refusal and not is_deferred(sender.refusal) for sender in senders):
             break
         with contextlib.suppress(*REFUSED):
-            mailbox.look(everywhere=now > begin + SORTED)
+            mailbox.scan(everywhere=now > begin + SORTED)
         for sender in senders:
-            if sender.taken and sender.taken[0][0] in mailbox.found:
+            if sender.accepted and sender.accepted[0][0] in mailbox.arrived:
                 return sender
         report(senders)
         machine.clock.sleep(1.0)
         now = machine.clock.monotonic()
     raise errors.Failed("no SMTP message reaches the mailbox: " + "; ".join(
-        f"{sender.way.account.letters_to}: {sender.refusal or 'accepted but not delivered'}"
+        f"{sender.path.account.letters_to}: {sender.refusal or 'accepted but not delivered'}"
         for sender in senders))
 
 
 def missing(machine: Machine, mailbox: DrillMailbox, accepted: Sequence[str],
-            reasons: Reasons, longest: float) -> int:
+            reasons: RefusalPrinter, longest: float) -> int:
     """Return how many accepted messages are not in the mailbox, after waiting for queued ones.
 
     accepted: the last words of their subjects. longest: seconds to wait. Raises errors.Failed if
@@ -79,10 +79,10 @@ def missing(machine: Machine, mailbox: DrillMailbox, accepted: Sequence[str],
     while True:
         refusal = ""
         try:
-            mailbox.look(everywhere=everywhere)
+            mailbox.scan(everywhere=everywhere)
         except REFUSED as error:
             refusal = reply_of(error)
-        lost = set(accepted) - mailbox.found
+        lost = set(accepted) - mailbox.arrived
         waiting = any("smtp" in word for word in lost)
         timed_out = machine.clock.monotonic() > deadline
         if refusal and timed_out:
@@ -91,12 +91,12 @@ def missing(machine: Machine, mailbox: DrillMailbox, accepted: Sequence[str],
         if not lost or timed_out or everywhere and not refusal and not waiting:
             return len(lost)
         everywhere = not refusal
-        reasons.tell({"Mailbox": refusal, "Accepted messages are not in the mailbox yet":
-                      why_they_wait(machine) if waiting else ""})
+        reasons.report({"Mailbox": refusal, "Accepted messages are not in the mailbox yet":
+                        delay_reason(machine) if waiting else ""})
         machine.clock.sleep(3.0)
 
 
-def why_they_wait(machine: Machine) -> str:
+def delay_reason(machine: Machine) -> str:
     """Return why Postfix cannot deliver the messages of a drill."""
-    return postqueue.null_sender_delay(machine, QUESTION) \
+    return postqueue.null_sender_delay(machine, QUERY_TIMEOUT) \
         or "'postqueue -p' on the active node may show why"

@@ -12,7 +12,7 @@ QUIET = 30.0
 """Seconds before the first reason is printed, and between two reasons for the same service."""
 
 
-class Reasons:
+class RefusalPrinter:
     """Prints a server's refusal after half a minute, and again when the refusal changes.
 
     output: prints a paragraph.
@@ -24,7 +24,7 @@ class Reasons:
         self._since: dict[str, float] = {}
         self._printed: dict[str, str] = {}
 
-    def tell(self, refusals: Mapping[str, str]) -> None:
+    def report(self, refusals: Mapping[str, str]) -> None:
         """Record the current refusal of each service, "" if it works. Print those that are due."""
         now = self._clock.monotonic()
         for service, reason in refusals.items():
@@ -36,6 +36,6 @@ class Reasons:
                 self._printed[service], self._since[service] = reason, now
                 self._output(f"{service}: {reason}")
 
-    def tell_of(self, senders: Sequence[DrillSender]) -> None:
+    def report_senders(self, senders: Sequence[DrillSender]) -> None:
         """Record and print the refusals of these senders."""
-        self.tell({sender.way.place(): sender.refusal for sender in senders})
+        self.report({sender.path.endpoint(): sender.refusal for sender in senders})

@@ -8,7 +8,7 @@ import time
 from typing import NamedTuple, Sequence
 
 from mailha.common import errors
-from mailha.drill.failover import Event
+from mailha.drill.failover import TimelineEvent
 
 STYLE = """\
 body { font: 16px sans-serif; max-width: 56em; margin: 2em auto; padding: 0 1em; color: #222 }
@@ -28,30 +28,30 @@ class DrillReport(NamedTuple):
     numbers of messages.
     """
 
-    what: str
+    description: str
     begin: float
-    events: Sequence[Event]
-    silence: float
-    taken: int
+    events: Sequence[TimelineEvent]
+    outage_seconds: float
+    accepted: int
     lost: int
 
 
 def text(report: DrillReport) -> list[str]:
     """Return the lines of the timeline, in seconds after the beginning."""
-    lines = [report.what]
+    lines = [report.description]
     for event in report.events:
-        lines.append(f"{event.end - report.begin:5.0f} s  {event.what}")
+        lines.append(f"{event.end - report.begin:5.0f} s  {event.label}")
     return [*lines, outage(report), verdict(report)]
 
 
 def outage(report: DrillReport) -> str:
     """Return the line that says how long users were without mail."""
-    return f"no message was accepted for {report.silence:.0f} s"
+    return f"no message was accepted for {report.outage_seconds:.0f} s"
 
 
 def verdict(report: DrillReport) -> str:
     """Return the last line."""
-    return f"{report.lost} of {report.taken} acknowledged messages lost"
+    return f"{report.lost} of {report.accepted} acknowledged messages lost"
 
 
 def page(report: DrillReport) -> str:
@@ -60,7 +60,7 @@ def page(report: DrillReport) -> str:
     rows = ""
     for event in report.events:
         begin, end = max(0.0, event.begin - report.begin), event.end - report.begin
-        rows += (f'<tr><th scope="row">{_escape(event.what)}</th><td><div class="bar" style="'
+        rows += (f'<tr><th scope="row">{_escape(event.label)}</th><td><div class="bar" style="'
                  f"margin-left: {100 * begin / longest:.1f}%; "
                  f'width: {100 * max(0.0, end - begin) / longest:.1f}%"></div></td>'
                  f"<td>{end:.0f} s</td></tr>\n")
@@ -71,7 +71,7 @@ def page(report: DrillReport) -> str:
 {STYLE}
 </style></head><body>
 <h1>Failover of {when}</h1>
-<p>{_escape(report.what)}</p>
+<p>{_escape(report.description)}</p>
 <table>
 {rows}</table>
 <p>{outage(report).capitalize()}.</p>

@@ -14,9 +14,9 @@ from mailha.check.finding import CRITICAL, WARNING
 from mailha.cluster import cib, pacemaker, witness
 from mailha.common import errors
 from mailha.drill import failover, final_check, probe_messages, report, watchdog
-from mailha.drill.failover import Event
+from mailha.drill.failover import TimelineEvent
 from mailha.drill.mail import DrillAccount, DrillMailbox, DrillSender, Imap
-from mailha.drill.reasons import Reasons
+from mailha.drill.reasons import RefusalPrinter
 from mailha.drill.report import DrillReport
 from mailha.flow.clients import REFUSED
 from mailha.node.machine import Machine
@@ -45,18 +45,19 @@ class Drill:
                  *, switchover: bool, by_watchdog: bool) -> None:
         self._machine, self._inform, self._warn = machine, inform, warn
         self._switchover = switchover
-        self._reasons = Reasons(machine.clock, inform)
+        self._reasons = RefusalPrinter(machine.clock, inform)
         try:
-            self._cib = cib.read(machine, failover.QUESTION)
+            self._cib = cib.read(machine, failover.QUERY_TIMEOUT)
         except cib.CibUnreadable as error:
             raise errors.Failed(
                 f"cannot connect to the cluster on this machine: {error.reason}",
                 remedy="start Pacemaker, or create a cluster with 'mailha setup'") from None
         self.group = failover.find(machine, self._cib)
         active = self.group.node
-        self._here = pacemaker.own_name(machine, failover.QUESTION)
+        self._here = pacemaker.own_name(machine, failover.QUERY_TIMEOUT)
         others = [node.name for node in self._cib.members() if node.name != active]
-        self.by_watchdog = by_watchdog or not switchover and watchdog.is_only_way(self._cib, active)
+        self.by_watchdog = by_watchdog or not switchover and watchdog.is_only_fencing(self._cib,
+                                                                                      active)
         if active == self._here and not switchover:
             effect = "reset it" if self.by_watchdog else "cut its power"
             raise errors.Failed(f"{active} is the active node, and this command would {effect}",
@@ -91,13 +92,14 @@ class Drill:
             senders += self._smtp_senders(mailbox, addresses, require_smtp)
         self._require_spare_vote()      # again: the questions and greylisting may take minutes
         begin = self._fail_over(senders)
-        final, refused = self._final_check(senders[-1].way.account)
-        accepted = [*(tag for sender in senders for tag, _ in sender.taken), *final]
+        final, refused = self._final_check(senders[-1].path.account)
+        accepted = [*(tag for sender in senders for tag, _ in sender.accepted), *final]
         lost = probe_messages.missing(self._machine, mailbox, accepted, self._reasons, TIMEOUT)
         events = failover.events(self._machine, self.group, begin)
         for sender, protocol in zip(senders, ("IMAP", "SMTP")):
             resumed = sender.outage(begin)[1]
-            events.append(Event(f"first {protocol} message accepted again", resumed, resumed))
+            events.append(TimelineEvent(f"first {protocol} message accepted again", resumed,
+                                        resumed))
         events.sort(key=lambda event: event.end)
         stopped, resumed = senders[0].outage(begin)
         return DrillReport(self.description, begin, events, resumed - stopped, len(accepted),
@@ -112,14 +114,14 @@ class Drill:
 
         Raises errors.Failed if the mail may not come back.
         """
-        result = safety.examine(self._machine, [], login=True)
+        result = safety.run_checks(self._machine, [], login=True)
         for finding in result.findings:
             if finding.level == CRITICAL or finding.check in RISKY_FINDINGS:
                 raise errors.Failed(f"the mail may not come back: {finding.found}",
                                     remedy=finding.remedy)
             if finding.level == WARNING:
                 self._warn(f"{finding.found}; {finding.remedy}")
-        if self.target not in pacemaker.status(self._machine, failover.QUESTION).online:
+        if self.target not in pacemaker.status(self._machine, failover.QUERY_TIMEOUT).online:
             raise errors.Failed(f"{self.target} is not online, so it cannot take over",
                                 remedy="'mailha check' shows more")
         return bool(result.compared)
@@ -128,7 +130,8 @@ class Drill:
                       ) -> list[DrillSender]:
         """Return the sender for the first address that works, or no sender."""
         try:
-            return [probe_messages.choose(self._machine, mailbox, addresses, self._reasons.tell_of,
+            return [probe_messages.choose(self._machine, mailbox, addresses,
+                                          self._reasons.report_senders,
                                           TIMEOUT)]
         except errors.Failed as error:
             remedy = f"'postqueue -p' on {self.group.node} shows the queued messages; specify " \
@@ -161,7 +164,7 @@ class Drill:
             raise KeyboardInterrupt(
                 f"The drill has already started, and is not undone: {self.description}, if that "
                 "has not happened yet. 'mailha status' shows the result. The test messages stay "
-                f"in the inbox of {senders[0].way.account.name}.") from None
+                f"in the inbox of {senders[0].path.account.name}.") from None
         finally:
             fault.close()
             for sender in senders:
@@ -171,15 +174,15 @@ class Drill:
     def _wait_for_mail(self, senders: Sequence[DrillSender], deadline: float) -> None:
         """Wait until the group has moved, and each sender has delivered a message since then."""
         clock, moved_at = self._machine.clock, 0.0
-        while not moved_at or any(sender.taken[-1][1] < moved_at for sender in senders):
+        while not moved_at or any(sender.accepted[-1][1] < moved_at for sender in senders):
             if clock.monotonic() > deadline:
-                reasons = "; ".join(f"{sender.way.place()}: {sender.refusal}"
+                reasons = "; ".join(f"{sender.path.endpoint()}: {sender.refusal}"
                                     for sender in senders if sender.refusal)
                 raise errors.Failed(f"the mail is not back after {TIMEOUT:.0f} s. {reasons}",
                                     remedy="'mailha check' and 'crm_mon -1rf' show why")
             clock.sleep(1.0)
-            self._reasons.tell_of(senders)
-            if not moved_at and failover.is_over(self._machine, self.group):
+            self._reasons.report_senders(senders)
+            if not moved_at and failover.has_moved(self._machine, self.group):
                 moved_at = clock.wall()
 
     def _final_check(self, account: DrillAccount) -> tuple[list[str], list[str]]:
@@ -209,7 +212,7 @@ def require_login(sender: DrillSender) -> None:
             if isinstance(error, imaplib.IMAP4.error) else "'mailha check' shows whether the " \
             "mail server runs; specify its IMAP port with --port"
         raise errors.Failed("cannot store a message in the mailbox. "
-                            f"{sender.way.place()}: {sender.refusal}", remedy=remedy) from None
+                            f"{sender.path.endpoint()}: {sender.refusal}", remedy=remedy) from None
 
 
 def write_page(machine: Machine, result: DrillReport) -> str:

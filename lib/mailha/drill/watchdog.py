@@ -15,7 +15,7 @@ import shlex
 from typing import Iterator
 
 from mailha.check import sbd
-from mailha.check.watchdog import counts_on_sbd, is_diskless, sbd_devices
+from mailha.check.watchdog import is_diskless, relies_on_sbd, sbd_devices
 from mailha.cluster import pacemaker, watchdog
 from mailha.cluster.cib import Cib
 from mailha.cluster.devices import FENCER, configured_devices, levels
@@ -29,17 +29,17 @@ UNIT = "mailha-drill.service"
 RESET = 120
 """Seconds until the node must be lost. Vendors use watchdog timeouts of up to 60 s."""
 
-QUESTION = 5.0
+QUERY_TIMEOUT = 5.0
 
 
-def is_only_way(cib: Cib, node: str) -> bool:
+def is_only_fencing(cib: Cib, node: str) -> bool:
     """Return True if a node has a watchdog and no fencing device, not even an sbd device."""
-    return counts_on_sbd(cib, node) and not sbd_devices(cib) and not _other_devices(cib, node)
+    return relies_on_sbd(cib, node) and not sbd_devices(cib) and not _other_devices(cib, node)
 
 
 def earlier_levels(cib: Cib, node: str) -> dict[int, list[str]]:
     """Return the devices of the levels before the watchdog, by index. Raises errors.Failed."""
-    if not counts_on_sbd(cib, node):
+    if not relies_on_sbd(cib, node):
         raise errors.Failed(f"no watchdog fences {node}", remedy="run the drill without --watchdog")
     watchdog_devices = {watchdog.LEVEL} if is_diskless(cib) else set(sbd_devices(cib))
     member = next(member for member in cib.members() if member.name == node)
@@ -88,7 +88,7 @@ def resetting(machine: Machine, cib: Cib, node: str) -> Iterator[None]:
         yield
     finally:
         if skipped:
-            here.ask(f"systemctl stop {UNIT}")
+            here.query(f"systemctl stop {UNIT}")
 
 
 def _run_at_end(seconds: int, commands: list[str]) -> str:
@@ -100,10 +100,10 @@ def _run_at_end(seconds: int, commands: list[str]) -> str:
 
 def _wait_for_loss(machine: Machine, node: str) -> None:
     # After RESET, sbd itself may reset the node. That would prove nothing about the watchdog.
-    deadline = machine.clock.monotonic() + RESET - 2 * QUESTION
+    deadline = machine.clock.monotonic() + RESET - 2 * QUERY_TIMEOUT
     while machine.clock.monotonic() < deadline:
         with contextlib.suppress(errors.Failed):
-            if node not in pacemaker.status(machine, QUESTION).online:
+            if node not in pacemaker.status(machine, QUERY_TIMEOUT).online:
                 return
         machine.clock.sleep(1.0)
     raise errors.Failed(

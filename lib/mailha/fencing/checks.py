@@ -18,13 +18,13 @@ from typing import Iterator, Union
 
 from mailha.fencing import secrets, values
 from mailha.fencing.declaration import FenceAgent, FenceSettings
-from mailha.fencing.failures import FencingFailed, WrongInput
+from mailha.fencing.failures import FencingFailed, InvalidOption
 from mailha.fencing.log import FenceLog
 
-ABOUT_A_NODE = ("on", "off", "reboot", "status")
+NODE_ACTIONS = ("on", "off", "reboot", "status")
 """The actions that target a node. monitor only checks the device."""
 
-RESOLUTION = 3.0
+RESOLVE_TIMEOUT = 3.0
 """Timeout in seconds for resolving the BMC's name."""
 
 
@@ -36,7 +36,7 @@ def require_right_node(settings: FenceSettings, action: str, *, by_fencer: bool,
 
     hostname: the name of the local machine; by default from uname.
     """
-    if action not in ABOUT_A_NODE:
+    if action not in NODE_ACTIONS:
         return
     configured = settings["node"]
     target = settings.nodename
@@ -90,7 +90,7 @@ def _all_findings(agent: FenceAgent, settings: FenceSettings,
                   ) -> Iterator[Union[str, FencingFailed]]:
     """Yield all problems, including those that only validate-all reports."""
     if settings.problems:
-        yield from map(WrongInput, settings.problems)
+        yield from map(InvalidOption, settings.problems)
         return
     yield from settings.ignored_options()
     yield from findings(agent, settings)
@@ -99,6 +99,6 @@ def _all_findings(agent: FenceAgent, settings: FenceSettings,
                "set node and pcmk_host_list")
     if not values.is_numeric(settings["ip"]):
         try:
-            values.resolve(settings["ip"], 0, RESOLUTION)
+            values.resolve(settings["ip"], 0, RESOLVE_TIMEOUT)
         except FencingFailed as failure:        # another node may be able to resolve it
             yield f"option ip: {failure}"

@@ -13,35 +13,35 @@ import time
 from contextlib import contextmanager
 from typing import Callable, Iterator
 
-from mailha.fencing.failures import TimeUp
+from mailha.fencing.failures import FenceTimedOut
 
-WHOLE = 25.0
+ACTION_TIMEOUT = 25.0
 """Seconds from the start of a power action (after its delay) until the process exits."""
 
-LOOK = 15.0
+READ_TIMEOUT = 15.0
 """The same limit for a read-only action. Pacemaker's default timeout for a monitor is 20 s."""
 
 RESERVE = 1.0
 """The part of these limits that is reserved for the logout and for reporting the result."""
 
-CONTACT = 8.0
+CONTACT_TIMEOUT = 8.0
 """Seconds to wait for the BMC's first response. A BMC that does not respond for so long is dead or
 is booting, and the next level of a fencing topology may be waiting. A monitor that fails this way
 has used less than half of its 20 s, which leaves enough time for Pacemaker's second attempt."""
 
-USUAL = 20.0
+DEFAULT_POWER_TIMEOUT = 20.0
 """The default power_timeout of all fence agents. It corresponds to ACTION_TIMEOUT."""
 
 
-def seconds(action: str, largest_timeout: float) -> float:
+def time_limit(action: str, largest_timeout: float) -> float:
     """Return the time limit of an action in seconds, from its start until the process exits.
 
     largest_timeout: the largest configured timeout. A value above the default indicates a slow
     device and extends the limit. A smaller value, or 0 for "forever", has no effect.
     """
     if action not in ("on", "off", "reboot"):
-        return LOOK
-    return WHOLE + max(0.0, largest_timeout - USUAL)
+        return READ_TIMEOUT
+    return ACTION_TIMEOUT + max(0.0, largest_timeout - DEFAULT_POWER_TIMEOUT)
 
 
 class Deadline:
@@ -53,7 +53,7 @@ class Deadline:
     clock, sleep: replaced in tests.
     """
 
-    what, remedy = "the action", ""
+    subject, remedy = "the action", ""
 
     def __init__(self, seconds: float, clock: Callable[[], float] = time.monotonic,
                  sleep: Callable[[float], None] = time.sleep) -> None:
@@ -64,19 +64,20 @@ class Deadline:
         self._start = clock()
         self.end = self._start + seconds
 
-    def left(self) -> float:
+    def time_left(self) -> float:
         """Return the remaining seconds, always more than 0. Raises FenceTimedOut otherwise."""
         remaining = self.end - self.clock()
         if remaining <= 0:
-            raise TimeUp(f"{self.what} timed out after {self.seconds:.0f} s", remedy=self.remedy)
+            raise FenceTimedOut(f"{self.subject} timed out after {self.seconds:.0f} s",
+                                remedy=self.remedy)
         return remaining
 
-    def contact(self) -> float:
+    def contact_time_left(self) -> float:
         """Return the remaining seconds for the BMC's first response, or 0."""
         now = self.clock()
-        return max(0.0, min(self._start + CONTACT, self.end) - now)
+        return max(0.0, min(self._start + CONTACT_TIMEOUT, self.end) - now)
 
-    def begin_anew(self, seconds: float) -> None:
+    def restart(self, seconds: float) -> None:
         """Restart the deadline with a new time limit."""
         self.seconds = seconds
         self._start = self.clock()
@@ -84,8 +85,8 @@ class Deadline:
 
     def pause(self, seconds: float) -> None:
         """Sleep, at most until the deadline. Raises FenceTimedOut if the deadline has passed."""
-        self._sleep(max(0.0, min(seconds, self.left())))
-        self.left()
+        self._sleep(max(0.0, min(seconds, self.time_left())))
+        self.time_left()
 
 
 class Phases:

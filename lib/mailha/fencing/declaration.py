@@ -14,8 +14,8 @@ from typing import Any, Callable, Iterable, Mapping, Protocol, Union
 
 from mailha.agent.values import TRUE, Boolean, Integer, Invalid, Name, Path, Port
 from mailha.fencing import secrets, values
-from mailha.fencing.deadline import WHOLE, Deadline
-from mailha.fencing.failures import FencingFailed, WrongInput
+from mailha.fencing.deadline import ACTION_TIMEOUT, Deadline
+from mailha.fencing.failures import FencingFailed, InvalidOption
 
 ACTIONS = ("on", "off", "reboot", "status", "monitor", "metadata", "manpage", "validate-all")
 """The advertised actions."""
@@ -74,7 +74,7 @@ class FenceOption:
     obsoletes: tuple[str, ...] = ()
     flag: str = ""
     secret: bool = False
-    idle: str = ""
+    why_ignored: str = ""
     empty: bool = False
     check: Callable[[str], Any] | None = None
     metavar: str = ""
@@ -98,9 +98,9 @@ class FenceOption:
         return types[self.kind].parse(text) if self.kind in types else values.parse_line(text)
 
 
-def without_effect(name: str, kind: str, reason: str, **kwargs: Any) -> FenceOption:
+def ignored_option(name: str, kind: str, reason: str, **kwargs: Any) -> FenceOption:
     """Declare an option that is accepted only for compatibility with other fence agents."""
-    return FenceOption(name, kind, f"No effect: {reason}", idle=reason,
+    return FenceOption(name, kind, f"No effect: {reason}", why_ignored=reason,
                        check=values.parse_number if kind in ("integer", "second") else None,
                        **kwargs)
 
@@ -175,15 +175,15 @@ BEHAVIOUR = (
     FenceOption("power_wait", "second", "Delay between off and on in a reboot, for BMCs that "
                 "ignore a command that comes too soon", default="0", metavar="seconds",
                 check=values.parse_delay),
-    without_effect("login_timeout", "second", _DEADLINE, default="5", metavar="seconds"),
-    without_effect("shell_timeout", "second", _DEADLINE, default="3", metavar="seconds"),
-    without_effect("disable_timeout", "string", "the action always has a deadline",
+    ignored_option("login_timeout", "second", _DEADLINE, default="5", metavar="seconds"),
+    ignored_option("shell_timeout", "second", _DEADLINE, default="3", metavar="seconds"),
+    ignored_option("disable_timeout", "string", "the action always has a deadline",
                    metavar="true/false", empty=True),
-    without_effect("stonith_status_sleep", "second", "the power state is read every 0.05 to 1 s",
+    ignored_option("stonith_status_sleep", "second", "the power state is read every 0.05 to 1 s",
                    default="1", metavar="seconds"),
-    without_effect("retry_on", "integer", "a command is repeated until the deadline", default="1",
+    ignored_option("retry_on", "integer", "a command is repeated until the deadline", default="1",
                    metavar="attempts"),
-    without_effect("plug_separator", "string", "a BMC controls only one node", default=",",
+    ignored_option("plug_separator", "string", "a BMC controls only one node", default=",",
                    metavar="char", empty=True),
     FenceOption("quiet", "boolean", "Print nothing on stderr, unless verbose is set", flag="q"),
     FenceOption("verbose", "boolean", "Also print the syslog messages on stderr",
@@ -217,7 +217,7 @@ class FenceSettings:
         """
         self.nodename = nodename
         self.problems: list[str] = []
-        self.deadline = Deadline(WHOLE)
+        self.deadline = Deadline(ACTION_TIMEOUT)
         self._options = {option.name: option for option in agent.options}
         self._given = dict(texts)
         self._hide = hide
@@ -244,18 +244,20 @@ class FenceSettings:
 
     def ignored_options(self) -> list[str]:
         """Return a message for each option that is set but has no effect."""
-        return [f"{name} has no effect: {option.idle}" for name, option in self._options.items()
-                if option.idle and self._given.get(name)]
+        return [f"{name} has no effect: {option.why_ignored}"
+                for name, option in self._options.items()
+                if option.why_ignored and self._given.get(name)]
 
     def largest_timeout(self) -> float:
         """Return the largest configured timeout among the options that have an effect."""
         return max(float(self[name]) for name in ("power_timeout", "login_timeout",
-                                                  "shell_timeout") if not self._options[name].idle)
+                                                  "shell_timeout")
+                   if not self._options[name].why_ignored)
 
     def require(self) -> None:
         """Raise InvalidOption, with all reasons, if any value is invalid."""
         if self.problems:
-            raise WrongInput("; ".join(self.problems))
+            raise InvalidOption("; ".join(self.problems))
 
     def secret(self, name: str) -> str:
         """Return a secret; "" if it is not set.

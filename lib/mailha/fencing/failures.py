@@ -27,7 +27,7 @@ class FencingFailed(errors.MailhaError):
             self.transient = transient
 
 
-class WrongInput(FencingFailed):
+class InvalidOption(FencingFailed):
     """An option or the action is invalid."""
 
 
@@ -37,13 +37,13 @@ class NameUnknown(FencingFailed):
     transient = True
 
 
-class Unreachable(FencingFailed):
+class BmcUnreachable(FencingFailed):
     """The BMC has never responded."""
 
     transient = True
 
 
-class NoAnswer(FencingFailed):
+class NoResponse(FencingFailed):
     """The BMC has stopped responding."""
 
     transient = True
@@ -61,7 +61,7 @@ class SessionLost(FencingFailed):
     transient = True
 
 
-class BadAnswer(FencingFailed):
+class BadResponse(FencingFailed):
     """The BMC sent an invalid or unexpected response."""
 
     transient = True
@@ -83,7 +83,7 @@ class WrongKey(FencingFailed):
     """The BMC's key does not match (the Kg of IPMI, the SSH host key, the TLS certificate)."""
 
 
-class OrderRefused(FencingFailed):
+class PowerCommandRefused(FencingFailed):
     """The BMC refused a power command.
 
     maybe_done: the BMC may have refused because the power is already in the requested state (Dell
@@ -96,7 +96,7 @@ class OrderRefused(FencingFailed):
         self.maybe_done = maybe_done
 
 
-class TimeUp(FencingFailed):
+class FenceTimedOut(FencingFailed):
     """The deadline of the whole action has passed."""
 
 

@@ -17,12 +17,12 @@ import re
 from typing import Any, Iterator, Union
 from urllib.parse import urljoin, urlsplit
 
-from mailha.agent.values import Invalid, Path, Port, shown
+from mailha.agent.values import Invalid, Path, Port, quote_value
 from mailha.fencing import values
-from mailha.fencing.declaration import FenceAgent, FenceOption, FenceSettings, without_effect
-from mailha.fencing.failures import (BadAnswer, FencingFailed, LoginRefused, OrderRefused,
-                                     PrivilegeTooLow, SessionLost, WrongInput)
-from mailha.fencing.https import RedfishAnswer, RedfishConnection
+from mailha.fencing.declaration import FenceAgent, FenceOption, FenceSettings, ignored_option
+from mailha.fencing.failures import (BadResponse, FencingFailed, InvalidOption, LoginRefused,
+                                     PowerCommandRefused, PrivilegeTooLow, SessionLost)
+from mailha.fencing.https import RedfishConnection, RedfishResponse
 
 SESSIONS = "/redfish/v1/SessionService/Sessions"
 
@@ -41,14 +41,14 @@ _CHECKED = "the certificate is always checked; set certificate_sha256"
 
 def _parse_host(text: str) -> str:
     if re.fullmatch(r"\s*[^:]+:[0-9]+\s*", text):
-        raise Invalid(f"{shown(text)} contains a port, which belongs in ipport")
+        raise Invalid(f"{quote_value(text)} contains a port, which belongs in ipport")
     return values.parse_address(text)
 
 
 def _parse_uri(text: str) -> str:
     uri = text.strip()
     if not re.fullmatch(r"/[!-~]*", uri):
-        raise Invalid(f"{shown(text)} is not a valid URI, expected a path such as "
+        raise Invalid(f"{quote_value(text)} is not a valid URI, expected a path such as "
                       "/redfish/v1/Systems/1")
     return uri
 
@@ -56,7 +56,7 @@ def _parse_uri(text: str) -> str:
 def _parse_fingerprints(text: str) -> frozenset[str]:
     digests = frozenset(word.replace(":", "").lower() for word in re.split(r"[\s,]+", text.strip()))
     if not all(re.fullmatch("[0-9a-f]{64}", digest) for digest in digests):
-        raise Invalid(f"{shown(text)} is not a SHA-256 fingerprint, expected 64 hexadecimal "
+        raise Invalid(f"{quote_value(text)} is not a SHA-256 fingerprint, expected 64 hexadecimal "
                       "digits, with or without colons")
     return digests
 
@@ -76,10 +76,10 @@ OPTIONS = (
                 obsoletes=("systems-uri",), check=_parse_uri, metavar="uri"),
     FenceOption("redfish_uri", "string", "URI of the Redfish service on the BMC",
                 obsoletes=("redfish-uri",), default="/redfish/v1", check=_parse_uri, metavar="uri"),
-    without_effect("ssl", "boolean", "every request is encrypted", flag="z", default="1"),
-    without_effect("ssl_secure", "boolean", _CHECKED),
-    without_effect("ssl_insecure", "boolean", _CHECKED),
-    without_effect("gnutlscli_path", "string", "gnutls-cli is not used",
+    ignored_option("ssl", "boolean", "every request is encrypted", flag="z", default="1"),
+    ignored_option("ssl_secure", "boolean", _CHECKED),
+    ignored_option("ssl_insecure", "boolean", _CHECKED),
+    ignored_option("gnutlscli_path", "string", "gnutls-cli is not used",
                    default="/usr/bin/gnutls-cli", metavar="path", empty=True),
 )
 """The options that are specific to this agent or differ from the common ones."""
@@ -88,9 +88,9 @@ OPTIONS = (
 def check(settings: FenceSettings) -> Iterator[Union[str, FencingFailed]]:
     """Yield the options that are missing or that conflict."""
     if not settings["username"]:
-        yield WrongInput("option username: not set, expected the name of a BMC user")
+        yield InvalidOption("option username: not set, expected the name of a BMC user")
     if settings["certificate_sha256"] and settings["ca_file"]:
-        yield WrongInput("options certificate_sha256 and ca_file: set only one of them")
+        yield InvalidOption("options certificate_sha256 and ca_file: set only one of them")
     if not settings.has_password():
         yield "no password is set: set password_script, password_file or password"
 
@@ -135,8 +135,8 @@ class Redfish:
         self._is_fresh = False
         state = self._system.get("PowerState")
         if not isinstance(state, str) or state not in STATES:
-            raise BadAnswer(f"{self._name} does not report the power state: PowerState of "
-                            f"{self._uri} is {_shorten(state)}")
+            raise BadResponse(f"{self._name} does not report the power state: PowerState of "
+                              f"{self._uri} is {_shorten(state)}")
         return STATES[state]
 
     def set_power(self, on: bool) -> None:
@@ -144,8 +144,8 @@ class Redfish:
         self._is_fresh = False
         target = _lookup(self._system, "Actions", RESET, "target")
         if not isinstance(target, str):
-            raise OrderRefused(f"{self._name} does not offer {self._user_label} a reset action for "
-                               f"{self._uri}", remedy="give the user the role Operator")
+            raise PowerCommandRefused(f"{self._name} does not offer {self._user_label} a reset action for "
+                                      f"{self._uri}", remedy="give the user the role Operator")
         reset_type = "On" if on else "ForceOff"
         response = self._request("POST", target, {"ResetType": reset_type})
         if response.status == 400 and on and "ForceOn" in self._reset_types():
@@ -158,7 +158,7 @@ class Redfish:
             reset_types = self._reset_types()
             offered = f"; it offers {', '.join(reset_types)}" \
                 if reset_types and reset_type not in reset_types else ""
-            raise OrderRefused(
+            raise PowerCommandRefused(
                 f"{self._name} refused {reset_type}: {_error_text(response)}{offered}",
                 remedy="power the node off by other means" if offered else "",
                 maybe_done=not offered)
@@ -188,11 +188,11 @@ class Redfish:
         self._is_authenticated = True
         if not response.body:
             # A gateway to Intel AMT does this for up to 25 s after the power state changes.
-            raise BadAnswer(f"{self._name} sent an empty or invalid response for {uri}")
+            raise BadResponse(f"{self._name} sent an empty or invalid response for {uri}")
         return response.body
 
     def _request(self, method: str, uri: str,
-                 content: dict[str, str] | None = None) -> RedfishAnswer:
+                 content: dict[str, str] | None = None) -> RedfishResponse:
         """Send a request and return the response. Create a session if the service needs one."""
         response = self._follow(method, uri, content, self._auth_headers)
         if response.status == 401 and "Authorization" in self._auth_headers \
@@ -206,7 +206,7 @@ class Redfish:
         return response
 
     def _follow(self, method: str, uri: str, content: dict[str, str] | None,
-                headers: dict[str, str]) -> RedfishAnswer:
+                headers: dict[str, str]) -> RedfishResponse:
         """Send a request and follow redirects, but only on this BMC."""
         for _ in range(REDIRECTS + 1):
             response = self._connection.request(method, uri, content, headers)
@@ -214,7 +214,7 @@ class Redfish:
                 return response
             # Ignore the host in the Location header, so that the password goes to no other host.
             uri = urlsplit(urljoin(uri, response.headers.get("Location", ""))).path
-        raise BadAnswer(f"{self._name} redirects {method} {uri} too many times")
+        raise BadResponse(f"{self._name} redirects {method} {uri} too many times")
 
     def _log_in(self) -> None:
         """Create a session on the BMC. Raises FencingFailed."""
@@ -236,7 +236,7 @@ class Redfish:
         uris = [str(_lookup(member, "@odata.id")) for member in members
                 ] if isinstance(members, list) else []
         if not uris:
-            raise BadAnswer(f"{self._name} lists no system at {self._uri}")
+            raise BadResponse(f"{self._name} lists no system at {self._uri}")
         if len(uris) > 1 or "Members@odata.nextLink" in collection:
             # Setup recognizes "has several systems" (steps/bmc.py).
             raise FencingFailed(f"{self._name} has several systems: {_shorten(', '.join(uris))}",
@@ -256,7 +256,7 @@ class Redfish:
         return [str(reset_type)
                 for reset_type in reset_types] if isinstance(reset_types, list) else []
 
-    def _failure(self, response: RedfishAnswer, problem: str) -> FencingFailed:
+    def _failure(self, response: RedfishResponse, problem: str) -> FencingFailed:
         """Return the error for a failed request. problem: the text that follows the BMC's name."""
         if response.status == 401:
             if not self._is_authenticated:
@@ -269,13 +269,13 @@ class Redfish:
             return FencingFailed(reason, remedy="check systems_uri")
         return FencingFailed(reason, transient=response.status >= 500 or response.status == 429)
 
-    def _login_failed(self, response: RedfishAnswer) -> LoginRefused:
+    def _login_failed(self, response: RedfishResponse) -> LoginRefused:
         return LoginRefused(
             f"login to {self._name} as {self._user_label} failed: {_error_text(response)}",
             remedy="check username and password")
 
 
-def _error_text(response: RedfishAnswer) -> str:
+def _error_text(response: RedfishResponse) -> str:
     """Return the BMC's error message and the HTTP status."""
     error = response.body.get("error", response.body)
     info = _lookup(error, "@Message.ExtendedInfo", 0)

@@ -12,8 +12,8 @@ from typing import Iterator, Union
 
 from mailha.agent.values import Integer, Invalid, Port
 from mailha.fencing import ipmi
-from mailha.fencing.declaration import FenceAgent, FenceOption, FenceSettings, without_effect
-from mailha.fencing.failures import FencingFailed, WrongInput
+from mailha.fencing.declaration import FenceAgent, FenceOption, FenceSettings, ignored_option
+from mailha.fencing.failures import FencingFailed, InvalidOption
 
 MAX_USER = 16
 MAX_PASSWORD = 20
@@ -52,15 +52,15 @@ OPTIONS = (
                 flag="L", default="administrator", choices=tuple(ipmi.LEVELS), metavar="level"),
     FenceOption("hexadecimal_kg", "string", "BMC key (Kg), in hexadecimal digits",
                 secret=True, check=_parse_kg, metavar="key"),
-    without_effect("auth", "select", _ALWAYS_2_0, flag="A", choices=("md5", "password", "none")),
+    ignored_option("auth", "select", _ALWAYS_2_0, flag="A", choices=("md5", "password", "none")),
     FenceOption("target", "string", "Rejected, because bridged requests are not supported",
                 check=_reject_target, metavar="targetaddress"),
-    without_effect("ipmitool_path", "string", _NO_TOOL, default="/usr/bin/ipmitool", metavar="path",
+    ignored_option("ipmitool_path", "string", _NO_TOOL, default="/usr/bin/ipmitool", metavar="path",
                    empty=True),
-    without_effect("ipmitool_timeout", "string", _NO_TOOL, default="2", metavar="seconds",
+    ignored_option("ipmitool_timeout", "string", _NO_TOOL, default="2", metavar="seconds",
                    empty=True),
-    without_effect("use_sudo", "boolean", _NO_TOOL, obsoletes=("sudo",)),
-    without_effect("sudo_path", "string", _NO_TOOL, default="/usr/bin/sudo", metavar="path",
+    ignored_option("use_sudo", "boolean", _NO_TOOL, obsoletes=("sudo",)),
+    ignored_option("sudo_path", "string", _NO_TOOL, default="/usr/bin/sudo", metavar="path",
                    empty=True),
 )
 """The options that are specific to this agent or differ from the common ones."""
@@ -70,12 +70,12 @@ def check(settings: FenceSettings) -> Iterator[Union[str, FencingFailed]]:
     """Yield the options that IPMI does not allow, and warnings about unsuitable ones."""
     user = settings["username"] or ""
     if len(user.encode("utf-8", "surrogateescape")) > MAX_USER:
-        yield WrongInput(f"option username: longer than the {MAX_USER} bytes that IPMI allows")
+        yield InvalidOption(f"option username: longer than the {MAX_USER} bytes that IPMI allows")
     password = settings.cached_secret("password")
     if len(password.encode("utf-8", "surrogateescape")) > MAX_PASSWORD:
         option = "password_file" if settings["password_file"] else "password"
-        yield WrongInput(f"option {option}: longer than the {MAX_PASSWORD} bytes that IPMI 2.0 "
-                         "allows")
+        yield InvalidOption(f"option {option}: longer than the {MAX_PASSWORD} bytes that IPMI 2.0 "
+                            "allows")
     if not settings.has_password():
         yield "no password is set: set password_script, password_file or password"
     if settings["privlvl"] in ("callback", "user"):

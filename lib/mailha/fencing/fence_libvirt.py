@@ -18,9 +18,9 @@ from typing import Iterator, Union
 
 from mailha.agent.values import Boolean, Invalid, Path, Port
 from mailha.fencing import ssh, values
-from mailha.fencing.declaration import FenceAgent, FenceOption, FenceSettings, without_effect
-from mailha.fencing.failures import (BadAnswer, FencingFailed, NoAnswer, OrderRefused,
-                                     PrivilegeTooLow, WrongInput)
+from mailha.fencing.declaration import FenceAgent, FenceOption, FenceSettings, ignored_option
+from mailha.fencing.failures import (BadResponse, FencingFailed, InvalidOption, NoResponse,
+                                     PowerCommandRefused, PrivilegeTooLow)
 
 OFF = "shut off"
 ON = ("running", "idle", "paused", "in shutdown", "crashed", "pmsuspended", "no state")
@@ -72,9 +72,9 @@ OPTIONS = (
                 check=Path().parse, metavar="path"),
     FenceOption("inet4_only", "boolean", "Use IPv4 only", flag="4"),
     FenceOption("inet6_only", "boolean", "Use IPv6 only", flag="6"),
-    without_effect("command_prompt", "string", "the agent does not wait for a prompt", flag="c",
+    ignored_option("command_prompt", "string", "the agent does not wait for a prompt", flag="c",
                    obsoletes=("cmd_prompt",), metavar="prompt", empty=True),
-    without_effect("separator", "string", "there is no list of plugs", flag="C", default=",",
+    ignored_option("separator", "string", "there is no list of plugs", flag="C", default=",",
                    metavar="char", empty=True),
 )
 """The options that are specific to this agent or differ from the common ones."""
@@ -83,8 +83,8 @@ OPTIONS = (
 def check(settings: FenceSettings) -> Iterator[Union[str, FencingFailed]]:
     """Yield the problems that make every action fail on this node."""
     if not settings["identity_file"]:
-        yield WrongInput("identity_file is not set",
-                         remedy="set it to a private key whose public key the KVM host accepts")
+        yield InvalidOption("identity_file is not set",
+                            remedy="set it to a private key whose public key the KVM host accepts")
         return
     yield from ssh.findings(settings)
 
@@ -120,24 +120,24 @@ class Libvirt:
         if code == 0 and info:
             return (info["state"], info["saved"]) != (OFF, "no")
         self._raise_if_denied(output)
-        raise BadAnswer(f"{self._address} does not report the state of the virtual machine "
-                        f"{self._guest}: {ssh.quoted(output)}",
-                        transient="failed to get domain" not in output,
-                        remedy="run 'virsh list --all' on that host: the virtual machine may be "
-                               "running on another host")
+        raise BadResponse(f"{self._address} does not report the state of the virtual machine "
+                          f"{self._guest}: {ssh.quoted(output)}",
+                          transient="failed to get domain" not in output,
+                          remedy="run 'virsh list --all' on that host: the virtual machine may be "
+                                 "running on another host")
 
     def set_power(self, on: bool) -> None:
         """Start the virtual machine, or power it off immediately. Raises FencingFailed."""
         if not self._guest:
-            raise WrongInput("option plug: not set, expected the name of the virtual machine")
+            raise InvalidOption("option plug: not set, expected the name of the virtual machine")
         code, output = self._virsh("start --force-boot") if on \
             else self._virsh("managedsave-remove", "destroy")
         if code and _ALREADY_DONE.search(output):
-            raise OrderRefused(f"{self._address} refused the command: {ssh.quoted(output)}",
-                               maybe_done=True)
+            raise PowerCommandRefused(f"{self._address} refused the command: {ssh.quoted(output)}",
+                                      maybe_done=True)
         if code:
             self._raise_if_denied(output)
-            raise BadAnswer(f"{self._address} refused the command: {ssh.quoted(output)}")
+            raise BadResponse(f"{self._address} refused the command: {ssh.quoted(output)}")
 
     def close(self) -> None:
         """Do nothing: there is no session."""
@@ -163,12 +163,13 @@ class Libvirt:
                            for command in commands)
         try:
             result = subprocess.run(
-                [*ssh.command(self._settings, deadline.contact() or deadline.left()), remote],
+                [*ssh.command(self._settings, deadline.contact_time_left()
+                              or deadline.time_left()), remote],
                 stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
-                env=ssh.ENVIRONMENT, timeout=deadline.left())
+                env=ssh.ENVIRONMENT, timeout=deadline.time_left())
         except subprocess.TimeoutExpired:
-            raise NoAnswer(f"{self._address} stopped responding during 'virsh {commands[-1]}'",
-                           remedy="if this persists, restart libvirtd on that host") from None
+            raise NoResponse(f"{self._address} stopped responding during 'virsh {commands[-1]}'",
+                             remedy="if this persists, restart libvirtd on that host") from None
         except OSError:
             raise ssh.missing_client(self._settings["ssh_path"]) from None
         stderr = ssh.terminal_text(result.stderr)

@@ -17,11 +17,11 @@ from __future__ import annotations
 import re
 from typing import Iterator, Union
 
-from mailha.agent.values import Invalid, Path, Port, shown
+from mailha.agent.values import Invalid, Path, Port, quote_value
 from mailha.fencing import ssh, values
-from mailha.fencing.declaration import FenceAgent, FenceOption, FenceSettings, without_effect
-from mailha.fencing.failures import (BadAnswer, FencingFailed, OrderRefused, PrivilegeTooLow,
-                                     WrongInput)
+from mailha.fencing.declaration import FenceAgent, FenceOption, FenceSettings, ignored_option
+from mailha.fencing.failures import (BadResponse, FencingFailed, InvalidOption, PowerCommandRefused,
+                                     PrivilegeTooLow)
 from mailha.fencing.shell import MISSING, Shell
 
 CHASSIS = "DRAC CMC"
@@ -56,9 +56,9 @@ def _parse_prompt(text: str) -> str:
     try:
         matches_empty = re.search(rf"(?:{text})[ ]*\Z", "")
     except (re.error, RecursionError, OverflowError) as error:
-        raise Invalid(f"{shown(text)} is not a valid regular expression: {error}") from None
+        raise Invalid(f"{quote_value(text)} is not a valid regular expression: {error}") from None
     if matches_empty:
-        raise Invalid(f"{shown(text)} matches an empty line, which cannot be a prompt")
+        raise Invalid(f"{quote_value(text)} matches an empty line, which cannot be a prompt")
     return text
 
 
@@ -66,7 +66,7 @@ def _parse_module(text: str) -> str:
     name = text.strip()
     # "all" and "switch-1" are modules too, and this agent acts on one server only.
     if not re.fullmatch(r"server-[1-9][0-9]?[a-d]?", name):
-        raise Invalid(f"{shown(text)} is not a server in a chassis, expected a name such as "
+        raise Invalid(f"{quote_value(text)} is not a server in a chassis, expected a name such as "
                       "server-1 or server-12b")
     return name
 
@@ -117,8 +117,8 @@ OPTIONS = (
     FenceOption("shell_timeout", "second", "Time limit of each command, at least 12; a value above "
                 "20 also extends the whole action", default="3", metavar="seconds",
                 check=values.parse_timeout),
-    without_effect("telnet_path", "string", "telnet is not supported", metavar="path", empty=True),
-    without_effect("separator", "string", "there is no list of plugs", flag="C", default=",",
+    ignored_option("telnet_path", "string", "telnet is not supported", metavar="path", empty=True),
+    ignored_option("separator", "string", "there is no list of plugs", flag="C", default=",",
                    metavar="char", empty=True),
 )
 """The options that are specific to this agent or differ from the common ones."""
@@ -127,18 +127,18 @@ OPTIONS = (
 def check(settings: FenceSettings) -> Iterator[Union[str, FencingFailed]]:
     """Yield conflicting or missing options, and files that are missing on this node."""
     if not settings["username"]:
-        yield WrongInput("option username: not set, expected the name of an iDRAC user")
+        yield InvalidOption("option username: not set, expected the name of an iDRAC user")
     if not settings["identity_file"] and not settings.has_password():
-        yield WrongInput("neither a password nor identity_file is set",
-                         remedy="set identity_file, password_file, password_script or password")
+        yield InvalidOption("neither a password nor identity_file is set",
+                            remedy="set identity_file, password_file, password_script or password")
     if settings["drac_version"] == CHASSIS and not settings["module"]:
         try:
             _parse_module(settings["plug"] or "")
         except Invalid as error:
-            yield WrongInput(f"option plug: {error}, because drac_version is {CHASSIS!r}",
-                             remedy="set module, and leave plug to Pacemaker")
+            yield InvalidOption(f"option plug: {error}, because drac_version is {CHASSIS!r}",
+                                remedy="set module, and leave plug to Pacemaker")
     if settings["inet4_only"] and settings["inet6_only"]:
-        yield WrongInput("options inet4_only and inet6_only: set only one of them")
+        yield InvalidOption("options inet4_only and inet6_only: set only one of them")
     yield from ssh.findings(settings)
 
 
@@ -166,13 +166,13 @@ class Racadm:
             return _STATES[states[0]]
         self._raise_known_error(output)
         if len(states) > 1:
-            raise BadAnswer(f"{self._address} reported the power state more than once: "
-                            f"{self._quoted(output)}")
+            raise BadResponse(f"{self._address} reported the power state more than once: "
+                              f"{self._quoted(output)}")
         reply = self._quoted(output) if output else "nothing"
-        raise BadAnswer(f"{self._address} did not report the power state: it replied {reply}",
-                        transient=not _UNKNOWN.search(output),
-                        remedy="check that the BMC is a Dell iDRAC; for a chassis controller, set "
-                               "module")
+        raise BadResponse(f"{self._address} did not report the power state: it replied {reply}",
+                          transient=not _UNKNOWN.search(output),
+                          remedy="check that the BMC is a Dell iDRAC; for a chassis controller, set "
+                                 "module")
 
     def set_power(self, on: bool) -> None:
         """Send a hard power-on or power-off command. Raises FencingFailed.
@@ -187,8 +187,8 @@ class Racadm:
             self._raise_known_error(output)
         if is_already or _REFUSED.search(output):
             # Not every firmware prints "already", so read the power state after any refusal.
-            raise OrderRefused(f"{self._address} refused the power command: {self._quoted(output)}",
-                               maybe_done=True)
+            raise PowerCommandRefused(f"{self._address} refused the power command: {self._quoted(output)}",
+                                      maybe_done=True)
         # Older DRACs print nothing on success (DRAC 4 User's Guide, serveraction). An unknown reply
         # is also not an error here, because the caller reads the power state next.
 

@@ -18,8 +18,8 @@ from typing import Any, Mapping, NamedTuple
 
 from mailha.fencing import values
 from mailha.fencing.declaration import FenceSettings
-from mailha.fencing.failures import (BadAnswer, NoAnswer, NoCommonCipher, SessionLost, Unreachable,
-                                     WrongInput, WrongKey)
+from mailha.fencing.failures import (BadResponse, BmcUnreachable, InvalidOption, NoCommonCipher,
+                                     NoResponse, SessionLost, WrongKey)
 
 PORT = 443
 
@@ -35,7 +35,7 @@ MAX_RESPONSE = 1 << 20
 IGNORE_DATES = 0x200000     # X509_V_FLAG_NO_CHECK_TIME of OpenSSL
 
 
-class RedfishAnswer(NamedTuple):
+class RedfishResponse(NamedTuple):
     """A response of the BMC: the status, the headers, and the JSON object in the body.
 
     body is {} if the response does not contain a JSON object.
@@ -71,7 +71,7 @@ class RedfishConnection:
         self._close_deadline = 0.0
 
     def request(self, method: str, path: str, content: Mapping[str, str] | None = None,
-                headers: Mapping[str, str] = {}) -> RedfishAnswer:
+                headers: Mapping[str, str] = {}) -> RedfishResponse:
         """Send a request and return the response, whatever its status.
 
         Raises NameUnknown, BmcUnreachable, WrongKey, NoCommonCipher, NoResponse, SessionLost,
@@ -99,14 +99,14 @@ class RedfishConnection:
         """Convert the exception of a failed request to a fencing error, if possible."""
         if isinstance(error, socket.timeout):
             self._timeout()         # raises if the deadline of the whole action has passed
-            return NoAnswer(f"{self._name} stopped responding during {request}",
-                            remedy="if this persists, restart the BMC")
+            return NoResponse(f"{self._name} stopped responding during {request}",
+                              remedy="if this persists, restart the BMC")
         if isinstance(error, OSError):
             return SessionLost(f"{self._name} closed the connection during {request}: "
                                f"{error.strerror or error}")
         if isinstance(error, (http.client.HTTPException, ValueError)):
-            return BadAnswer(f"{self._name} sent an invalid HTTP response to {request}: "
-                             f"{type(error).__name__}")
+            return BadResponse(f"{self._name} sent an invalid HTTP response to {request}: "
+                               f"{type(error).__name__}")
         return error
 
     def close(self) -> None:
@@ -121,11 +121,11 @@ class RedfishConnection:
         """Return the timeout for the next response. Raises FenceTimedOut."""
         if self._close_deadline:
             return max(0.01, self._close_deadline - time.monotonic())
-        contact = 0.0 if self._has_responded else self._deadline.contact()
-        return min(self._deadline.left(), contact or RESPONSE_TIMEOUT)
+        contact = 0.0 if self._has_responded else self._deadline.contact_time_left()
+        return min(self._deadline.time_left(), contact or RESPONSE_TIMEOUT)
 
     def _exchange(self, method: str, path: str, data: bytes | None,
-                  headers: Mapping[str, str]) -> RedfishAnswer:
+                  headers: Mapping[str, str]) -> RedfishResponse:
         if self._http.sock is None:
             self._http.sock = self._open()
         self._http.sock.settimeout(self._timeout())
@@ -139,8 +139,8 @@ class RedfishConnection:
             body = json.loads(text)
         except (ValueError, RecursionError):
             body = None
-        return RedfishAnswer(response.status, response.headers, body if isinstance(body, dict)
-                             else {})
+        return RedfishResponse(response.status, response.headers, body if isinstance(body, dict)
+                               else {})
 
     def _open(self) -> ssl.SSLSocket:
         """Connect to the BMC and verify its certificate."""
@@ -196,8 +196,8 @@ class RedfishConnection:
             except OSError as error:
                 failure = error
             tcp_socket.close()
-        raise Unreachable(f"cannot connect to {self._name}: {failure.strerror}",
-                          remedy="check ip, ipport, and that Redfish is enabled on the BMC")
+        raise BmcUnreachable(f"cannot connect to {self._name}: {failure.strerror}",
+                             remedy="check ip, ipport, and that Redfish is enabled on the BMC")
 
 
 def _context(ca_file: str | None, *, checked: bool) -> ssl.SSLContext:
@@ -217,8 +217,8 @@ def _context(ca_file: str | None, *, checked: bool) -> ssl.SSLContext:
     try:
         context.load_verify_locations(ca_file)
     except OSError as error:
-        raise WrongInput(f"option ca_file: cannot read a certificate from {ca_file}: "
-                         f"{error.strerror}") from None
+        raise InvalidOption(f"option ca_file: cannot read a certificate from {ca_file}: "
+                            f"{error.strerror}") from None
     return context
 
 

@@ -27,9 +27,9 @@ from typing import Any, Callable, Iterator
 from mailha.fencing import failures, values
 from mailha.fencing.deadline import Deadline
 from mailha.fencing.declaration import FenceSettings
-from mailha.fencing.failures import (BadAnswer, FencingFailed, LoginRefused, NoAnswer,
-                                     NoCommonCipher, OrderRefused, PrivilegeTooLow, SessionLost,
-                                     SessionsExhausted, Unreachable, WrongKey)
+from mailha.fencing.failures import (BadResponse, BmcUnreachable, FencingFailed, LoginRefused,
+                                     NoCommonCipher, NoResponse, PowerCommandRefused,
+                                     PrivilegeTooLow, SessionLost, SessionsExhausted, WrongKey)
 
 try:
     from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
@@ -128,7 +128,7 @@ SUITES = {17: Suite(3, 4, hashlib.sha256, 16), 3: Suite(1, 1, hashlib.sha1, 12)}
 
 
 @dataclass(frozen=True)
-class Login:
+class IpmiLogin:
     """The address and the credentials for a login.
 
     user, password: encoded as they are used in the protocol.
@@ -183,7 +183,7 @@ class Login:
             # Setup recognizes "has another password for" (steps/bmc.py).
             return LoginRefused(f"wrong password: {self.name} has another password for "
                                 f"{self.user_label}", remedy="check password")
-        return BadAnswer(f"{self.name} refused the login: {cause}")
+        return BadResponse(f"{self.name} refused the login: {cause}")
 
     def no_common_suite(self) -> NoCommonCipher:
         """Return the error for a BMC that accepts none of the offered cipher suites."""
@@ -201,10 +201,10 @@ class Login:
                         remedy="set hexadecimal_kg to the BMC's Kg")
 
 
-class Session:
+class IpmiSession:
     """An IPMI session with a BMC; see mailha.fencing.declaration.PowerSession."""
 
-    def __init__(self, login: Login, deadline: Deadline) -> None:
+    def __init__(self, login: IpmiLogin, deadline: Deadline) -> None:
         """Log in. Raises FencingFailed."""
         self._login = login
         self._deadline = deadline
@@ -221,7 +221,7 @@ class Session:
             self.close()
             raise
 
-    def ask(self, function: int, command: int, data: bytes = b"") -> tuple[int, bytes]:
+    def request(self, function: int, command: int, data: bytes = b"") -> tuple[int, bytes]:
         """Send a request and return the completion code and the data of the response.
 
         The request is retried for a while if the BMC is busy. Raises SessionLost, BmcUnreachable or
@@ -241,7 +241,7 @@ class Session:
 
     def is_on(self) -> bool:
         """Read the power state from the device; return True if it is on."""
-        code, data = self.ask(CHASSIS, GET_STATUS)
+        code, data = self.request(CHASSIS, GET_STATUS)
         if code == INSUFFICIENT_PRIVILEGE:
             raise PrivilegeTooLow(f"{self._login.name} does not allow {self._login.user_label} to "
                                   "read the power state",
@@ -249,7 +249,7 @@ class Session:
         if code or len(data) < 3:
             problem = describe_code(code) if code else \
                 f"the response has {len(data)} bytes, expected at least 3"
-            raise BadAnswer(f"{self._login.name} does not report the power state: {problem}")
+            raise BadResponse(f"{self._login.name} does not report the power state: {problem}")
         return bool(data[0] & 1)
 
     def poll_power(self) -> bool | None:
@@ -264,7 +264,7 @@ class Session:
 
     def set_power(self, on: bool) -> None:
         """Send one power-on or power-off command."""
-        code, _ = self.ask(CHASSIS, CONTROL, bytes([on]))
+        code, _ = self.request(CHASSIS, CONTROL, bytes([on]))
         if not code:
             return
         problem = f"{self._login.name} refused to power {'on' if on else 'off'}"
@@ -274,7 +274,8 @@ class Session:
                 remedy="set privlvl=operator or higher, and give the user that privilege")
         if code in BUSY:
             raise FencingFailed(f"{problem}: {describe_code(code)}", transient=True)
-        raise OrderRefused(f"{problem}: {describe_code(code)}", maybe_done=code in MAYBE_DONE)
+        raise PowerCommandRefused(f"{problem}: {describe_code(code)}",
+                                  maybe_done=code in MAYBE_DONE)
 
     def close(self) -> None:
         """Close the session, because a BMC has only a few. Never raises."""
@@ -291,18 +292,18 @@ class Session:
     def _connect(self) -> None:
         """Find the address at which the BMC responds, and query its capabilities."""
         addresses = values.resolve(self._login.host, self._login.port,
-                                   max(1.0, self._deadline.contact()))
+                                   max(1.0, self._deadline.contact_time_left()))
         for remaining in range(len(addresses), 0, -1):
             family, address = addresses[-remaining]
             self._socket_errors = 0
             try:
                 self._socket = socket.socket(family, socket.SOCK_DGRAM)
                 self._socket.connect(address)
-                self._get_capabilities(max(1.0, self._deadline.contact()) / remaining)
+                self._get_capabilities(max(1.0, self._deadline.contact_time_left()) / remaining)
                 return
             except OSError as error:    # no IPv6 on this node, no route
                 failure: FencingFailed = self._unreachable(error)
-            except (Unreachable, NoAnswer, BadAnswer) as error:
+            except (BmcUnreachable, NoResponse, BadResponse) as error:
                 failure = error
         raise failure
 
@@ -329,12 +330,12 @@ class Session:
                     return
             wait = min(wait * GROWTH, MAX_INTERVAL)
         if code:
-            raise BadAnswer(f"{self._login.name} does not accept logins: {describe_code(code)}")
+            raise BadResponse(f"{self._login.name} does not accept logins: {describe_code(code)}")
         if invalid:
-            raise BadAnswer(f"{self._login.name} responds, but not with IPMI 2.0",
-                            remedy="check that ip and ipport point to the BMC")
-        raise NoAnswer(f"{self._login.name} did not respond within {seconds:.1f} s",
-                       remedy="check the address, the firewalls, and that IPMI over LAN is enabled")
+            raise BadResponse(f"{self._login.name} responds, but not with IPMI 2.0",
+                              remedy="check that ip and ipport point to the BMC")
+        raise NoResponse(f"{self._login.name} did not respond within {seconds:.1f} s",
+                         remedy="check the address, the firewalls, and that IPMI over LAN is enabled")
 
     def _log_in(self) -> None:
         """Open a session, with mutual authentication by RAKP (13.15 to 13.24)."""
@@ -429,16 +430,16 @@ class Session:
         if kind == RAKP1:
             raise LoginRefused(f"{self._login.name} ignores the login of {self._login.user_label}",
                                remedy="check username")
-        raise NoAnswer(f"{self._login.name} stopped responding during the login")
+        raise NoResponse(f"{self._login.name} stopped responding during the login")
 
     def _set_privilege(self) -> None:
         """Raise the privilege level, because a new session starts at a lower one."""
-        code, _ = self.ask(APPLICATION, SET_PRIVILEGE, bytes([self._login.level]))
+        code, _ = self.request(APPLICATION, SET_PRIVILEGE, bytes([self._login.level]))
         if code in (0x80, 0x81) and self._login.level == LEVELS["administrator"]:
             # Some BMCs accept a level during the login and refuse it here.
-            code, _ = self.ask(APPLICATION, SET_PRIVILEGE, bytes([LEVELS["operator"]]))
+            code, _ = self.request(APPLICATION, SET_PRIVILEGE, bytes([LEVELS["operator"]]))
         if code in BUSY:
-            raise BadAnswer(f"{self._login.name} does not accept logins: {describe_code(code)}")
+            raise BadResponse(f"{self._login.name} does not accept logins: {describe_code(code)}")
         if code:
             raise self._login.refused(LEVEL_REFUSED[0])
 
@@ -510,7 +511,7 @@ class Session:
         """Yield the datagrams that arrive in this time. Raises BmcUnreachable, FenceTimedOut."""
         until = time.monotonic() + seconds
         while True:
-            remaining = min(until - time.monotonic(), self._deadline.left())
+            remaining = min(until - time.monotonic(), self._deadline.time_left())
             if remaining <= 0:
                 return
             self._socket.settimeout(remaining)
@@ -531,25 +532,25 @@ class Session:
         if self._socket_errors > 1:
             raise self._unreachable(error)
 
-    def _unreachable(self, error: OSError) -> Unreachable:
+    def _unreachable(self, error: OSError) -> BmcUnreachable:
         reasons = {errno.ECONNREFUSED: "connection refused (the port is closed)",
                    errno.EHOSTUNREACH: "no host responds at that address",
                    errno.ENETUNREACH: "this node has no route to it",
                    errno.EPERM: "the firewall of this node blocks it"}
-        return Unreachable(f"cannot connect to {self._login.name}: "
-                           f"{reasons.get(error.errno or 0) or error.strerror}",
-                           remedy="check ip, ipport, and that IPMI over LAN is enabled on the BMC")
+        return BmcUnreachable(f"cannot connect to {self._login.name}: "
+                              f"{reasons.get(error.errno or 0) or error.strerror}",
+                              remedy="check ip, ipport, and that IPMI over LAN is enabled on the BMC")
 
 
-def connect(settings: FenceSettings) -> Session:
+def connect(settings: FenceSettings) -> IpmiSession:
     """Log in to the BMC. Raises FencingFailed."""
     key = bytes.fromhex(settings.secret("hexadecimal_kg"))
-    login = Login(settings["ip"], settings["ipport"], _encode(settings["username"] or ""),
-                  _encode(settings.secret("password")),
-                  # A key of all zeros means that the BMC has no key (13.32).
-                  key if key.strip(b"\0") else b"", LEVELS[settings["privlvl"]],
-                  (settings["cipher"],) if settings["cipher"] in SUITES else tuple(SUITES))
-    return Session(login, settings.deadline)
+    login = IpmiLogin(settings["ip"], settings["ipport"], _encode(settings["username"] or ""),
+                      _encode(settings.secret("password")),
+                      # A key of all zeros means that the BMC has no key (13.32).
+                      key if key.strip(b"\0") else b"", LEVELS[settings["privlvl"]],
+                      (settings["cipher"],) if settings["cipher"] in SUITES else tuple(SUITES))
+    return IpmiSession(login, settings.deadline)
 
 
 def describe_code(code: int) -> str:

@@ -91,16 +91,16 @@ class FenceLog(Output):
 
     def _print(self, line: str) -> None:
         if self.verbose or not self.quiet:
-            output.complain(line)
+            output.write_stderr(line)
 
     def _log(self, level: str, text: str) -> None:
         """Write a line to syslog, and to stderr if verbose."""
         line = self.one_line(text)
         if self.verbose:
-            output.complain(f"{level}: {line}")
+            output.write_stderr(f"{level}: {line}")
         self._to_syslog(level, line)
 
     def _to_syslog(self, level: str, line: str) -> None:
         """Send a line to syslog, and keep it for debug_file."""
         self._lines.append(f"{level}: {line}")
-        output.send(self._tag, level, line)
+        output.send_to_syslog(self._tag, level, line)

@@ -13,7 +13,7 @@ import math
 
 from mailha.cluster import cib, pacemaker
 from mailha.common import errors
-from mailha.fencing.failures import FencingFailed, TimeUp
+from mailha.fencing.failures import FenceTimedOut, FencingFailed
 from mailha.fencing.transition import Power
 from mailha.node.machine import Machine
 
@@ -46,7 +46,7 @@ def wait(power: Power, machine: Machine, target: str, seconds: float) -> None:
             is_on = power.is_on()
         except FencingFailed as failure:
             if rival or is_rival(machine, target):
-                if failure.transient or isinstance(failure, TimeUp):
+                if failure.transient or isinstance(failure, FenceTimedOut):
                     raise
                 pause(min(seconds, max(0.0, end - clock())))
             return      # the power command will report the error
@@ -79,7 +79,7 @@ def is_rival(machine: Machine, target: str) -> bool:
         locations = pacemaker.status(machine, QUERY_TIMEOUT).places
         priorities = {resource.identifier: max(_parse_priority(value)
                                                for value in resource.meta("priority"))
-                      for resource in cib.every(cib.read(machine, QUERY_TIMEOUT))}
+                      for resource in cib.all_resources(cib.read(machine, QUERY_TIMEOUT))}
     except errors.MailhaError:
         return True
 

@@ -21,7 +21,7 @@ from typing import Iterable, Sequence
 
 from mailha.common import text_files
 from mailha.fencing.declaration import CONNECTION, FenceOption
-from mailha.fencing.failures import WrongInput
+from mailha.fencing.failures import InvalidOption
 
 MAX_INPUT = 1 << 20
 """Maximum bytes on stdin."""
@@ -34,7 +34,7 @@ _MAX_NAME = 30
 
 
 @dataclass
-class Given:
+class RawOptions:
     """The raw options of one call.
 
     texts: the values as text, by option name. A boolean is "1" or "0".
@@ -55,15 +55,15 @@ def read_all(descriptor: int) -> bytes:
         with open(descriptor, "rb", closefd=False) as stream:
             content = stream.read(MAX_INPUT + 1)
     except OSError as error:
-        raise WrongInput(f"cannot read stdin: {error.strerror}") from None
+        raise InvalidOption(f"cannot read stdin: {error.strerror}") from None
     if len(content) > MAX_INPUT:
-        raise WrongInput(f"stdin has more than {MAX_INPUT} bytes, expected name=value lines")
+        raise InvalidOption(f"stdin has more than {MAX_INPUT} bytes, expected name=value lines")
     return content
 
 
-def from_lines(content: bytes, options: Iterable[FenceOption]) -> Given:
+def from_lines(content: bytes, options: Iterable[FenceOption]) -> RawOptions:
     """Parse name=value lines. Raises InvalidOption for a syntax error."""
-    given = Given()
+    given = RawOptions()
     names = _by_name(options)
     for number, line in enumerate(text_files.normalize(content).split(b"\n"), 1):
         text = line.decode("utf-8", "surrogateescape")
@@ -75,7 +75,7 @@ def from_lines(content: bytes, options: Iterable[FenceOption]) -> Given:
         option = names.get(name.replace("-", "_"))
         if option is not None:
             if option.secret and not equals:
-                raise WrongInput(f"option {option.name}: '=' is missing after the name")
+                raise InvalidOption(f"option {option.name}: '=' is missing after the name")
             _store(given, option, _unquote(option, value))
         elif name == NODENAME:
             given.nodename = value.strip()
@@ -92,12 +92,12 @@ def from_lines(content: bytes, options: Iterable[FenceOption]) -> Given:
     return given
 
 
-def from_arguments(arguments: Sequence[str], options: Iterable[FenceOption]) -> Given:
+def from_arguments(arguments: Sequence[str], options: Iterable[FenceOption]) -> RawOptions:
     """Parse the command line. Raises InvalidOption for a syntax error.
 
     arguments: without the program name.
     """
-    given = Given()
+    given = RawOptions()
     declared = tuple(options)
     names = _by_name(declared)
     flags = {option.flag: option for option in declared if option.flag}
@@ -108,8 +108,8 @@ def from_arguments(arguments: Sequence[str], options: Iterable[FenceOption]) -> 
             rest = pending if argument == "--" else [argument]
             if rest:
                 # fence_ipmilan ignores such arguments, so "fence_ipmilan -a bmc off" reboots.
-                raise WrongInput("unexpected argument on the command line (not shown, because it "
-                                 "may be a password)", remedy="pass the action with -o")
+                raise InvalidOption("unexpected argument on the command line (not shown, because it "
+                                    "may be a password)", remedy="pass the action with -o")
         elif argument.startswith("--"):
             name, equals, value = argument[2:].partition("=")
             option = _find_option(names, name)
@@ -125,12 +125,12 @@ def from_arguments(arguments: Sequence[str], options: Iterable[FenceOption]) -> 
                                "this machine can see it; pass it on stdin")
     if "plug" in given.texts and names["plug"] in CONNECTION \
             and given.texts.get("port_as_ip") != "1":
-        raise WrongInput("option plug: a BMC has no plugs; on the command line, use it only with "
-                         "--port-as-ip")
+        raise InvalidOption("option plug: a BMC has no plugs; on the command line, use it only with "
+                            "--port-as-ip")
     return given
 
 
-def _parse_flags(given: Given, argument: str, flags: dict[str, FenceOption],
+def _parse_flags(given: RawOptions, argument: str, flags: dict[str, FenceOption],
                  pending: list[str]) -> None:
     """Parse an argument such as -v, -vP, -ovalue, or -o with the value in the next argument."""
     rest = argument[1:]
@@ -138,15 +138,15 @@ def _parse_flags(given: Given, argument: str, flags: dict[str, FenceOption],
         flag, rest = rest[0], rest[1:]
         option = flags.get(flag)
         if option is None:
-            raise WrongInput(f"unknown option -{flag}" if flag in _NAME_CHARS
-                             else "unknown short option on the command line")
+            raise InvalidOption(f"unknown option -{flag}" if flag in _NAME_CHARS
+                                else "unknown short option on the command line")
         if option.takes_value:
             _store(given, option, rest or _next_value(pending, "-" + flag))
             return
         _store(given, option, "1")
 
 
-def _store(given: Given, option: FenceOption, value: str) -> None:
+def _store(given: RawOptions, option: FenceOption, value: str) -> None:
     """Store the value of an option. The last value wins."""
     if not option.takes_value and not value:
         given.notes.append(f"option {option.name} has no value and is ignored")
@@ -183,18 +183,18 @@ def _find_option(names: dict[str, FenceOption], name: str) -> FenceOption:
     matches = {id(names[candidate]): names[candidate] for candidate in names
                if prefix and candidate.startswith(prefix)}
     if not matches:
-        raise WrongInput(f"unknown option {label}", remedy="see --help")
+        raise InvalidOption(f"unknown option {label}", remedy="see --help")
     if len(matches) > 1:
-        raise WrongInput(f"option {label} is ambiguous: it can be "
-                         + " or ".join("--" + option.name.replace("_", "-")
-                                       for option in matches.values()))
+        raise InvalidOption(f"option {label} is ambiguous: it can be "
+                            + " or ".join("--" + option.name.replace("_", "-")
+                                          for option in matches.values()))
     return next(iter(matches.values()))
 
 
 def _next_value(pending: list[str], name: str) -> str:
     """Remove and return the next argument, as the value of an option."""
     if not pending:
-        raise WrongInput(f"option {name} requires a value")
+        raise InvalidOption(f"option {name} requires a value")
     return pending.pop(0)
 
 

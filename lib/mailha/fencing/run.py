@@ -17,19 +17,19 @@ from contextlib import suppress
 from types import FrameType
 from typing import Callable, Mapping, NoReturn, Sequence
 
-from mailha.agent import defect, loading, output
-from mailha.agent.budget import Watchdog
-from mailha.agent.values import shown
+from mailha.agent import internal_error, loading, output
+from mailha.agent.budget import ActionAlarm
+from mailha.agent.values import quote_value
 from mailha.common import errors
 from mailha.fencing import checks
 from mailha.fencing import deadline as fencing_deadline
 from mailha.fencing import metadata, race, request, transition
 from mailha.fencing.deadline import Deadline, Phases
 from mailha.fencing.declaration import ACTIONS, FenceAgent, FenceSettings
-from mailha.fencing.failures import (FencingFailed, LoginRefused, NoAnswer, TimeUp, Unreachable,
-                                     WrongInput)
+from mailha.fencing.failures import (BmcUnreachable, FenceTimedOut, FencingFailed, InvalidOption,
+                                     LoginRefused, NoResponse)
 from mailha.fencing.log import FenceLog
-from mailha.fencing.request import Given
+from mailha.fencing.request import RawOptions
 from mailha.fencing.transition import Power
 from mailha.node.machine import Machine
 
@@ -48,7 +48,8 @@ _SUCCESS_LINES = {"off": "Success: Powered OFF", "on": "Success: Powered ON",
 def main(agent: FenceAgent) -> NoReturn:
     """Run the action from the command line (or from stdin if there are no arguments) and exit."""
     output.open_standard_files()
-    call = FenceCall(agent, sys.argv[1:], os.environ, FenceLog(agent.name), begun=loading.begun())
+    call = FenceCall(agent, sys.argv[1:], os.environ, FenceLog(agent.name),
+                     begun=loading.start_time())
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, call.interrupt)
     # An ignored SIGCHLD is inherited from the parent and would hide the exit status of children.
@@ -79,8 +80,8 @@ class FenceCall:
         self._sleep = sleep
         self._start = clock() if begun is None else begun
         self._phases = Phases(clock)
-        self._alarm = Watchdog(self._timeout_error)
-        self._given = Given()
+        self._alarm = ActionAlarm(self._timeout_error)
+        self._given = RawOptions()
         self._settings: FenceSettings | None = None
         self._action = ""
         self._result: int | BaseException | None = None
@@ -103,7 +104,7 @@ class FenceCall:
         try:
             self._report()
         except BaseException:       # out of memory or file descriptors
-            output.complain(output.LAST_RESORT)
+            output.write_stderr(output.FALLBACK_REASON)
         return self._result if isinstance(self._result, int) else FAILED
 
     def interrupt(self, number: int, frame: FrameType | None) -> None:
@@ -113,7 +114,7 @@ class FenceCall:
         signal.signal(number, signal.SIG_IGN)
         self._set_result(FencingFailed(f"{self._action or 'the agent'} was interrupted by signal "
                                        f"{number} before it finished"))
-        self._alarm.end_in(2 * fencing_deadline.RESERVE)
+        self._alarm.arm(2 * fencing_deadline.RESERVE)
         # No handler up the stack treats this exception as an ordinary failure and continues.
         raise KeyboardInterrupt
 
@@ -133,7 +134,7 @@ class FenceCall:
             self._log.finding("INFO", "reading name=value lines from the terminal until Ctrl-D; "
                               "see --help for the command-line options")
         else:
-            self._alarm.end_in(_STDIN_TIMEOUT)
+            self._alarm.arm(_STDIN_TIMEOUT)
         options = self._agent.options
         self._given = request.from_arguments(self._arguments, options) if self._arguments \
             else request.from_lines(request.read_all(0), options)
@@ -147,8 +148,8 @@ class FenceCall:
         if action in ("metadata", "meta-data", "manpage"):
             return self._show(metadata.text(self._agent))
         if action not in ACTIONS:
-            raise WrongInput(f"unrecognised action {shown(action)}",
-                             remedy=f"use one of {', '.join(ACTIONS)}")
+            raise InvalidOption(f"unrecognised action {quote_value(action)}",
+                                remedy=f"use one of {', '.join(ACTIONS)}")
         self._action = action
         settings = self._load_settings()
         if action == "validate-all":
@@ -159,7 +160,7 @@ class FenceCall:
 
     def _show(self, text: str) -> int:
         """Write a document to stdout. Raises errors.Failed if that fails."""
-        output.publish(text.encode())
+        output.write_stdout(text.encode())
         return DONE
 
     def _load_settings(self) -> FenceSettings:
@@ -201,9 +202,9 @@ class FenceCall:
     def _act(self, settings: FenceSettings) -> int:
         """Run an action that needs the BMC and return the exit code. Raises FencingFailed."""
         delay = settings["delay"] if self._action in ("off", "reboot") else 0.0
-        seconds = fencing_deadline.seconds(self._action, settings.largest_timeout())
+        seconds = fencing_deadline.time_limit(self._action, settings.largest_timeout())
         # Count from the start of the process, which can be slow on a busy machine.
-        self._alarm.end_in(self._start + delay + seconds - self._clock())
+        self._alarm.arm(self._start + delay + seconds - self._clock())
         if delay:
             with self._phases("delay"):
                 self._sleep(max(0.0, self._start + delay - self._clock()))
@@ -230,12 +231,12 @@ class FenceCall:
     def _wait_for_race(self, power: Power, settings: FenceSettings, seconds: float) -> None:
         """Wait in race.wait(), then restart the deadline so that the action has its full time."""
         max_delay = settings["race_delay"]
-        self._alarm.end_in(max_delay + seconds)
-        power.deadline.begin_anew(max_delay + seconds)
+        self._alarm.arm(max_delay + seconds)
+        power.deadline.restart(max_delay + seconds)
         with self._phases("race"):
             race.wait(power, Machine(), settings.nodename or settings["node"] or "", max_delay)
-        self._alarm.end_in(seconds)
-        power.deadline.begin_anew(seconds - fencing_deadline.RESERVE)
+        self._alarm.arm(seconds)
+        power.deadline.restart(seconds - fencing_deadline.RESERVE)
 
     def _switch(self, power: Power, wait: float) -> int:
         """Run the action and return the exit code. wait: seconds between off and on in a reboot."""
@@ -246,7 +247,7 @@ class FenceCall:
         elif self._action == "reboot":
             transition.off(power)
             self._set_result(DONE)
-            self._alarm.end_in(wait + transition.POWER_ON_TIMEOUT + 2 * fencing_deadline.RESERVE)
+            self._alarm.arm(wait + transition.POWER_ON_TIMEOUT + 2 * fencing_deadline.RESERVE)
             # This text remains if on_again() fails with an internal error.
             self._power_on_error = "the power-on command was not sent"
             self._power_on_error = transition.on_again(power, wait)
@@ -256,13 +257,14 @@ class FenceCall:
             return DONE if is_on or self._action == "monitor" else IS_OFF
         return DONE
 
-    def _timeout_error(self, location: str) -> TimeUp:
+    def _timeout_error(self, location: str) -> FenceTimedOut:
         """Return the error for an action that is still running when the process must exit."""
         elapsed = f"{self._clock() - self._start:.1f} s"
         if self._settings is None:
-            return TimeUp(f"reading the options timed out after {elapsed}: stdin was not closed")
-        return TimeUp(f"{self._action} at {self._settings.address()} timed out after {elapsed}: "
-                      "the agent was blocked")
+            return FenceTimedOut(
+                f"reading the options timed out after {elapsed}: stdin was not closed")
+        return FenceTimedOut(f"{self._action} at {self._settings.address()} timed out after {elapsed}: "
+                             "the agent was blocked")
 
     def _report(self) -> None:
         """Log the summary line, and print the result or the reason."""
@@ -290,7 +292,7 @@ class FenceCall:
     def _print(self, text: str) -> None:
         """Print the result. A write error is ignored, because the action is already done."""
         with suppress(errors.Failed):
-            output.publish(f"{text}\n".encode())
+            output.write_stdout(f"{text}\n".encode())
 
     def _log_summary(self, result: str, *extra: str) -> None:
         """Log the action, the node, the result and the duration of each phase."""
@@ -305,8 +307,8 @@ class FenceCall:
 
     def _reason(self, error: BaseException) -> str:
         """Return the reason, worded so that Pacemaker does not mistake it for a timeout."""
-        failure = defect.failure_of(error, self._action or "the agent", self._log)
-        if isinstance(failure, (TimeUp, NoAnswer, Unreachable)):
+        failure = internal_error.to_failure(error, self._action or "the agent", self._log)
+        if isinstance(failure, (FenceTimedOut, NoResponse, BmcUnreachable)):
             return str(failure)
         hint = self._login_hint(self._settings) if isinstance(failure,
                                                               LoginRefused) and self._settings \

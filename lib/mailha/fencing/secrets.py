@@ -13,7 +13,7 @@ import stat
 
 from mailha.common import text_files
 from mailha.fencing.deadline import Deadline
-from mailha.fencing.failures import FencingFailed, WrongInput
+from mailha.fencing.failures import FencingFailed, InvalidOption
 from mailha.node import commands
 
 MAX_PASSWORD = 4096
@@ -26,7 +26,7 @@ TIME_SHARE = 0.5
 def check(script: str | None, path: str | None) -> None:
     """Raise FencingFailed if the password options are invalid. Nothing is run or read."""
     if script and path:
-        raise WrongInput("options password_script and password_file: set only one of them")
+        raise InvalidOption("options password_script and password_file: set only one of them")
     if script:
         _checked_program(script)
 
@@ -39,7 +39,7 @@ def from_program(command: str, deadline: Deadline) -> str:
     empty password and then blames the BMC.)
     """
     program = f"the password script {_checked_program(command)}"
-    timeout = deadline.left() * TIME_SHARE
+    timeout = deadline.time_left() * TIME_SHARE
     try:
         result = commands.Children().run(["/bin/sh", "-c", command], timeout=timeout,
                                          environment=os.environ)
@@ -47,7 +47,8 @@ def from_program(command: str, deadline: Deadline) -> str:
         raise FencingFailed(f"{program} did not finish within {timeout:.1f} s and was killed"
                             ) from None
     except commands.ChildFailed as failure:
-        problem = commands.ending(failure.exit_code) if failure.exit_code else "cannot be started"
+        problem = commands.describe_exit(failure.exit_code) if failure.exit_code \
+            else "cannot be started"
         raise FencingFailed(f"{program} {problem}", remedy="run it by hand to see why") from None
     return _parse_password(result.stdout, program + " printed")
 
@@ -59,13 +60,13 @@ def _checked_program(command: str) -> str:
     """
     words = command.split()
     if not words:
-        raise WrongInput("option password_script: the value is empty, expected a command")
+        raise InvalidOption("option password_script: the value is empty, expected a command")
     program = words[0].strip("'\"")
     path = shutil.which(program)
     if not path:
         if "/" in program:
-            raise WrongInput(f"option password_script: {program} does not exist on this node or "
-                             "is not executable")
+            raise InvalidOption(f"option password_script: {program} does not exist on this node or "
+                                "is not executable")
         return program      # a shell builtin
     info = os.stat(path)
     if info.st_uid not in (0, os.geteuid()):

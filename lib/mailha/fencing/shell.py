@@ -23,8 +23,8 @@ from typing import Any
 
 from mailha.fencing import failures, ssh
 from mailha.fencing.declaration import FenceSettings
-from mailha.fencing.failures import (BadAnswer, FencingFailed, LoginRefused, NoAnswer, SessionLost,
-                                     TimeUp)
+from mailha.fencing.failures import (BadResponse, FenceTimedOut, FencingFailed, LoginRefused,
+                                     NoResponse, SessionLost)
 
 try:
     import pexpect  # type: ignore[import]  # it has no types
@@ -89,8 +89,8 @@ class Shell:
                                "at the ssh prompt", remedy="change the password of the BMC user")
         # If the time for the first response has passed, this is a repeated login.
         self._child = _start(ssh.command(settings,
-                                         deadline.contact()
-                                         or min(RECONNECT_TIMEOUT, deadline.left())))
+                                         deadline.contact_time_left()
+                                         or min(RECONNECT_TIMEOUT, deadline.time_left())))
         try:
             self._log_in()
         except BaseException:
@@ -134,7 +134,7 @@ class Shell:
         """Log in and wait for the shell prompt. Raises FencingFailed."""
         start = self._deadline.clock()
         end = self._wait_limit(max(LOGIN_TIMEOUT, self._settings["login_timeout"]))
-        contact = self._wait_limit(max(RECONNECT_TIMEOUT, self._deadline.contact()))
+        contact = self._wait_limit(max(RECONNECT_TIMEOUT, self._deadline.contact_time_left()))
         answers = 0
         while True:
             if self._has_ended:
@@ -161,9 +161,9 @@ class Shell:
         if not last or self._deadline.end - self._deadline.clock() < 2 * _TICK:
             raise self._timeout_error(f"{self._address} accepted the login of {self._user}, but "
                                       "shows no prompt")
-        raise BadAnswer(f"{self._address} shows an unknown prompt: "
-                        f"{ssh.quoted(last, self._secret)}", transient=False,
-                        remedy="set command_prompt to a regular expression that matches it")
+        raise BadResponse(f"{self._address} shows an unknown prompt: "
+                          f"{ssh.quoted(last, self._secret)}", transient=False,
+                          remedy="set command_prompt to a regular expression that matches it")
 
     def _read_to_prompt(self, end: float, quiet: float = 0.0, *, unknown: float = math.inf) -> bool:
         """Read until a prompt is followed by `quiet` seconds without output; return True if so.
@@ -197,8 +197,8 @@ class Shell:
         """Return the error for a wait that reached its limit or the deadline of the action."""
         remedy = "restart the BMC (racadm racreset)"
         if self._deadline.clock() < self._deadline.end - 2 * _TICK:
-            return NoAnswer(reason, remedy=remedy)
-        return TimeUp(f"{reason}; the action timed out", remedy=remedy)
+            return NoResponse(reason, remedy=remedy)
+        return FenceTimedOut(f"{reason}; the action timed out", remedy=remedy)
 
     def _send_secret(self, question: str, answers: int) -> None:
         """Send the secret. Raises LoginRefused if ssh prompts for something else."""
@@ -261,7 +261,8 @@ class Shell:
         if self._has_ended:
             return False
         try:
-            data: bytes = self._child.read_nonblocking(65536, min(seconds, self._deadline.left()))
+            data: bytes = self._child.read_nonblocking(65536,
+                                                       min(seconds, self._deadline.time_left()))
         except pexpect.TIMEOUT:
             return False
         except (pexpect.ExceptionPexpect, OSError):
@@ -269,9 +270,9 @@ class Shell:
             return False
         self._received += data
         if len(self._received) > _MAX_OUTPUT:
-            raise BadAnswer(f"{self._address} sends too much output: "
-                            f"{ssh.quoted(self._text(), self._secret, end=80)}",
-                            remedy="restart the BMC")
+            raise BadResponse(f"{self._address} sends too much output: "
+                              f"{ssh.quoted(self._text(), self._secret, end=80)}",
+                              remedy="restart the BMC")
         return True
 
     def _send(self, data: bytes) -> None:

@@ -21,13 +21,13 @@ import stat
 from typing import Iterator
 
 from mailha.agent.values import FALSE, TRUE, Boolean, Invalid
-from mailha.agent.values import shown as in_quotes
+from mailha.agent.values import quote_value as in_quotes
 from mailha.common import errors
 from mailha.fencing import values
 from mailha.fencing.declaration import FenceSettings
-from mailha.fencing.failures import (BadAnswer, FencingFailed, LoginRefused, NameUnknown, NoAnswer,
-                                     NoCommonCipher, SessionLost, SessionsExhausted, Unreachable,
-                                     WrongKey)
+from mailha.fencing.failures import (BadResponse, BmcUnreachable, FencingFailed, LoginRefused,
+                                     NameUnknown, NoCommonCipher, NoResponse, SessionLost,
+                                     SessionsExhausted, WrongKey)
 
 ACCEPT_NEW = "accept-new"
 """The alternative to "yes" for host_key_checking, as in ssh_config(5)."""
@@ -255,18 +255,18 @@ def _reasons(text: str, settings: FenceSettings) -> Iterator[FencingFailed]:
     if match:
         # Avoid "timed out", which Pacemaker would treat as a timeout of the whole action.
         cause = "no response" if "timed out" in match[1] else match[1].strip()
-        yield Unreachable(f"cannot connect to {address}: {cause}",
-                          remedy="enable SSH on the BMC" if "refused" in cause else
-                          "check the BMC's power, cable and address")
+        yield BmcUnreachable(f"cannot connect to {address}: {cause}",
+                             remedy="enable SSH on the BMC" if "refused" in cause else
+                             "check the BMC's power, cable and address")
     if re.search(r"timed out (?:during|waiting)|Connection (?:to [^\n]* )?timed out", text):
-        yield NoAnswer(f"{address} accepted the connection, but does not respond",
-                       remedy="if this persists, restart the BMC")
+        yield NoResponse(f"{address} accepted the connection, but does not respond",
+                         remedy="if this persists, restart the BMC")
     last = quoted(last_message(text), settings.secret("password"))
     if re.search(r"(?:invalid format|invalid characters|Bad packet length|[Pp]rotocol mismatch|"
                  r"Protocol major versions|does not contain an SSH|Corrupted MAC|"
                  r"no SSH identification|message authentication code|banner line)", text):
-        yield BadAnswer(f"{address} is not an SSH server: {last}",
-                        remedy="check that ipport is the BMC's SSH port")
+        yield BadResponse(f"{address} is not an SSH server: {last}",
+                          remedy="check that ipport is the BMC's SSH port")
 
     match = re.search(r"[Nn]o matching ([\w ]+?)(?: method| type)? found\.?"
                       r"(?: Their offer: (\S+))?", text)
@@ -298,9 +298,9 @@ def _reasons(text: str, settings: FenceSettings) -> Iterator[FencingFailed]:
                           remedy="the BMC may be restarting or out of sessions: close other "
                                  "sessions (racadm getssninfo, closessn)")
 
-    yield BadAnswer(f"ssh to {address} exited before the login"
-                    + (f": {last}" if last_message(text) else ", without a message"),
-                    remedy="try to log in with ssh by hand from this node")
+    yield BadResponse(f"ssh to {address} exited before the login"
+                      + (f": {last}" if last_message(text) else ", without a message"),
+                      remedy="try to log in with ssh by hand from this node")
 
 
 def _no_common_encryption(address: str, kind: str, offer: str, with_key: bool) -> NoCommonCipher:
@@ -326,9 +326,9 @@ def session_error(text: str, settings: FenceSettings) -> FencingFailed:
     if SESSIONS.search(text):
         return no_session(text, settings)
     if re.search(r"(?:shell|PTY allocation) request failed", text):
-        return BadAnswer(f"{address} accepted the login of {settings['username']}, but refused a "
-                         "shell", transient=False,
-                         remedy="allow the user to use the command line of the BMC")
+        return BadResponse(f"{address} accepted the login of {settings['username']}, but refused a "
+                           "shell", transient=False,
+                           remedy="allow the user to use the command line of the BMC")
     last = last_message(text)
     return SessionLost(f"{address} closed the session"
                        + (f": {quoted(last, settings.secret('password'))}" if last else ""),
@@ -411,7 +411,7 @@ def quoted(text: str, secret: str = "", *, end: int = 0) -> str:
     """
     for form in {secret, terminal_text(secret.encode("utf-8", "surrogateescape"))} - {""}:
         text = text.replace(form, "***")
-    line = errors.plain(text)
+    line = errors.one_line(text)
     if end:
         line = line[-end:]
     if len(line) > _MAX_QUOTED:

@@ -18,8 +18,8 @@ from typing import Callable, TypeVar
 
 from mailha.fencing.deadline import Deadline, Phases
 from mailha.fencing.declaration import PowerSession
-from mailha.fencing.failures import (FencingFailed, LoginRefused, OrderRefused, PrivilegeTooLow,
-                                     TimeUp)
+from mailha.fencing.failures import (FenceTimedOut, FencingFailed, LoginRefused,
+                                     PowerCommandRefused, PrivilegeTooLow)
 
 SPACING = 0.5
 """Promise: two readings, this many seconds apart, prove that a node is off."""
@@ -102,11 +102,11 @@ class Power:
         last_failure: FencingFailed | None = None
         while True:
             try:
-                self.deadline.left()
+                self.deadline.time_left()
                 bmc = self._session()
                 self.phases.count(counter)
                 return request(bmc)
-            except TimeUp:
+            except FenceTimedOut:
                 # The previous failure is more informative than an interrupted attempt.
                 if last_failure is not None:
                     raise last_failure from None
@@ -119,7 +119,7 @@ class Power:
                 if not is_transient:
                     raise
                 self.close()
-                remaining = self.deadline.contact() if self.session == 0 \
+                remaining = self.deadline.contact_time_left() if self.session == 0 \
                     else self.deadline.end - self.deadline.clock()
                 if remaining <= pause + MIN_LOGIN_TIME:
                     raise
@@ -146,7 +146,7 @@ class PowerCommand:
         self._resend = FIRST_RESEND
         self._pause = FIRST_PAUSE
         self._due = 0.0
-        self.refusal: OrderRefused | None = None
+        self.refusal: PowerCommandRefused | None = None
 
     def send(self) -> None:
         """Send the command now. Raises FencingFailed.
@@ -157,7 +157,7 @@ class PowerCommand:
         try:
             self._power.set_power(self._on)
             self.refusal = None
-        except OrderRefused as refusal:
+        except PowerCommandRefused as refusal:
             if not refusal.maybe_done:
                 raise
             self.refusal = refusal
@@ -211,7 +211,7 @@ def _verify_off(power: Power, command: PowerCommand) -> None:
                 return
             else:
                 deadline.pause(first_off[1] + SPACING - now)
-    except TimeUp:
+    except FenceTimedOut:
         if not (was_on or came_back):
             raise
         problem = "keeps powering on again" if came_back else "is still on"
@@ -233,7 +233,7 @@ def on(power: Power) -> None:
             while not power.is_on():
                 was_off = True
                 command.wait()
-    except TimeUp:
+    except FenceTimedOut:
         if not was_off:
             raise
         raise FencingFailed(
@@ -249,7 +249,7 @@ def on_again(power: Power, wait: float) -> str:
 
     Returns the error text, or "" on success. It does not raise, because the node is already fenced.
     """
-    power.deadline.begin_anew(wait + POWER_ON_TIMEOUT)
+    power.deadline.restart(wait + POWER_ON_TIMEOUT)
     try:
         with power.phases("wait"):
             power.deadline.pause(wait)

@@ -8,7 +8,8 @@ import threading
 from contextlib import suppress
 from typing import Any
 
-from mailha.agent.values import Boolean, Choice, Host, Invalid, Seconds, numeric, shown
+from mailha.agent.values import (Boolean, Choice, Host, Invalid, Seconds, canonical_address,
+                                 quote_value)
 from mailha.fencing.failures import NameUnknown
 
 MAX_TIME = 3600
@@ -19,7 +20,7 @@ def parse_line(text: str) -> str:
     """Parse any printable text and strip surrounding spaces. Raises Invalid."""
     value = text.strip()
     if not value.isprintable():
-        raise Invalid(f"{shown(text)} contains an unprintable character or is not UTF-8, expected "
+        raise Invalid(f"{quote_value(text)} contains an unprintable character or is not UTF-8, expected "
                       "a line of text")
     return value
 
@@ -67,8 +68,8 @@ def parse_address(text: str) -> str:
     if value.startswith("[") and value.endswith("]"):
         value = value[1:-1]
     host, _, interface = value.partition("%")
-    if ":" in numeric(host) and _is_interface(interface):
-        return f"{numeric(host)}%{interface}"
+    if ":" in canonical_address(host) and _is_interface(interface):
+        return f"{canonical_address(host)}%{interface}"
     if "_" in value:
         with suppress(Invalid):
             Host().parse(value.replace("_", "x"))
@@ -78,7 +79,7 @@ def parse_address(text: str) -> str:
 
 def is_numeric(host: str) -> bool:
     """Return True if a result of parse_address() is a numeric address."""
-    return bool(numeric(host.partition("%")[0]))
+    return bool(canonical_address(host.partition("%")[0]))
 
 
 def resolve(host: str, port: int, seconds: float) -> list[tuple[int, Any]]:

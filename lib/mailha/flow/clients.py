@@ -18,10 +18,10 @@ REFUSED = (imaplib.IMAP4.error, OSError)
 def connect(server: str, port: int, timeout: float) -> imaplib.IMAP4:
     """Return an IMAP connection, encrypted if the server offers it. Raises one of REFUSED."""
     if port == IMAPS_PORT:
-        return imaplib.IMAP4_SSL(server, port, ssl_context=encryption(), timeout=timeout)
+        return imaplib.IMAP4_SSL(server, port, ssl_context=tls_context(), timeout=timeout)
     client = imaplib.IMAP4(server, port, timeout=timeout)
     if "STARTTLS" in client.capabilities:
-        client.starttls(encryption())
+        client.starttls(tls_context())
     return client
 
 
@@ -58,7 +58,7 @@ def reply_of(error: Exception) -> str:
     return text_of(error.args[0] if error.args else type(error).__name__)
 
 
-def encryption() -> ssl.SSLContext:
+def tls_context() -> ssl.SSLContext:
     """Return a TLS context that accepts any certificate.
 
     The certificate is issued for the public host name, but this client connects to the floating

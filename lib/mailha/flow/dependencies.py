@@ -17,7 +17,7 @@ from mailha.flow.result import (CRITICAL, DELIVERY, FILTER, OK, POLICY, TABLE, U
 from mailha.node.commands import ChildMissing, ChildTimedOut
 from mailha.node.machine import Machine
 from mailha.products.postfix.dependencies import Dependency, connect, look_up, services, tables
-from mailha.products.postfix.instances import TIMEOUT, Instance
+from mailha.products.postfix.instances import TIMEOUT, PostfixInstance
 
 KEY = "probe@mailha.invalid"
 """The key that is looked up in each table. No table has it; only the lookup must work."""
@@ -26,7 +26,7 @@ _NAMES = {FILTER: "the filter", POLICY: "the policy service", DELIVERY: "the LMT
           TABLE: "the table server"}
 
 
-def tests(machine: Machine, instance: Instance) -> list[Callable[[], Outcome]]:
+def tests(machine: Machine, instance: PostfixInstance) -> list[Callable[[], Outcome]]:
     """Return a test of each dependency."""
     return [*(functools.partial(_test_service, instance, dependency)
               for dependency in services(instance)),
@@ -34,7 +34,7 @@ def tests(machine: Machine, instance: Instance) -> list[Callable[[], Outcome]]:
               for table in tables(instance))]
 
 
-def _test_service(instance: Instance, dependency: Dependency) -> Outcome:
+def _test_service(instance: PostfixInstance, dependency: Dependency) -> Outcome:
     """Connect to a service, read its banner if it has one, and disconnect."""
     kind, address = dependency.kind, dependency.address
     name = f"{_NAMES[kind]} at {address}"
@@ -57,7 +57,7 @@ def _test_service(instance: Instance, dependency: Dependency) -> Outcome:
                    "is, and why it is down")
 
 
-def _test_table(machine: Machine, instance: Instance, table: str) -> Outcome:
+def _test_table(machine: Machine, instance: PostfixInstance, table: str) -> Outcome:
     try:
         look_up(machine, instance, table, KEY)
     except ChildMissing as error:

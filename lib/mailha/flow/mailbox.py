@@ -17,8 +17,8 @@ from mailha.flow.queue import NO_OUTAGE
 from mailha.flow.result import CRITICAL, MESSAGE, OK, UNKNOWN, WARNING, Outcome, duration
 from mailha.node.machine import Machine
 from mailha.products.postfix import postqueue
-from mailha.products.postfix.instances import Instance
-from mailha.products.postfix.postqueue import Waiting
+from mailha.products.postfix.instances import PostfixInstance
+from mailha.products.postfix.postqueue import QueuedMail
 
 SUBJECT = "mailha-probe"
 """The prefix of the subject of each test message. No other message is deleted."""
@@ -62,14 +62,15 @@ def close(client: imaplib.IMAP4) -> None:
 class RoundTrip:
     """One message to the test mailbox. instances: those of Postfix; none with another MTA."""
 
-    def __init__(self, machine: Machine, instances: Sequence[Instance], client: imaplib.IMAP4,
+    def __init__(self, machine: Machine, instances: Sequence[PostfixInstance],
+                 client: imaplib.IMAP4,
                  recipient: str) -> None:
         self._machine = machine
         self._instances = instances
         self._client = client
         self._recipient = recipient
 
-    def run(self, session: smtp.Session) -> Outcome:
+    def run(self, session: smtp.SmtpSession) -> Outcome:
         """Send a message after the session's RCPT, and wait for it. Raises one of REFUSED."""
         is_late = self._collect("INBOX")
         if not self._retry():
@@ -120,7 +121,7 @@ class RoundTrip:
             client.expunge()
         return bool(ours - deleted)
 
-    def _waiting(self) -> list[tuple[Instance, Waiting]]:
+    def _waiting(self) -> list[tuple[PostfixInstance, QueuedMail]]:
         """Return the test messages in the queues. An alias may have changed their domain."""
         user = self._recipient.lower().partition("@")[0]
         waiting = []
@@ -154,7 +155,7 @@ class RoundTrip:
             return self._outcome(UNKNOWN if NO_OUTAGE.search(mail.reason) else CRITICAL,
                                  f"is deferred ({mail.reason})")
         age = self._machine.clock.wall() - mail.arrived
-        return self._outcome(CRITICAL if age > queue.UNTRIED else UNKNOWN,
+        return self._outcome(CRITICAL if age > queue.FIRST_ATTEMPT_LIMIT else UNKNOWN,
                              f"has waited in the queue for {duration(age)}")
 
     def _outcome(self, state: str, text: str) -> Outcome:

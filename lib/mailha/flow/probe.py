@@ -21,7 +21,7 @@ from mailha.node.commands import ChildFailed, ChildTimedOut
 from mailha.node.machine import Machine
 from mailha.products.postfix import instances as postfix
 from mailha.products.postfix import listeners, postqueue
-from mailha.products.postfix.instances import Instance
+from mailha.products.postfix.instances import PostfixInstance
 from mailha.services import contents
 from mailha.site import watch_settings
 from mailha.site.service import MailService
@@ -111,12 +111,12 @@ class _Probe:
                     waiting.result()]
         tests += {(outcome.kind, outcome.target): outcome for outcome in outcomes}.values()
         for outcome in tests:
-            outcome.text = errors.plain(outcome.text)
+            outcome.text = errors.one_line(outcome.text)
         _improve_remedies(machine, tests)
         self._result.time = machine.clock.wall()
         return json.dumps(asdict(self._result)).encode()
 
-    def _queue(self, instances: Sequence[Instance]) -> Outcome:
+    def _queue(self, instances: Sequence[PostfixInstance]) -> Outcome:
         if not instances:
             return Outcome(QUEUE, "", UNKNOWN, "the queue was not read: no Postfix is running")
         try:
@@ -126,9 +126,9 @@ class _Probe:
             return Outcome(QUEUE, "", UNKNOWN, error.reason)
         now = self._machine.clock.wall()
         self._result.queue_age = max([0.0, *(now - mail.arrived for mail in waiting)])
-        return queue.judge(instances[0], waiting, now)
+        return queue.evaluate(instances[0], waiting, now)
 
-    def _as_client(self, instances: Sequence[Instance]) -> list[Outcome]:
+    def _as_client(self, instances: Sequence[PostfixInstance]) -> list[Outcome]:
         """Test what a client of the site would see: SMTP, a login and a message."""
         address, recipient = self._service.address, self._settings.test_mailbox
         if not address:
@@ -138,7 +138,7 @@ class _Probe:
             login, client = self._log_in()
             if client:
                 stack.callback(mailbox.close, client)
-            session = stack.enter_context(contextlib.closing(smtp.Session(address)))
+            session = stack.enter_context(contextlib.closing(smtp.SmtpSession(address)))
             offered = self._offer(session, instances)
             message = Outcome(MESSAGE, recipient, UNKNOWN, "no test message was sent" if recipient
                               else "there is no test mailbox")
@@ -173,7 +173,7 @@ class _Probe:
                        "password is wrong, or the user database is down",
                        self._account_remedy("test-password")), None
 
-    def _offer(self, session: smtp.Session, instances: Sequence[Instance]) -> Outcome:
+    def _offer(self, session: smtp.SmtpSession, instances: Sequence[PostfixInstance]) -> Outcome:
         """Offer mail for the test mailbox, or else for postmaster."""
         endpoint = f"{self._service.address}:{SMTP_PORT}"
         if instances and instances[0].expects_proxy:

@@ -12,28 +12,30 @@ from typing import Sequence
 from mailha.flow.result import CRITICAL, OK, QUEUE, Outcome, duration
 from mailha.node.machine import Machine
 from mailha.products.postfix import postqueue
-from mailha.products.postfix.instances import Instance
-from mailha.products.postfix.postqueue import Waiting
+from mailha.products.postfix.instances import PostfixInstance
+from mailha.products.postfix.postqueue import QueuedMail
 
-UNTRIED = 15 * 60.0
+FIRST_ATTEMPT_LIMIT = 15 * 60.0
 """Seconds that mail may wait for its first delivery attempt, for example behind a newsletter."""
 
 NO_OUTAGE = re.compile(r"quota|mailbox (is )?full|\b[45]\.2\.2\b|gr[ae]y-?list", re.IGNORECASE)
 """Replies and reasons that concern one mailbox or one sender."""
 
 
-def local(machine: Machine, instance: Instance, waiting: Sequence[Waiting]) -> list[Waiting]:
+def local(machine: Machine, instance: PostfixInstance,
+          waiting: Sequence[QueuedMail]) -> list[QueuedMail]:
     """Return the mail for local domains that has no harmless reason to wait."""
     return postqueue.local(machine, instance, [
         mail for mail in waiting if mail.queue != "hold" and not NO_OUTAGE.search(mail.reason)])
 
 
-def judge(instance: Instance, waiting: Sequence[Waiting], now: float) -> Outcome:
+def evaluate(instance: PostfixInstance, waiting: Sequence[QueuedMail], now: float) -> Outcome:
     """Report local mail as stuck if it is for two mailboxes or more, and its retry is overdue."""
     # A message that was deferred in a switchover is delivered by the next queue run.
     retry = postqueue.retry_interval(instance)
     stuck = sorted((mail for mail in waiting
-                    if now - mail.arrived > (retry if mail.reason else max(retry, UNTRIED))),
+                    if now - mail.arrived > (retry if mail.reason
+                                             else max(retry, FIRST_ATTEMPT_LIMIT))),
                    key=lambda mail: mail.arrived)
     mailboxes = {re.sub(r"[+].*@", "@", mail.recipient) for mail in stuck}
     if len(mailboxes) < 2:

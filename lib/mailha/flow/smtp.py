@@ -9,7 +9,7 @@ import smtplib
 import socket
 import ssl
 
-from mailha.flow.clients import SMTP_PORT, encryption, reply_of, text_of
+from mailha.flow.clients import SMTP_PORT, reply_of, text_of, tls_context
 from mailha.flow.queue import NO_OUTAGE
 from mailha.flow.result import CRITICAL, OK, SMTP, UNKNOWN, WARNING, Outcome
 
@@ -28,7 +28,7 @@ def is_outage(reply: str) -> bool:
         and reply != _GREYLISTED and not NO_OUTAGE.search(reply)
 
 
-class Session:
+class SmtpSession:
     """One session with the null sender, which gets no bounce and no vacation reply."""
 
     def __init__(self, address: str) -> None:
@@ -94,7 +94,7 @@ class Session:
         reply = _line(*client.ehlo())
         if reply.startswith("2") and client.has_extn("starttls"):
             try:
-                client.starttls(context=encryption())
+                client.starttls(context=tls_context())
                 reply = _line(*client.ehlo())
             except smtplib.SMTPResponseException as error:
                 self._tls_refusal = reply_of(error)

@@ -22,39 +22,40 @@
 ]>
 <resource-agent name="cyrus-storage" version="0.3.0">
 <version>1.1</version>
-<longdesc lang="en">Cyrus loses mail on a network file system. In a directory on which nothing is mounted it is an empty
-mail server. It starts in both cases. This resource prevents that: put it into the group after the
-Filesystem resources and before Cyrus (or BlueMind).
+<longdesc lang="en">Cyrus loses mail on a network file system. On an unmounted directory it is an empty mail server. It
+starts in both cases. This resource prevents that: put it into the group after the Filesystem
+resources and before Cyrus (or BlueMind).
 
-start checks every path in Cyrus's configuration, with @include and BlueMind's
-/etc/cyrus-partitions, and those of the parameters. Each must be mounted, writable and without
-errors, on ext4, xfs, btrfs and others on local disks, LVM, md, multipath, Fibre Channel, iSCSI or
-DRBD, or on GFS2 or OCFS2. It refuses NFS and the like, FUSE, overlays, automounters, read-only file
-systems, loop devices with a file on a server, and any other disk than that in the parameter device.
-Locks, temporary files and caches may be in memory.
+start checks every path in Cyrus's configuration, including @include files and BlueMind's
+/etc/cyrus-partitions, and the paths in the parameters. Each path must be mounted, writable and free
+of errors. Allowed are ext4, xfs, btrfs and similar file systems on local disks, LVM, md, multipath,
+Fibre Channel, iSCSI or DRBD, and also GFS2 and OCFS2. start refuses NFS and other network file
+systems, FUSE, overlays, automounters, read-only file systems, loop devices whose file is on a
+server, and any disk other than that in the parameter device. Locks, temporary files and caches may
+be in memory.
 
-An unfit path is refused with "not installed" (5) and the reason, so that the other node may try.
-The node is banned until a cleanup, or until failure-timeout is over. A dead server cannot delay the
-answer.
+For an unfit path, start fails with "not installed" (5) and the reason, so that the other node can
+try. This node is banned until a cleanup, or until failure-timeout expires. A dead NFS server cannot
+delay the result.
 
-monitor gives the same verdicts (depth 0), also for the mounts that the running Cyrus sees. It fails
-if a path that was fit at the start is not any more. A new path that would refuse the next start is
-"degraded", and so are errors that ext4 has recorded. Depth 10 writes a probe file to each disk; a
-full disk is "degraded". So is one that does not answer, until it fails after two minutes; iSCSI and
-multipath may have longer. Without a start in this boot monitor says "not running", whatever is
-mounted. start also refuses a server with mail whose list of mailboxes is missing, because Cyrus
-would create an empty one. stop touches nothing and always succeeds.
+monitor repeats these checks (depth 0), also in the mount namespace of the running Cyrus. It fails
+if a path has become unfit since the start. It reports "degraded" for a new path that would fail the
+next start, and for errors that ext4 has recorded. Depth 10 writes a temporary file to each disk. A
+full disk is "degraded". A disk that does not answer is "degraded" for two minutes, and then fails
+the monitor; iSCSI and multipath may get more time. Without a start since the boot, monitor reports
+"not running", whatever is mounted. start also refuses a server that has mail but no list of
+mailboxes, because Cyrus would create an empty list. stop changes no data and always succeeds.
 
-'mailha storage' shows the same verdicts as a table, also before there is a cluster.</longdesc>
-<shortdesc lang="en">Lets Cyrus start only on storage that is fit for it</shortdesc>
+'mailha storage' shows the same verdicts as a table, and works without a cluster.</longdesc>
+<shortdesc lang="en">Allows Cyrus to start only on suitable storage</shortdesc>
 <parameters>
 <parameter name="policy" required="0" reloadable="1">
-<longdesc lang="en">strict: all that lasts must be on block devices, as BlueMind's English documents demand of
-/var/spool/cyrus and /var/lib/cyrus. split: only Cyrus's metadata (metapartition-*) must be, as the
-French ones say; messages, archive and configdirectory may be on NFS. A partition counts as free of
-metadata only if metapartition_files in imapd.conf names all of them and the partition has a
-metapartition of its own; else it must be on a block device, too. Cyrus itself advises against NFS
-for any of it.</longdesc>
+<longdesc lang="en">strict: all persistent data must be on block devices, as BlueMind's English documentation requires
+for /var/spool/cyrus and /var/lib/cyrus. split: only Cyrus's metadata (metapartition-*) must be, as
+the French documentation allows; messages, archive and configdirectory may be on NFS. A partition
+counts as free of metadata only if it has a metapartition and metapartition_files in imapd.conf
+lists all kinds of metadata. Otherwise it must be on a block device, too. Cyrus itself advises
+against NFS for all of these paths.</longdesc>
 <shortdesc lang="en">what may be on NFS: nothing, or all but the metadata</shortdesc>
 <content type="select" default="strict">
 <option value="strict" />
@@ -62,24 +63,25 @@ for any of it.</longdesc>
 </content>
 </parameter>
 <parameter name="imapd_conf" required="0" reloadable="1">
-<longdesc lang="en">The imapd.conf from which the paths are taken: configdirectory, every partition, metapartition,
+<longdesc lang="en">The imapd.conf from which the paths are read: configdirectory, every partition, metapartition,
 archive and search partition, every *_db_path, sievedir, and the directories for locks, proc and
-temporary files. The same path as in the option -C of Cyrus's master.</longdesc>
+temporary files. Use the same path as in the option -C of Cyrus's master.</longdesc>
 <shortdesc lang="en">Cyrus's configuration file</shortdesc>
 <content type="string" default="/etc/imapd.conf" />
 </parameter>
 <parameter name="partitions_file" required="0" reloadable="1">
-<longdesc lang="en">A file with further partitions in the form of imapd.conf, which BlueMind writes. It is read if it is
-there and not included by imapd_conf.</longdesc>
+<longdesc lang="en">A file in the format of imapd.conf in which BlueMind defines more partitions. It is read if it
+exists and imapd_conf does not include it.</longdesc>
 <shortdesc lang="en">BlueMind's file with more partitions</shortdesc>
 <content type="string" default="/etc/cyrus-partitions" />
 </parameter>
 <parameter name="profile" required="0" reloadable="1">
-<longdesc lang="en">cyrus: nothing but what imapd.conf names. bluemind3, bluemind4: also what BlueMind's documents name
-where imapd.conf names nothing in it: /var/spool/cyrus and /var/lib/cyrus (strict), or
-/var/spool/cyrus/meta (split); the archive may be on NFS whatever the policy. bluemind4: also
-/var/spool/bm-elasticsearch and /var/lib/postgresql, which the table of services wants on block
-devices. bluemind3 knows that Cyrus 2.4 has fewer metapartition_files.</longdesc>
+<longdesc lang="en">cyrus: only the paths in imapd.conf are checked. bluemind3, bluemind4: the directories from
+BlueMind's documentation are also checked, unless imapd.conf names paths in them: /var/spool/cyrus
+and /var/lib/cyrus (strict), or /var/spool/cyrus/meta (split). The archive may be on NFS under any
+policy. bluemind4 also checks /var/spool/bm-elasticsearch and /var/lib/postgresql, for which
+BlueMind's table of services requires block devices. bluemind3 uses the shorter list of
+metapartition_files of Cyrus 2.4.</longdesc>
 <shortdesc lang="en">the product that Cyrus is part of</shortdesc>
 <content type="select" default="cyrus">
 <option value="cyrus" />
@@ -88,27 +90,28 @@ devices. bluemind3 knows that Cyrus 2.4 has fewer metapartition_files.</longdesc
 </content>
 </parameter>
 <parameter name="paths" required="0" reloadable="1">
-<longdesc lang="en">Absolute paths, separated by blanks or commas, that must be on block devices besides those that
-imapd.conf names.</longdesc>
+<longdesc lang="en">Absolute paths that must be on block devices, in addition to those in imapd.conf. Separate them with
+blanks or commas.</longdesc>
 <shortdesc lang="en">further paths that must be on block devices</shortdesc>
 <content type="string" default="" />
 </parameter>
 <parameter name="device" required="0" reloadable="1">
-<longdesc lang="en">The right disk, so that the disk of another server is refused: a path in /dev or UUID=... for all
-paths of imapd.conf that must be on a block device. For more than one disk, PATH=DEVICE for what
-lies at or below PATH; the longest PATH counts, and one that holds for no path is refused. LABEL=,
-PARTUUID= and PARTLABEL= do as well. Of a path on NFS, SERVER:/EXPORT. Separated by blanks or
-commas. Not set: any fit device that is not the disk of the operating system; so name it where the
-mail's disk is mounted below another one of this node, whose directory would do as well.</longdesc>
-<shortdesc lang="en">what must be mounted there</shortdesc>
+<longdesc lang="en">The expected disk, so that the disk of another server is refused. A path in /dev or UUID=... applies
+to all paths of imapd.conf that must be on a block device. LABEL=, PARTUUID= and PARTLABEL= also
+work. For a path on NFS, use SERVER:/EXPORT. With several disks, PATH=DEVICE applies to everything
+at or below PATH. The longest PATH counts, and a PATH that matches nothing is refused. Separate the
+entries with blanks or commas. If not set, any suitable device except the system disk is accepted.
+Set it if the mail disk is mounted below another data disk, because the empty mount point on that
+disk would be accepted, too.</longdesc>
+<shortdesc lang="en">the device that must be mounted</shortdesc>
 <content type="string" default="" />
 </parameter>
 <parameter name="require_mount" required="0" reloadable="1">
-<longdesc lang="en">Whether all that lasts must be on something that is mounted for it. Without a mount a path is a
-directory on the disk of the operating system, and after a failover the mail is not there. Say
-false only where the data really is on that disk; what does not exist is refused then, as nothing
-else would show that it is missing.</longdesc>
-<shortdesc lang="en">require that something is mounted there</shortdesc>
+<longdesc lang="en">If true, all persistent data must be on a separately mounted disk. Without a mount, a path is a
+directory on the system disk, and the mail is missing after a failover. Set it to false only if the
+data really is on the system disk. A path that does not exist is then refused, because nothing else
+would show that the data is missing.</longdesc>
+<shortdesc lang="en">require a separately mounted disk</shortdesc>
 <content type="boolean" default="true" />
 </parameter>
 </parameters>

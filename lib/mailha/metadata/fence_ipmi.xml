@@ -1,6 +1,6 @@
 <?xml version="1.0"?>
-<resource-agent name="fence_ipmi" shortdesc="Fence agent for IPMI 2.0 that reads the power as off before it says so">
-  <longdesc>fence_ipmi switches the power of a node by the node's own controller (BMC: iDRAC, iLO, XCC, IMM and others) with IPMI 2.0 over the network. off and reboot succeed only when the power has been read as off twice, half a second apart, in one session; the order is repeated while the node stays on. Within 25 seconds, under Pacemaker too, the node is off, or one line says why not: wrong password, privilege too low, unreachable, ordered off and still on, and so on. A reboot then orders the node on for up to 10 seconds more. It takes the place of fence_ipmilan: a working definition of that needs only the other name. Set node to the name of the cluster node whose controller this is; the agent then acts on no other node.</longdesc>
+<resource-agent name="fence_ipmi" shortdesc="Fence agent for IPMI 2.0 that verifies the power-off">
+  <longdesc>fence_ipmi controls the power of a node through its BMC (iDRAC, iLO, XCC, IMM and others) with IPMI 2.0 over LAN. off and reboot succeed only after the power state has been read as off twice, half a second apart, in one session. The command is repeated while the node stays on. Within 25 seconds, also under Pacemaker, the node is off or the agent reports the reason in one line: wrong password, insufficient privilege, BMC unreachable, node still on, and so on. A reboot then tries for up to 10 more seconds to power the node on. The agent replaces fence_ipmilan: in a working definition, only the agent name needs to change. Set node to the name of the cluster node that this BMC belongs to; the agent then refuses to act on any other node.</longdesc>
   <vendor-url>https://www.intel.com/content/www/us/en/products/docs/servers/ipmi/ipmi-home.html</vendor-url>
   <parameters>
     <parameter name="action" unique="0" required="1">
@@ -11,17 +11,17 @@
     <parameter name="ip" unique="0" required="0" obsoletes="ipaddr">
       <getopt mixed="-a, --ip=[ip]" />
       <content type="string" />
-      <shortdesc lang="en">IP address or host name of the node's controller</shortdesc>
+      <shortdesc lang="en">IP address or host name of the node's BMC</shortdesc>
     </parameter>
     <parameter name="ipaddr" unique="0" required="0" deprecated="1">
       <getopt mixed="-a, --ip=[ip]" />
       <content type="string" />
-      <shortdesc lang="en">IP address or host name of the node's controller</shortdesc>
+      <shortdesc lang="en">IP address or host name of the node's BMC</shortdesc>
     </parameter>
     <parameter name="ipport" unique="0" required="0">
       <getopt mixed="-u, --ipport=[port]" />
       <content type="integer" default="623" />
-      <shortdesc lang="en">UDP port of the controller</shortdesc>
+      <shortdesc lang="en">UDP port of the BMC</shortdesc>
     </parameter>
     <parameter name="username" unique="0" required="0" obsoletes="login">
       <getopt mixed="-l, --username=[name]" />
@@ -36,47 +36,47 @@
     <parameter name="password" unique="0" required="0" obsoletes="passwd">
       <getopt mixed="-p, --password=[password]" />
       <content type="string" />
-      <shortdesc lang="en">Login password; blanks at its ends are part of it</shortdesc>
+      <shortdesc lang="en">Login password; leading and trailing spaces are part of it</shortdesc>
     </parameter>
     <parameter name="passwd" unique="0" required="0" deprecated="1">
       <getopt mixed="-p, --password=[password]" />
       <content type="string" />
-      <shortdesc lang="en">Login password; blanks at its ends are part of it</shortdesc>
+      <shortdesc lang="en">Login password; leading and trailing spaces are part of it</shortdesc>
     </parameter>
     <parameter name="password_script" unique="0" required="0" obsoletes="passwd_script">
       <getopt mixed="-S, --password-script=[command]" />
       <content type="string" />
-      <shortdesc lang="en">Command that prints the password; run by a shell</shortdesc>
+      <shortdesc lang="en">Shell command that prints the password</shortdesc>
     </parameter>
     <parameter name="passwd_script" unique="0" required="0" deprecated="1">
       <getopt mixed="-S, --password-script=[command]" />
       <content type="string" />
-      <shortdesc lang="en">Command that prints the password; run by a shell</shortdesc>
+      <shortdesc lang="en">Shell command that prints the password</shortdesc>
     </parameter>
     <parameter name="password_file" unique="0" required="0">
       <getopt mixed="--password-file=[path]" />
       <content type="string" />
-      <shortdesc lang="en">File with the password, for its owner only</shortdesc>
+      <shortdesc lang="en">File with the password, accessible only to its owner</shortdesc>
     </parameter>
     <parameter name="node" unique="0" required="0">
       <getopt mixed="--node=[name]" />
       <content type="string" />
-      <shortdesc lang="en">Name of the cluster node whose controller this is; the agent then refuses to act on any other node</shortdesc>
+      <shortdesc lang="en">Name of the cluster node that this BMC belongs to; the agent refuses to act on any other node</shortdesc>
     </parameter>
     <parameter name="plug" unique="0" required="0" obsoletes="port">
       <getopt mixed="-n, --plug=[plug]" />
       <content type="string" />
-      <shortdesc lang="en">Address of the controller, with port_as_ip; else not looked at</shortdesc>
+      <shortdesc lang="en">Address of the BMC if port_as_ip is set; otherwise ignored</shortdesc>
     </parameter>
     <parameter name="port" unique="0" required="0" deprecated="1">
       <getopt mixed="-n, --plug=[plug]" />
       <content type="string" />
-      <shortdesc lang="en">Address of the controller, with port_as_ip; else not looked at</shortdesc>
+      <shortdesc lang="en">Address of the BMC if port_as_ip is set; otherwise ignored</shortdesc>
     </parameter>
     <parameter name="port_as_ip" unique="0" required="0">
       <getopt mixed="--port-as-ip" />
       <content type="boolean" />
-      <shortdesc lang="en">Take plug for ip</shortdesc>
+      <shortdesc lang="en">Use the value of plug as ip</shortdesc>
     </parameter>
     <parameter name="lanplus" unique="0" required="0">
       <getopt mixed="-P, --lanplus" />
@@ -86,7 +86,7 @@
     <parameter name="cipher" unique="0" required="0">
       <getopt mixed="-C, --cipher=[cipher]" />
       <content type="string" />
-      <shortdesc lang="en">Cipher suite, 3 or 17; by default, and in place of those that are not safe, the better one that the controller has</shortdesc>
+      <shortdesc lang="en">Cipher suite, 3 or 17; if it is unset or insecure, the agent uses the better of the two that the BMC supports</shortdesc>
     </parameter>
     <parameter name="privlvl" unique="0" required="0">
       <getopt mixed="-L, --privlvl=[level]" />
@@ -96,12 +96,12 @@
         <option value="operator" />
         <option value="administrator" />
       </content>
-      <shortdesc lang="en">Privilege level; operator is enough to switch the power</shortdesc>
+      <shortdesc lang="en">Privilege level; operator is enough for power control</shortdesc>
     </parameter>
     <parameter name="hexadecimal_kg" unique="0" required="0">
       <getopt mixed="--hexadecimal-kg=[key]" />
       <content type="string" />
-      <shortdesc lang="en">Key of the controller (kg), in hexadecimal digits</shortdesc>
+      <shortdesc lang="en">BMC key (Kg), in hexadecimal digits</shortdesc>
     </parameter>
     <parameter name="auth" unique="0" required="0">
       <getopt mixed="-A, --auth=[auth]" />
@@ -115,32 +115,32 @@
     <parameter name="target" unique="0" required="0">
       <getopt mixed="--target=[targetaddress]" />
       <content type="string" />
-      <shortdesc lang="en">Refused: requests are not bridged to another controller</shortdesc>
+      <shortdesc lang="en">Rejected, because bridged requests are not supported</shortdesc>
     </parameter>
     <parameter name="ipmitool_path" unique="0" required="0">
       <getopt mixed="--ipmitool-path=[path]" />
       <content type="string" default="/usr/bin/ipmitool" />
-      <shortdesc lang="en">No effect: no ipmitool is used</shortdesc>
+      <shortdesc lang="en">No effect: ipmitool is not used</shortdesc>
     </parameter>
     <parameter name="ipmitool_timeout" unique="0" required="0">
       <getopt mixed="--ipmitool-timeout=[seconds]" />
       <content type="string" default="2" />
-      <shortdesc lang="en">No effect: no ipmitool is used</shortdesc>
+      <shortdesc lang="en">No effect: ipmitool is not used</shortdesc>
     </parameter>
     <parameter name="use_sudo" unique="0" required="0" obsoletes="sudo">
       <getopt mixed="--use-sudo" />
       <content type="boolean" />
-      <shortdesc lang="en">No effect: no ipmitool is used</shortdesc>
+      <shortdesc lang="en">No effect: ipmitool is not used</shortdesc>
     </parameter>
     <parameter name="sudo" unique="0" required="0" deprecated="1">
       <getopt mixed="--use-sudo" />
       <content type="boolean" />
-      <shortdesc lang="en">No effect: no ipmitool is used</shortdesc>
+      <shortdesc lang="en">No effect: ipmitool is not used</shortdesc>
     </parameter>
     <parameter name="sudo_path" unique="0" required="0">
       <getopt mixed="--sudo-path=[path]" />
       <content type="string" default="/usr/bin/sudo" />
-      <shortdesc lang="en">No effect: no ipmitool is used</shortdesc>
+      <shortdesc lang="en">No effect: ipmitool is not used</shortdesc>
     </parameter>
     <parameter name="method" unique="0" required="0">
       <getopt mixed="-m, --method=[method]" />
@@ -148,92 +148,92 @@
         <option value="onoff" />
         <option value="cycle" />
       </content>
-      <shortdesc lang="en">Method to fence; cycle means the same as onoff, because nobody could see whether the power has ever been off</shortdesc>
+      <shortdesc lang="en">Method to fence; cycle is treated as onoff, because a power cycle cannot be verified</shortdesc>
     </parameter>
     <parameter name="delay" unique="0" required="0">
       <getopt mixed="--delay=[seconds]" />
       <content type="second" default="0" />
-      <shortdesc lang="en">Wait before off or reboot, in addition to the agent's own time</shortdesc>
+      <shortdesc lang="en">Delay before off or reboot, not counted in the agent's time limit</shortdesc>
     </parameter>
     <parameter name="race_delay" unique="0" required="0">
       <getopt mixed="--race-delay=[seconds]" />
       <content type="second" default="0" />
-      <shortdesc lang="en">Wait at most so long before off or reboot where the other node is lost, has power, and runs resources of a higher priority; it stands in place of priority-fencing-delay and pcmk_delay_base</shortdesc>
+      <shortdesc lang="en">Maximum delay before off or reboot if the other node is lost, still has power, and runs resources of a higher priority; replaces priority-fencing-delay and pcmk_delay_base</shortdesc>
     </parameter>
     <parameter name="power_timeout" unique="0" required="0">
       <getopt mixed="--power-timeout=[seconds]" />
       <content type="second" default="20" />
-      <shortdesc lang="en">A value above 20 gives the whole action as much more than its 25 seconds</shortdesc>
+      <shortdesc lang="en">Each second above 20 extends the action's time limit of 25 seconds</shortdesc>
     </parameter>
     <parameter name="power_wait" unique="0" required="0">
       <getopt mixed="--power-wait=[seconds]" />
       <content type="second" default="0" />
-      <shortdesc lang="en">Wait between off and on of a reboot, for controllers that ignore an order that comes too soon</shortdesc>
+      <shortdesc lang="en">Delay between off and on in a reboot, for BMCs that ignore a command that comes too soon</shortdesc>
     </parameter>
     <parameter name="login_timeout" unique="0" required="0">
       <getopt mixed="--login-timeout=[seconds]" />
       <content type="second" default="5" />
-      <shortdesc lang="en">No effect: the whole action has one deadline</shortdesc>
+      <shortdesc lang="en">No effect: one deadline applies to the whole action</shortdesc>
     </parameter>
     <parameter name="shell_timeout" unique="0" required="0">
       <getopt mixed="--shell-timeout=[seconds]" />
       <content type="second" default="3" />
-      <shortdesc lang="en">No effect: the whole action has one deadline</shortdesc>
+      <shortdesc lang="en">No effect: one deadline applies to the whole action</shortdesc>
     </parameter>
     <parameter name="disable_timeout" unique="0" required="0">
       <getopt mixed="--disable-timeout=[true/false]" />
       <content type="string" />
-      <shortdesc lang="en">No effect: the whole action always has a deadline</shortdesc>
+      <shortdesc lang="en">No effect: the action always has a deadline</shortdesc>
     </parameter>
     <parameter name="stonith_status_sleep" unique="0" required="0">
       <getopt mixed="--stonith-status-sleep=[seconds]" />
       <content type="second" default="1" />
-      <shortdesc lang="en">No effect: the power is read every 0.05 to 1 s</shortdesc>
+      <shortdesc lang="en">No effect: the power state is read every 0.05 to 1 s</shortdesc>
     </parameter>
     <parameter name="retry_on" unique="0" required="0">
       <getopt mixed="--retry-on=[attempts]" />
       <content type="integer" default="1" />
-      <shortdesc lang="en">No effect: an order is repeated while there is time</shortdesc>
+      <shortdesc lang="en">No effect: a command is repeated until the deadline</shortdesc>
     </parameter>
     <parameter name="plug_separator" unique="0" required="0">
       <getopt mixed="--plug-separator=[char]" />
       <content type="string" default="," />
-      <shortdesc lang="en">No effect: a controller has one node</shortdesc>
+      <shortdesc lang="en">No effect: a BMC controls only one node</shortdesc>
     </parameter>
     <parameter name="quiet" unique="0" required="0">
       <getopt mixed="-q, --quiet" />
       <content type="boolean" />
-      <shortdesc lang="en">Say nothing on stderr unless verbose</shortdesc>
+      <shortdesc lang="en">Print nothing on stderr, unless verbose is set</shortdesc>
     </parameter>
     <parameter name="verbose" unique="0" required="0">
       <getopt mixed="-v, --verbose" />
       <content type="boolean" />
-      <shortdesc lang="en">Say on stderr too what goes into the system's log</shortdesc>
+      <shortdesc lang="en">Also print the syslog messages on stderr</shortdesc>
     </parameter>
     <parameter name="verbose_level" unique="0" required="0">
       <getopt mixed="--verbose-level=[level]" />
       <content type="integer" />
-      <shortdesc lang="en">0 for not verbose, all else for verbose</shortdesc>
+      <shortdesc lang="en">0 disables verbose, any other value enables it</shortdesc>
     </parameter>
     <parameter name="debug_file" unique="0" required="0" obsoletes="debug">
       <getopt mixed="-D, --debug-file=[path]" />
       <content type="string" />
-      <shortdesc lang="en">Append what is logged to this file</shortdesc>
+      <shortdesc lang="en">Append the log messages to this file</shortdesc>
     </parameter>
     <parameter name="debug" unique="0" required="0" deprecated="1">
       <getopt mixed="-D, --debug-file=[path]" />
       <content type="string" />
-      <shortdesc lang="en">Append what is logged to this file</shortdesc>
+      <shortdesc lang="en">Append the log messages to this file</shortdesc>
     </parameter>
     <parameter name="version" unique="0" required="0">
       <getopt mixed="-V, --version" />
       <content type="boolean" />
-      <shortdesc lang="en">Show the version and end</shortdesc>
+      <shortdesc lang="en">Show the version and exit</shortdesc>
     </parameter>
     <parameter name="help" unique="0" required="0">
       <getopt mixed="-h, --help" />
       <content type="boolean" />
-      <shortdesc lang="en">Show this help and end</shortdesc>
+      <shortdesc lang="en">Show this help and exit</shortdesc>
     </parameter>
   </parameters>
   <actions>

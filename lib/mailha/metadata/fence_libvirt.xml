@@ -1,6 +1,6 @@
 <?xml version="1.0"?>
-<resource-agent name="fence_libvirt" shortdesc="Fence agent for virtual machines of KVM that reads them as off before it says so">
-  <longdesc>fence_libvirt switches a virtual machine off by its KVM host: it logs in over SSH with a key and executes virsh managedsave-remove, destroy, start --force-boot and dominfo. off and reboot succeed only when virsh has said "shut off" and "Managed save: no" twice, half a second apart. So a saved virtual machine loses its memory, and never resumes with its disks mounted. The order is given whatever was said before, and repeated while the virtual machine stays on. Within 25 seconds, under Pacemaker too, it is off, or one line says why not. ip is the host on which the virtual machine runs, and must never be another one: a host that it has left goes on saying that it is off. When the host itself is dead, nobody can say that the virtual machine is off. Set node to the name of the cluster node that the virtual machine is; the agent then acts on no other node.</longdesc>
+<resource-agent name="fence_libvirt" shortdesc="Fence agent for KVM virtual machines that verifies the power-off">
+  <longdesc>fence_libvirt powers off a virtual machine through its KVM host. It logs in over SSH with a key and runs virsh managedsave-remove, destroy, start --force-boot and dominfo. off and reboot succeed only after virsh has reported "shut off" and "Managed save: no" twice, half a second apart. So a saved virtual machine loses its saved state and never resumes with its disks mounted. The command is sent regardless of the previous state, and is repeated while the virtual machine stays on. Within 25 seconds, also under Pacemaker, the virtual machine is off or the agent reports the reason in one line. ip must be the host on which the virtual machine runs, because a host that it has left keeps reporting it as off. If the host itself is dead, the agent cannot confirm the power-off. Set node to the name of the cluster node in this virtual machine; the agent then refuses to act on any other node.</longdesc>
   <vendor-url>https://libvirt.org/</vendor-url>
   <parameters>
     <parameter name="action" unique="0" required="1">
@@ -21,62 +21,62 @@
     <parameter name="ipport" unique="0" required="0">
       <getopt mixed="-u, --ipport=[port]" />
       <content type="integer" default="22" />
-      <shortdesc lang="en">TCP port of the host's SSH</shortdesc>
+      <shortdesc lang="en">SSH port of the KVM host</shortdesc>
     </parameter>
     <parameter name="username" unique="0" required="0" obsoletes="login">
       <getopt mixed="-l, --username=[name]" />
       <content type="string" default="root" />
-      <shortdesc lang="en">User who may switch virtual machines off</shortdesc>
+      <shortdesc lang="en">User who may power off virtual machines</shortdesc>
     </parameter>
     <parameter name="login" unique="0" required="0" deprecated="1">
       <getopt mixed="-l, --username=[name]" />
       <content type="string" default="root" />
-      <shortdesc lang="en">User who may switch virtual machines off</shortdesc>
+      <shortdesc lang="en">User who may power off virtual machines</shortdesc>
     </parameter>
     <parameter name="password" unique="0" required="0" obsoletes="passwd">
       <getopt mixed="-p, --password=[password]" />
       <content type="string" />
-      <shortdesc lang="en">Login password; blanks at its ends are part of it</shortdesc>
+      <shortdesc lang="en">Login password; leading and trailing spaces are part of it</shortdesc>
     </parameter>
     <parameter name="passwd" unique="0" required="0" deprecated="1">
       <getopt mixed="-p, --password=[password]" />
       <content type="string" />
-      <shortdesc lang="en">Login password; blanks at its ends are part of it</shortdesc>
+      <shortdesc lang="en">Login password; leading and trailing spaces are part of it</shortdesc>
     </parameter>
     <parameter name="password_script" unique="0" required="0" obsoletes="passwd_script">
       <getopt mixed="-S, --password-script=[command]" />
       <content type="string" />
-      <shortdesc lang="en">Command that prints the password; run by a shell</shortdesc>
+      <shortdesc lang="en">Shell command that prints the password</shortdesc>
     </parameter>
     <parameter name="passwd_script" unique="0" required="0" deprecated="1">
       <getopt mixed="-S, --password-script=[command]" />
       <content type="string" />
-      <shortdesc lang="en">Command that prints the password; run by a shell</shortdesc>
+      <shortdesc lang="en">Shell command that prints the password</shortdesc>
     </parameter>
     <parameter name="password_file" unique="0" required="0">
       <getopt mixed="--password-file=[path]" />
       <content type="string" />
-      <shortdesc lang="en">File with the password, for its owner only</shortdesc>
+      <shortdesc lang="en">File with the password, accessible only to its owner</shortdesc>
     </parameter>
     <parameter name="node" unique="0" required="0">
       <getopt mixed="--node=[name]" />
       <content type="string" />
-      <shortdesc lang="en">Name of the cluster node whose controller this is; the agent then refuses to act on any other node</shortdesc>
+      <shortdesc lang="en">Name of the cluster node that this BMC belongs to; the agent refuses to act on any other node</shortdesc>
     </parameter>
     <parameter name="plug" unique="0" required="0" obsoletes="port">
       <getopt mixed="-n, --plug=[name]" />
       <content type="string" />
-      <shortdesc lang="en">Name or UUID of the virtual machine, as 'virsh list --all' has it</shortdesc>
+      <shortdesc lang="en">Name or UUID of the virtual machine (see 'virsh list --all')</shortdesc>
     </parameter>
     <parameter name="port" unique="0" required="0" deprecated="1">
       <getopt mixed="-n, --plug=[name]" />
       <content type="string" />
-      <shortdesc lang="en">Name or UUID of the virtual machine, as 'virsh list --all' has it</shortdesc>
+      <shortdesc lang="en">Name or UUID of the virtual machine (see 'virsh list --all')</shortdesc>
     </parameter>
     <parameter name="port_as_ip" unique="0" required="0">
       <getopt mixed="--port-as-ip" />
       <content type="boolean" />
-      <shortdesc lang="en">Take plug for ip</shortdesc>
+      <shortdesc lang="en">Use the value of plug as ip</shortdesc>
     </parameter>
     <parameter name="identity_file" unique="0" required="0">
       <getopt mixed="-k, --identity-file=[path]" />
@@ -94,47 +94,47 @@
         <option value="yes" />
         <option value="accept-new" />
       </content>
-      <shortdesc lang="en">yes: the host key must be in known_hosts_file; accept-new: the first key that an address has is taken and remembered there</shortdesc>
+      <shortdesc lang="en">yes: the host key must be in known_hosts_file; accept-new: the first key seen for an address is accepted and added to that file</shortdesc>
     </parameter>
     <parameter name="use_sudo" unique="0" required="0" obsoletes="sudo">
       <getopt mixed="--use-sudo" />
       <content type="boolean" />
-      <shortdesc lang="en">Call virsh by sudo, without a password</shortdesc>
+      <shortdesc lang="en">Run virsh with sudo, without a password</shortdesc>
     </parameter>
     <parameter name="sudo" unique="0" required="0" deprecated="1">
       <getopt mixed="--use-sudo" />
       <content type="boolean" />
-      <shortdesc lang="en">Call virsh by sudo, without a password</shortdesc>
+      <shortdesc lang="en">Run virsh with sudo, without a password</shortdesc>
     </parameter>
     <parameter name="sudo_path" unique="0" required="0">
       <getopt mixed="--sudo-path=[path]" />
       <content type="string" default="/usr/bin/sudo" />
-      <shortdesc lang="en">Where sudo is on the host</shortdesc>
+      <shortdesc lang="en">Path of sudo on the KVM host</shortdesc>
     </parameter>
     <parameter name="missing_as_off" unique="0" required="0">
       <getopt mixed="--missing-as-off" />
       <content type="boolean" />
-      <shortdesc lang="en">0; 1 is refused, because a virtual machine that is missing may run on another host</shortdesc>
+      <shortdesc lang="en">Must be 0, because a missing virtual machine may be running on another host</shortdesc>
     </parameter>
     <parameter name="ssh" unique="0" required="0" obsoletes="secure">
       <getopt mixed="-x, --ssh" />
       <content type="boolean" default="1" />
-      <shortdesc lang="en">SSH, which is always used; 0 is refused</shortdesc>
+      <shortdesc lang="en">SSH, which is always used; 0 is rejected</shortdesc>
     </parameter>
     <parameter name="secure" unique="0" required="0" deprecated="1">
       <getopt mixed="-x, --ssh" />
       <content type="boolean" default="1" />
-      <shortdesc lang="en">SSH, which is always used; 0 is refused</shortdesc>
+      <shortdesc lang="en">SSH, which is always used; 0 is rejected</shortdesc>
     </parameter>
     <parameter name="ssh_options" unique="0" required="0">
       <getopt mixed="--ssh-options=[options]" />
       <content type="string" />
-      <shortdesc lang="en">Options of ssh for the encryption of old hosts</shortdesc>
+      <shortdesc lang="en">ssh options that enable the algorithms of old hosts</shortdesc>
     </parameter>
     <parameter name="ssh_path" unique="0" required="0">
       <getopt mixed="--ssh-path=[path]" />
       <content type="string" default="/usr/bin/ssh" />
-      <shortdesc lang="en">OpenSSH's client</shortdesc>
+      <shortdesc lang="en">Path of the OpenSSH client</shortdesc>
     </parameter>
     <parameter name="inet4_only" unique="0" required="0">
       <getopt mixed="-4, --inet4-only" />
@@ -149,12 +149,12 @@
     <parameter name="command_prompt" unique="0" required="0" obsoletes="cmd_prompt">
       <getopt mixed="-c, --command-prompt=[prompt]" />
       <content type="string" />
-      <shortdesc lang="en">No effect: no prompt is waited for</shortdesc>
+      <shortdesc lang="en">No effect: the agent does not wait for a prompt</shortdesc>
     </parameter>
     <parameter name="cmd_prompt" unique="0" required="0" deprecated="1">
       <getopt mixed="-c, --command-prompt=[prompt]" />
       <content type="string" />
-      <shortdesc lang="en">No effect: no prompt is waited for</shortdesc>
+      <shortdesc lang="en">No effect: the agent does not wait for a prompt</shortdesc>
     </parameter>
     <parameter name="separator" unique="0" required="0">
       <getopt mixed="-C, --separator=[char]" />
@@ -167,92 +167,92 @@
         <option value="onoff" />
         <option value="cycle" />
       </content>
-      <shortdesc lang="en">Method to fence; cycle means the same as onoff, because nobody could see whether the power has ever been off</shortdesc>
+      <shortdesc lang="en">Method to fence; cycle is treated as onoff, because a power cycle cannot be verified</shortdesc>
     </parameter>
     <parameter name="delay" unique="0" required="0">
       <getopt mixed="--delay=[seconds]" />
       <content type="second" default="0" />
-      <shortdesc lang="en">Wait before off or reboot, in addition to the agent's own time</shortdesc>
+      <shortdesc lang="en">Delay before off or reboot, not counted in the agent's time limit</shortdesc>
     </parameter>
     <parameter name="race_delay" unique="0" required="0">
       <getopt mixed="--race-delay=[seconds]" />
       <content type="second" default="0" />
-      <shortdesc lang="en">Wait at most so long before off or reboot where the other node is lost, has power, and runs resources of a higher priority; it stands in place of priority-fencing-delay and pcmk_delay_base</shortdesc>
+      <shortdesc lang="en">Maximum delay before off or reboot if the other node is lost, still has power, and runs resources of a higher priority; replaces priority-fencing-delay and pcmk_delay_base</shortdesc>
     </parameter>
     <parameter name="power_timeout" unique="0" required="0">
       <getopt mixed="--power-timeout=[seconds]" />
       <content type="second" default="20" />
-      <shortdesc lang="en">A value above 20 gives the whole action as much more than its 25 seconds</shortdesc>
+      <shortdesc lang="en">Each second above 20 extends the action's time limit of 25 seconds</shortdesc>
     </parameter>
     <parameter name="power_wait" unique="0" required="0">
       <getopt mixed="--power-wait=[seconds]" />
       <content type="second" default="0" />
-      <shortdesc lang="en">Wait between off and on of a reboot, for controllers that ignore an order that comes too soon</shortdesc>
+      <shortdesc lang="en">Delay between off and on in a reboot, for BMCs that ignore a command that comes too soon</shortdesc>
     </parameter>
     <parameter name="login_timeout" unique="0" required="0">
       <getopt mixed="--login-timeout=[seconds]" />
       <content type="second" default="5" />
-      <shortdesc lang="en">No effect: the whole action has one deadline</shortdesc>
+      <shortdesc lang="en">No effect: one deadline applies to the whole action</shortdesc>
     </parameter>
     <parameter name="shell_timeout" unique="0" required="0">
       <getopt mixed="--shell-timeout=[seconds]" />
       <content type="second" default="3" />
-      <shortdesc lang="en">No effect: the whole action has one deadline</shortdesc>
+      <shortdesc lang="en">No effect: one deadline applies to the whole action</shortdesc>
     </parameter>
     <parameter name="disable_timeout" unique="0" required="0">
       <getopt mixed="--disable-timeout=[true/false]" />
       <content type="string" />
-      <shortdesc lang="en">No effect: the whole action always has a deadline</shortdesc>
+      <shortdesc lang="en">No effect: the action always has a deadline</shortdesc>
     </parameter>
     <parameter name="stonith_status_sleep" unique="0" required="0">
       <getopt mixed="--stonith-status-sleep=[seconds]" />
       <content type="second" default="1" />
-      <shortdesc lang="en">No effect: the power is read every 0.05 to 1 s</shortdesc>
+      <shortdesc lang="en">No effect: the power state is read every 0.05 to 1 s</shortdesc>
     </parameter>
     <parameter name="retry_on" unique="0" required="0">
       <getopt mixed="--retry-on=[attempts]" />
       <content type="integer" default="1" />
-      <shortdesc lang="en">No effect: an order is repeated while there is time</shortdesc>
+      <shortdesc lang="en">No effect: a command is repeated until the deadline</shortdesc>
     </parameter>
     <parameter name="plug_separator" unique="0" required="0">
       <getopt mixed="--plug-separator=[char]" />
       <content type="string" default="," />
-      <shortdesc lang="en">No effect: a controller has one node</shortdesc>
+      <shortdesc lang="en">No effect: a BMC controls only one node</shortdesc>
     </parameter>
     <parameter name="quiet" unique="0" required="0">
       <getopt mixed="-q, --quiet" />
       <content type="boolean" />
-      <shortdesc lang="en">Say nothing on stderr unless verbose</shortdesc>
+      <shortdesc lang="en">Print nothing on stderr, unless verbose is set</shortdesc>
     </parameter>
     <parameter name="verbose" unique="0" required="0">
       <getopt mixed="-v, --verbose" />
       <content type="boolean" />
-      <shortdesc lang="en">Say on stderr too what goes into the system's log</shortdesc>
+      <shortdesc lang="en">Also print the syslog messages on stderr</shortdesc>
     </parameter>
     <parameter name="verbose_level" unique="0" required="0">
       <getopt mixed="--verbose-level=[level]" />
       <content type="integer" />
-      <shortdesc lang="en">0 for not verbose, all else for verbose</shortdesc>
+      <shortdesc lang="en">0 disables verbose, any other value enables it</shortdesc>
     </parameter>
     <parameter name="debug_file" unique="0" required="0" obsoletes="debug">
       <getopt mixed="-D, --debug-file=[path]" />
       <content type="string" />
-      <shortdesc lang="en">Append what is logged to this file</shortdesc>
+      <shortdesc lang="en">Append the log messages to this file</shortdesc>
     </parameter>
     <parameter name="debug" unique="0" required="0" deprecated="1">
       <getopt mixed="-D, --debug-file=[path]" />
       <content type="string" />
-      <shortdesc lang="en">Append what is logged to this file</shortdesc>
+      <shortdesc lang="en">Append the log messages to this file</shortdesc>
     </parameter>
     <parameter name="version" unique="0" required="0">
       <getopt mixed="-V, --version" />
       <content type="boolean" />
-      <shortdesc lang="en">Show the version and end</shortdesc>
+      <shortdesc lang="en">Show the version and exit</shortdesc>
     </parameter>
     <parameter name="help" unique="0" required="0">
       <getopt mixed="-h, --help" />
       <content type="boolean" />
-      <shortdesc lang="en">Show this help and end</shortdesc>
+      <shortdesc lang="en">Show this help and exit</shortdesc>
     </parameter>
   </parameters>
   <actions>

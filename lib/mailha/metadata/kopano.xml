@@ -23,55 +23,55 @@
 <resource-agent name="kopano" version="0.3.0">
 <version>1.1</version>
 <longdesc lang="en">Runs the services of Kopano Core 8.x to 11.x (server, spooler, dagent, monitor, gateway, ical and
-others) as one resource. Put it last into a group, after ocf:mailha:fencing-guard, the Filesystem
-with /var/lib/kopano and the IPaddr2 with Kopano's address. An order constraint starts the database
+others) as one resource. Put it last in a group, after ocf:mailha:fencing-guard, the Filesystem with
+/var/lib/kopano and the IPaddr2 with Kopano's address. Use an order constraint to start the database
 first.
 
-start returns when every service serves. It refuses to start without working STONITH, without its
-mounted disk or its address, with configuration keys of another release of Kopano, and with software
-that is older than the data. A newer release waits for 'mailha accept-version RESOURCE', because
-Kopano then upgrades its database, and there is no way back.
+start returns when every service is ready. It refuses to start if STONITH does not work, if the disk
+or the address is missing, if the configuration has keys of another Kopano release, or if the
+software is older than the data. A newer release needs 'mailha accept-version RESOURCE', because
+Kopano then upgrades its database irreversibly.
 
 monitor checks units, processes and listening sockets (depth 0), the banner of every service and the
 database connections of the server's threads (depth 10), and the user plugin (depth 20). If the
-database cannot be reached, Kopano is "degraded" and does not fail over. It serves again when the
+database cannot be reached, Kopano is "degraded" and does not fail over. It works again when the
 database is back. If a server thread still cannot use the database a minute later, Kopano is
 restarted.
 
-If a service dies or hangs, systemd restarts only that one, within seconds. All other sessions
-continue. Pacemaker restarts the whole resource if the server dies, which all others need, or if
-another service has died five times within ten minutes.
+If a service dies or hangs, systemd restarts only that service, within seconds. All other sessions
+continue. Pacemaker restarts the whole resource if the server dies, because all other services need
+it, or if another service has died five times within ten minutes.
 
-stop succeeds when no process is left. It sends one SIGTERM to each service, and kills what does not
-end within 3 to 90 s. A server that upgrades its database is killed only at the end of the timeout.
-The timeouts of start and stop are long, because nothing may interrupt that upgrade.
+stop succeeds when no process is left. It sends one SIGTERM to each service, and kills a service
+that does not exit within 3 to 90 s. A server that is upgrading its database is killed only at the
+end of the timeout. The timeouts of start and stop are long, so that an upgrade is not interrupted.
 
 A guard in each unit lets only the cluster start it. Disable the units to avoid a warning.</longdesc>
 <shortdesc lang="en">Runs the services of a Kopano groupware server</shortdesc>
 <parameters>
 <parameter name="services" required="0">
-<longdesc lang="en">The services that this resource runs, separated by blanks, in any order: server search spooler dagent monitor gateway ical presence spamd statsd grapi kapid konnect.
-Several resources may share the work, for example one for the server and one with critical=false
-for gateway and ical, but two resources must not name the same service.</longdesc>
+<longdesc lang="en">The services that this resource runs, separated by spaces, in any order: server search spooler dagent monitor gateway ical presence spamd statsd grapi kapid konnect.
+You can split them over several resources, for example one for the server and one with
+critical=false for gateway and ical. Two resources must not name the same service.</longdesc>
 <shortdesc lang="en">services that this resource runs</shortdesc>
 <content type="string" default="server spooler dagent monitor gateway ical" />
 </parameter>
 <parameter name="optional_services" required="0" reloadable="1">
-<longdesc lang="en">Those of services without which mail goes on. While one of them is down, monitor reports "degraded",
-and never restarts the others for it; a start does not fail because of it.</longdesc>
-<shortdesc lang="en">services whose failure only degrades</shortdesc>
+<longdesc lang="en">The services that mail can work without. While one of them is down, monitor reports "degraded" and
+the other services are not restarted. A start does not fail because of such a service.</longdesc>
+<shortdesc lang="en">services whose failure only degrades the resource</shortdesc>
 <content type="string" default="" />
 </parameter>
 <parameter name="data_dir" required="0">
-<longdesc lang="en">The directory with Kopano's data: attachments, search index. The version that last ran is recorded
-here, too. Kopano would silently make an empty one in place of one that is not mounted.</longdesc>
+<longdesc lang="en">The directory with Kopano's attachments and search index. The version that last ran is also recorded
+here. If it were not mounted, Kopano would silently create an empty one.</longdesc>
 <shortdesc lang="en">directory of Kopano's data</shortdesc>
 <content type="string" default="/var/lib/kopano" />
 </parameter>
 <parameter name="require_mount" required="0" reloadable="1">
-<longdesc lang="en">start refuses unless data_dir is a mount point or contains a file .mailha-data. Create that file,
-with the disk mounted, if data_dir is a directory on a larger disk. Set false only if the data is on
-the node's own disk.</longdesc>
+<longdesc lang="en">start fails unless data_dir is a mount point or contains the file .mailha-data. If data_dir is a
+directory on a larger disk, create that file while the disk is mounted. Set to false only if the
+data is on the node's local disk.</longdesc>
 <shortdesc lang="en">require that data_dir is mounted</shortdesc>
 <content type="boolean" default="true" />
 </parameter>
@@ -86,25 +86,25 @@ the node's own disk.</longdesc>
 <content type="string" default="/usr/sbin" />
 </parameter>
 <parameter name="manager" required="0">
-<longdesc lang="en">systemd runs the units kopano-SERVICE.service and is right wherever Kopano brought units. direct
-lets the agent run the programs itself, for a Kopano without units.</longdesc>
-<shortdesc lang="en">who runs the services</shortdesc>
+<longdesc lang="en">systemd runs the units kopano-SERVICE.service. Use it if your Kopano has units. With direct, the
+agent runs the programs itself. Use that for a Kopano without units.</longdesc>
+<shortdesc lang="en">what runs the services</shortdesc>
 <content type="select" default="systemd">
 <option value="systemd" />
 <option value="direct" />
 </content>
 </parameter>
 <parameter name="require_stonith" required="0" reloadable="1">
-<longdesc lang="en">start refuses unless STONITH is on and covers every other node. Kopano has no protection of
-its own: two servers on the same data destroy it.
-Set false only if a fencing-guard before it in the group checks the same.</longdesc>
+<longdesc lang="en">start fails unless STONITH is enabled and covers every other node. Kopano does not protect
+itself: two servers on the same data destroy it.
+Set to false only if a fencing-guard earlier in the group makes the same check.</longdesc>
 <shortdesc lang="en">require that the other nodes can be fenced</shortdesc>
 <content type="boolean" default="true" />
 </parameter>
 <parameter name="manual_node" required="0" reloadable="1">
-<longdesc lang="en">For failover by hand in a cluster without STONITH: the only node that may run the resource. For a
-failover, make sure that this node is off, then set the other name.</longdesc>
-<shortdesc lang="en">the only node that may run it without STONITH</shortdesc>
+<longdesc lang="en">For manual failover in a cluster without STONITH: the only node that may run the resource. To fail
+over, make sure that this node is powered off, then set the name of the other node.</longdesc>
+<shortdesc lang="en">the only node that may run the resource without STONITH</shortdesc>
 <content type="string" default="" />
 </parameter>
 </parameters>

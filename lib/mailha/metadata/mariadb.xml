@@ -25,25 +25,28 @@
 <longdesc lang="en">Runs the systemd unit of a MariaDB or MySQL server. Use it in place of systemd:mariadb, which does
 not notice a server that hangs.
 
-start returns when the unit is ready. Nothing interrupts the recovery of InnoDB after a crash: if it
-takes longer than the timeout, start succeeds, and the monitor says "degraded" (190) until the
-server is ready. A server that cannot start because its disk is full is started again as soon as
-there is room, within the timeout.
+start returns when the unit is ready. It never interrupts InnoDB's crash recovery: if that takes
+longer than the timeout, start succeeds, and monitor reports "degraded" (190) until the server is
+ready. If the server cannot start because its disk is full, start retries as soon as there is free
+space, within the timeout.
 
-monitor asks for the greeting on the local socket. Any answer is good, also "Too many connections".
-A silent server is "degraded" (190), and fails after five minutes, so that Pacemaker restarts it. A
-server that is starting, or has no socket there, is "degraded" and left alone. monitor logs in as
-root. If root needs a password, MariaDB logs "Access denied" each time; unix_socket prevents that.
+monitor reads the banner on the local socket. Any reply counts, even "Too many connections". An
+unresponsive server is "degraded" (190), and fails after five minutes, so that Pacemaker restarts
+it. A server that is starting, or does not listen on that socket, is "degraded" and is left alone.
+monitor logs in as root. If root needs a password, MariaDB logs "Access denied" each time;
+unix_socket authentication prevents that.
 
-monitor writes a nameless file to the data directory. A disk that is full or does not answer is
-"degraded". One that stays silent fails after two minutes; iSCSI and multipath may have longer.
+monitor writes an unnamed temporary file to the data directory. A full or unresponsive disk is
+"degraded". A disk that stays unresponsive fails after two minutes, or later with iSCSI or
+multipath.
 
 monitor also reads the server's settings, after a start and then every ten minutes. It reports
 "degraded" (190) if a failover or a power cut would lose acknowledged mail: a binary or redo log
-that does not move with the disks, or innodb_flush_log_at_trx_commit=2. It changes nothing.
+that is not on the cluster's disks, or innodb_flush_log_at_trx_commit=2. It changes nothing.
 
-stop succeeds when no process of the unit is left. It kills them shortly before its timeout, and
-after a minute if the server has been silent for five. InnoDB survives that like a power cut.
+stop succeeds when no process of the unit is left. It kills the processes shortly before its
+timeout, or after one minute if the server has been unresponsive for five minutes. InnoDB survives
+that like a power cut.
 
 A guard lets only the cluster start the unit. Add a drop-in with AssertPathIsMountPoint= for the
 data directory; the examples have one.</longdesc>
@@ -52,12 +55,12 @@ data directory; the examples have one.</longdesc>
 <parameter name="unit" required="0" unique-group="unit">
 <longdesc lang="en">The systemd unit that runs the server, with or without ".service": mysql for MySQL on Debian, mysqld
 on RHEL.</longdesc>
-<shortdesc lang="en">Its systemd unit</shortdesc>
+<shortdesc lang="en">The server's systemd unit</shortdesc>
 <content type="string" default="mariadb" />
 </parameter>
 <parameter name="socket" required="0" reloadable="1">
-<longdesc lang="en">The unix socket on which the server listens, as its configuration names it. Without it, the first
-that is there of /run/mysqld/mysqld.sock (Debian), /var/lib/mysql/mysql.sock (RHEL) and
+<longdesc lang="en">The unix socket on which the server listens, as set in its configuration. The default is the first
+that exists of /run/mysqld/mysqld.sock (Debian), /var/lib/mysql/mysql.sock (RHEL) and
 /run/mysql/mysql.sock (SUSE).</longdesc>
 <shortdesc lang="en">The server's unix socket</shortdesc>
 <content type="string" default="" />

@@ -22,16 +22,16 @@
 ]>
 <resource-agent name="postfix" version="0.3.0">
 <version>1.1</version>
-<longdesc lang="en">Runs the Postfix of the distribution in front of Cyrus, Kopano or another mail server. Its queue
-lies on the disk that moves with the mail, so that letters which were accepted and not delivered yet
-go out from the other node after a failover.
+<longdesc lang="en">Runs the distribution's Postfix in front of Cyrus, Kopano or another mail server. Its queue is on
+the mail disk, so after a failover the other node delivers the messages that were accepted but not
+yet delivered.
 
-It is a resource of its own, on the node with the mail's address: while only the mail server is
-restarted, Postfix goes on taking letters.
+Postfix is a separate resource on the node with the floating address. So it keeps accepting mail
+while only the mail server restarts.
 
-start mounts queue_dir over Postfix's queue directory, and starts Postfix. Messages that wait in the
-node's own queue are taken along. If Postfix has another uid on this node, the queue is given to
-that uid first; the next start finishes what a power cut has interrupted.
+start mounts queue_dir over Postfix's queue directory, and starts Postfix. Messages in the node's
+local queue are moved to the shared queue. If Postfix has a different uid on this node, start first
+changes the owner of the queue; if a power cut interrupts that, the next start finishes it.
 
 Mounts below the queue directory stay visible, such as the directory of saslauthd that /etc/fstab
 binds into the chroot. They belong to the node, so both nodes need the line in /etc/fstab. Sockets
@@ -43,30 +43,30 @@ of that port (depth 10). The port is 25, or another one of master.cf if Postfix 
 25. No banner is expected where the configuration rules it out: with the PROXY protocol, TLS wrapper
 mode, an empty postscreen_greet_banner, or client restrictions with smtpd_delay_reject = no.
 
-stop ends Postfix, proves that no process of Postfix lives, and unmounts queue_dir. Any other file
+stop stops Postfix, verifies that none of its processes runs, and unmounts queue_dir. Any other file
 system at the queue directory stays mounted.
 
-While the mail service runs on the other node, mailha-postfix.service sends the letters of this
-node's own programs, such as cron, to the address of the mail service. For letters to other domains
-the addresses of the nodes have to be in mynetworks there, as 'mailha setup' writes them.</longdesc>
+On the standby, mailha-postfix.service sends the mail of local programs, such as cron, to the
+floating address. For mail to other domains, the addresses of the nodes must be in mynetworks on the
+active node; 'mailha setup' adds them.</longdesc>
 <shortdesc lang="en">Runs Postfix with a queue that moves with the mail</shortdesc>
 <parameters>
 <parameter name="queue_dir" required="1" unique-group="queue_dir">
-<longdesc lang="en">A directory on the disk that moves with the mail. Postfix makes its queue in it at the first start.</longdesc>
-<shortdesc lang="en">directory for the queue, on the disk of the mail</shortdesc>
+<longdesc lang="en">A directory on the mail disk. Postfix creates its queue in it at the first start.</longdesc>
+<shortdesc lang="en">directory for the queue, on the mail disk</shortdesc>
 <content type="string" />
 </parameter>
 <parameter name="require_stonith" required="0" reloadable="1">
-<longdesc lang="en">start refuses unless STONITH is on and covers every other node. Two nodes that send from one queue
-send letters twice, and lose some.
-Set false only if a fencing-guard before it in the group checks the same.</longdesc>
+<longdesc lang="en">start fails unless STONITH is enabled and covers every other node. Two nodes that send from one queue
+send some messages twice, and lose others.
+Set to false only if a fencing-guard earlier in the group makes the same check.</longdesc>
 <shortdesc lang="en">require that the other nodes can be fenced</shortdesc>
 <content type="boolean" default="true" />
 </parameter>
 <parameter name="manual_node" required="0" reloadable="1">
-<longdesc lang="en">For failover by hand in a cluster without STONITH: the only node that may run the resource. For a
-failover, make sure that this node is off, then set the other name.</longdesc>
-<shortdesc lang="en">the only node that may run it without STONITH</shortdesc>
+<longdesc lang="en">For manual failover in a cluster without STONITH: the only node that may run the resource. To fail
+over, make sure that this node is powered off, then set the name of the other node.</longdesc>
+<shortdesc lang="en">the only node that may run the resource without STONITH</shortdesc>
 <content type="string" default="" />
 </parameter>
 </parameters>

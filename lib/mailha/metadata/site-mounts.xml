@@ -27,8 +27,9 @@ mount. Put it into the group after the Filesystem resource of the disk. 'mailha 
 and writes the list of directories to /etc/mailha/site.json on both nodes. The list is not a
 parameter, so a new directory restarts nothing.
 
-start mounts what is not mounted yet. Network mounts and other paths that belong to the machine stay
-visible below a directory that moves. Stale locks of mbox files in /var/mail are removed.
+start mounts the directories that are not mounted yet. Network mounts and other paths that belong to
+the machine stay visible below a directory that moves. Stale locks of mbox files in /var/mail are
+removed.
 
 monitor reads the mount table, and fails if a directory is no longer mounted.
 

@@ -66,7 +66,7 @@ class Cgroups:
                     raise self._failure(directory, error) from None
         return sorted(pids)
 
-    def number(self, path: str) -> int:
+    def cgroup_id(self, path: str) -> int:
         """Return the cgroup id, as the kernel reports it for sockets; 0 if there is none."""
         base = self._base or self._find_base()
         if not self._unified or not path.strip("/"):
@@ -102,7 +102,7 @@ class Cgroups:
         return errors.Failed(f"cannot list the processes in {path}: {error.strerror}")
 
 
-def usual(unit: str) -> str:
+def default_path(unit: str) -> str:
     """Return the default control group of a service, which applies if it does not set Slice=.
 
     If this group is populated, it belongs to the unit. Otherwise the caller must query the unit's

@@ -29,7 +29,7 @@ ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:
 """The default environment of a child. systemctl normally gives up after 25 s, which is too early on
 a busy machine, so the caller sets the timeout instead."""
 
-LARGEST_OUTPUT = 64 << 20
+MAX_OUTPUT = 64 << 20
 """A program that prints more than this many bytes is killed, before it uses up all memory."""
 
 _POLL_INTERVAL = 0.1
@@ -72,7 +72,7 @@ class ChildMissing(ChildFailed):
     """The program does not exist or is not executable."""
 
 
-class Finished(NamedTuple):
+class ChildResult(NamedTuple):
     """The exit code and the output of a child."""
 
     code: int
@@ -85,7 +85,7 @@ class Children:
 
     def run(self, argv: Sequence[str], *, timeout: float, stdin: bytes = b"",
             environment: Mapping[str, str] | None = None,
-            accept: Sequence[int] = (0,)) -> Finished:
+            accept: Sequence[int] = (0,)) -> ChildResult:
         """Run a program, wait for it, and return its exit code and output.
 
         argv[0] is searched in the PATH of the child's environment, which defaults to ENVIRONMENT.
@@ -114,16 +114,16 @@ class Children:
             raise
         if is_killed:
             problem = f"timed out after {timeout:g} s" if time.monotonic() >= deadline else \
-                f"printed more than {LARGEST_OUTPUT >> 20} MB"
+                f"printed more than {MAX_OUTPUT >> 20} MB"
             stuck = "; it hangs in the kernel and cannot be killed"
             raise ChildTimedOut(
-                f"{name_of(command)} {problem}{stuck if child.returncode is None else ''}",
+                f"{format_command(command)} {problem}{stuck if child.returncode is None else ''}",
                 command=command, stdout=stdout, stderr=stderr)
         code = child.returncode
         if code not in accept:
-            raise ChildFailed(f"{name_of(command)} {ending(code)}{_last_line(stderr or stdout)}",
+            raise ChildFailed(f"{format_command(command)} {describe_exit(code)}{_last_line(stderr or stdout)}",
                               command=command, exit_code=code, stdout=stdout, stderr=stderr)
-        return Finished(code, stdout, stderr)
+        return ChildResult(code, stdout, stderr)
 
     def bounded(self, function: Callable[[], bytes], *, timeout: float) -> bytes:
         """Run function() in a forked child and return its result.
@@ -160,7 +160,7 @@ class Children:
             number, _, text = result[1:].partition(b" ")
             raise ChildFailed(text.decode("utf-8", "backslashreplace"), command=[name],
                               exit_code=1, errno=int(number))
-        raise ChildFailed(f"{name} {ending(code or 0)} without a result", command=[name],
+        raise ChildFailed(f"{name} {describe_exit(code or 0)} without a result", command=[name],
                           exit_code=code)
 
     def spawn_detached(self, argv: Sequence[str], *, environment: Mapping[str, str],
@@ -189,13 +189,13 @@ class Children:
         return child.pid
 
 
-def name_of(command: Sequence[str]) -> str:
+def format_command(command: Sequence[str]) -> str:
     """Format a command for a message: on one line, and truncated if it is long."""
-    text = errors.plain(" ".join(command))
+    text = errors.one_line(" ".join(command))
     return f"`{text}`" if len(text) <= 120 else f"`{text[:117]}...`"
 
 
-def ending(code: int) -> str:
+def describe_exit(code: int) -> str:
     """Describe an exit code for a message."""
     return f"was killed by signal {-code}" if code < 0 else f"exited with code {code}"
 
@@ -203,7 +203,7 @@ def ending(code: int) -> str:
 def _last_line(output: bytes) -> str:
     """Return ": " and the last non-empty line, or "" if there is none."""
     for line in reversed(output.decode("utf-8", "backslashreplace").splitlines()):
-        text = errors.plain(line)
+        text = errors.one_line(line)
         if text:
             return ": " + text[:300]
     return ""
@@ -220,7 +220,8 @@ def _start_error(command: Sequence[str], error: Exception) -> ChildFailed:
     remedies = {errno.EAGAIN: "too many processes: raise the limit or find what starts them",
                 errno.ENOMEM: "out of memory: find the process that uses it",
                 errno.EMFILE: "too many open files: raise the limit"}
-    return ChildFailed(f"cannot start {name_of(command)}: {text}", command=command, errno=number,
+    return ChildFailed(f"cannot start {format_command(command)}: {text}", command=command,
+                       errno=number,
                        remedy=remedies.get(number, ""))
 
 
@@ -237,7 +238,7 @@ def _communicate(child: subprocess.Popen[bytes], deadline: float) -> tuple[bytes
         except subprocess.TimeoutExpired as error:
             printed = len(error.stdout or b"") + len(error.stderr or b"")
             if child.poll() is None and (time.monotonic() >= deadline
-                                         or printed > LARGEST_OUTPUT):
+                                         or printed > MAX_OUTPUT):
                 _kill(child.pid)
                 is_killed = True
     try:

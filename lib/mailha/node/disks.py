@@ -17,7 +17,7 @@ from typing import NamedTuple, Sequence
 from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
-from mailha.node.mounts import Kind, Mount, Table
+from mailha.node.mounts import FileSystemKind, Mount, MountTable
 
 NUMBERS = "/sys/dev/block"
 NAMES = "/sys/class/block"
@@ -31,10 +31,10 @@ REPAIR = "stop the mail, unmount the disk on every node, and check it with 'fsck
 VIRTUAL = "/devices/virtual/"
 """Part of the /sys path of every device that is not hardware."""
 
-MOST_LINKS = 10
+MAX_LINKS = 10
 """The most symbolic links from a name in /dev to the device. udev creates one."""
 
-DEEPEST = 16
+MAX_DEPTH = 16
 """The most stacked devices. A volume in a loop file on a volume in a loop file has eight."""
 
 REMOVED = " (deleted)"
@@ -78,7 +78,8 @@ class DiskFault(NamedTuple):
     remedy: str
 
 
-def follow(machine: Machine, table: Table, mount: Mount, kinds: Sequence[Kind]) -> Chain:
+def follow(machine: Machine, table: MountTable, mount: Mount,
+           kinds: Sequence[FileSystemKind]) -> Chain:
     """Follow the devices under a mount whose type is accepted.
 
     table: our mounts, to locate the files of loop devices. kinds: the file systems on which such a
@@ -94,7 +95,7 @@ def number_of(machine: Machine, device: str) -> str:
     blocks. Raises errors.Failed for a link that cannot be read.
     """
     path = device
-    for _ in range(MOST_LINKS):
+    for _ in range(MAX_LINKS):
         if not path.startswith(DEV):
             return ""
         target = machine.files.link(path)
@@ -110,7 +111,8 @@ def number_of(machine: Machine, device: str) -> str:
 class _Walk:
     """One walk down the devices under a mount. It collects its results in a Chain."""
 
-    def __init__(self, machine: Machine, table: Table, kinds: Sequence[Kind]) -> None:
+    def __init__(self, machine: Machine, table: MountTable,
+                 kinds: Sequence[FileSystemKind]) -> None:
         self._machine = machine
         self._table = table
         self._kinds = kinds
@@ -183,8 +185,8 @@ class _Walk:
                         "look for its errors in the kernel log; a DRBD device must be primary here")
         if state.words == MEMORY and mounts.MEMORY not in self._kinds:
             self._fault(f"{name} is in memory and loses its data without power", "use a disk")
-        if depth >= DEEPEST:
-            self._fault(f"more than {DEEPEST} devices are stacked under {name}",
+        if depth >= MAX_DEPTH:
+            self._fault(f"more than {MAX_DEPTH} devices are stacked under {name}",
                         "check them with 'lsblk --inverse'")
         elif partition:
             self._device(text(self._machine, f"{NAMES}/{parent}/dev"), depth + 1)

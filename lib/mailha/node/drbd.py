@@ -15,7 +15,7 @@ PROGRESS = "/proc/drbd"
 RESOURCES = "/sys/kernel/debug/drbd/resources"
 """DRBD 9 has a file of the same format below this directory for each volume and peer."""
 
-ROUNDED = 300
+ESTIMATE_STEP = 300
 """The estimated end of a sync is rounded up to this many seconds, so that it stays stable."""
 
 STATUS = ("drbdsetup", "status", "all", "--statistics")
@@ -55,7 +55,7 @@ class Mirror(NamedTuple):
         return self.is_up_to_date and any(state != UP_TO_DATE for state in self.peer)
 
     @property
-    def behind(self) -> str:
+    def why_behind(self) -> str:
         """The reason why the peer cannot take over, or "" if it can."""
         if len(self.peer) < len(self.own):
             return STAND_ALONE if self.stands_alone else "not connected"
@@ -90,15 +90,16 @@ def status(machine: Machine, timeout: float) -> dict[str, Mirror]:
     return parse(result.stdout.decode("utf-8", "replace"))
 
 
-def trouble(machine: Machine, mirror: Mirror) -> str:
+def describe_problem(machine: Machine, mirror: Mirror) -> str:
     """Describe a replication problem, such as "no second copy until about 14:30"; "" if none.
 
     Both disks stay UpToDate even if 'drbdadm verify' has found blocks that differ.
     """
-    if not mirror.behind:
+    if not mirror.why_behind:
         return f"{DIFFER} in {mirror.out_of_sync} KiB" if mirror.out_of_sync else ""
     finish = _estimated_finish(machine) if mirror.done else ""
-    return f"no second copy until about {finish}" if finish else f"no second copy: {mirror.behind}"
+    return f"no second copy until about {finish}" if finish \
+        else f"no second copy: {mirror.why_behind}"
 
 
 def _estimated_finish(machine: Machine) -> str:
@@ -120,5 +121,5 @@ def _estimated_finish(machine: Machine) -> str:
     if not remaining:
         return ""
     now = machine.clock.wall()
-    end = -(-(now + max(remaining)) // ROUNDED) * ROUNDED
+    end = -(-(now + max(remaining)) // ESTIMATE_STEP) * ESTIMATE_STEP
     return time.strftime("%H:%M" if end - now < 86400 else "%A, %H:%M", time.localtime(end))

@@ -157,7 +157,7 @@ class Files:
         Raises errors.Failed if that cannot be determined.
         """
         try:
-            return holder(self._root + path) is not None
+            return lock_holder(self._root + path) is not None
         except OSError as error:
             raise failure("check the lock on", path, error) from None
 
@@ -232,7 +232,7 @@ def _unlink(path: str) -> None:
         pass
 
 
-def holder(path: str) -> int | None:
+def lock_holder(path: str) -> int | None:
     """Return the pid of the process that holds an fcntl lock on a file, or None.
 
     This queries the kernel without taking the lock. No pid file is needed, and a process that has
@@ -281,7 +281,7 @@ def unpack(content: bytes, *, end: bool = True) -> list[str]:
     return lines[1:-2 if end else -1]
 
 
-def of_resource(directory: str, resource: str) -> str:
+def resource_path(directory: str, resource: str) -> str:
     """Return the path of a cluster resource's file in a directory.
 
     resource: OCF_RESOURCE_INSTANCE, including the instance number of a clone (":0").

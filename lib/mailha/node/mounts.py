@@ -19,7 +19,7 @@ from mailha.node.machine import Machine
 
 TABLE = "/proc/self/mountinfo"
 
-LARGEST = 32 * 1024 * 1024
+MAX_SIZE = 32 * 1024 * 1024
 """Maximum size of the table in bytes. 20,000 mounts take 2 MB."""
 
 DELETED = "//deleted"
@@ -30,14 +30,14 @@ class MountTableDamaged(errors.Failed):
     """The kernel's mount table cannot be read or parsed."""
 
 
-def mounts(machine: Machine, process: str = "self") -> Table:
+def mounts(machine: Machine, process: str = "self") -> MountTable:
     """Return the mount table of this process, or of another process.
 
     process: its pid. Raises MountTableDamaged.
     """
     path = TABLE if process == "self" else f"/proc/{process}/mountinfo"
     try:
-        return Table(machine.files.read(path, LARGEST))
+        return MountTable(machine.files.read(path, MAX_SIZE))
     except OSError as error:
         raise unreadable(path, error) from None
 
@@ -52,10 +52,10 @@ def is_mountpoint(machine: Machine, path: str) -> bool:
 
     Raises the same errors as :meth:`MountTable.find`.
     """
-    return mount_of(machine, path).mount_point == lexical(path)
+    return mount_of(machine, path).mount_point == normalize_path(path)
 
 
-def lexical(path: str) -> str:
+def normalize_path(path: str) -> str:
     """Return an absolute path without empty and "." components.
 
     Raises errors.Failed for a relative path and for "..". The meaning of ".." depends on whether
@@ -86,7 +86,7 @@ def unreadable(path: str, error: OSError) -> MountTableDamaged:
                              "check whether the process is still running")
 
 
-class Table:
+class MountTable:
     """A snapshot of the mounts in one mount namespace.
 
     text: the content of a mountinfo file. Keep the table to look up several paths consistently.
@@ -129,15 +129,15 @@ class Table:
 
         Raises MountTableDamaged, or errors.Failed if the path is relative or contains "..".
         """
-        return self.way(path)[-1]
+        return self.chain(path)[-1]
 
-    def way(self, path: str) -> list[Mount]:
+    def chain(self, path: str) -> list[Mount]:
         """Return the mounts that the kernel traverses to reach a path, starting at /.
 
         This includes all mounts that are stacked on one directory. Raises the same errors as
         :meth:`find`.
         """
-        path = lexical(path)
+        path = normalize_path(path)
         root_mounts = self.at("/")
         identifiers = {mount.identifier for mount in root_mounts}
         # The parent of the root mount is either not in the table or the root mount itself.
@@ -153,12 +153,12 @@ class Table:
             chain = _extend_chain(chain, self.at(prefix))
         return chain
 
-    def passed(self, path: str) -> list[Mount]:
+    def along(self, path: str) -> list[Mount]:
         """Return the visible mounts along a path. An access to the path touches all of them.
 
         Raises the same errors as :meth:`find`.
         """
-        chain = self.way(path)
+        chain = self.chain(path)
         return [mount for mount, covering in zip(chain, chain[1:])
                 if mount.mount_point != covering.mount_point] + chain[-1:]
 
@@ -167,7 +167,7 @@ class Table:
 
         Raises the same errors as :meth:`find`.
         """
-        start = lexical(path).rstrip("/") + "/"
+        start = normalize_path(path).rstrip("/") + "/"
         candidates = ((point, self.find(point)) for point in sorted(self._lines)
                       if point.startswith(start) and point != start)
         return [mount for point, mount in candidates if mount.mount_point == point]
@@ -251,7 +251,7 @@ def _unescape(field: bytes) -> str:
 
 # File system types, classified by their suitability for storing mail
 
-class Kind(NamedTuple):
+class FileSystemKind(NamedTuple):
     """A class of file system types.
 
     words: the description for messages, which follows "it is".
@@ -264,20 +264,22 @@ class Kind(NamedTuple):
     local: bool
 
 
-DISK = Kind("disk", "a file system on a block device", True)
-CLUSTER = Kind("cluster", "a cluster file system on a block device", True)
-POOL = Kind("pool", "a file system that manages its disks itself", True)
-MEMORY = Kind("memory", "kept in memory and lost on a power failure", True)
-IMAGE = Kind("image", "a read-only image", True)
-FOREIGN = Kind("foreign", "a file system without Unix owners, links and locks", True)
-OVERLAY = Kind("overlay", "an overlay file system, where the first write to a file changes its "
-               "inode", False)
-NFS = Kind("nfs", "a network file system", False)
-NETWORK = Kind("network", "a network file system", False)
-FUSE = Kind("fuse", "a FUSE file system, which may be remote and may hang", False)
-AUTOMOUNT = Kind("automount", "an automount point, where the next access may mount anything", False)
-KERNEL = Kind("kernel", "a kernel pseudo file system that cannot store files", False)
-UNKNOWN = Kind("unknown", "of a type that is not known to be suitable for mail", False)
+DISK = FileSystemKind("disk", "a file system on a block device", True)
+CLUSTER = FileSystemKind("cluster", "a cluster file system on a block device", True)
+POOL = FileSystemKind("pool", "a file system that manages its disks itself", True)
+MEMORY = FileSystemKind("memory", "kept in memory and lost on a power failure", True)
+IMAGE = FileSystemKind("image", "a read-only image", True)
+FOREIGN = FileSystemKind("foreign", "a file system without Unix owners, links and locks", True)
+OVERLAY = FileSystemKind("overlay",
+                         "an overlay file system, where the first write to a file changes its "
+                         "inode", False)
+NFS = FileSystemKind("nfs", "a network file system", False)
+NETWORK = FileSystemKind("network", "a network file system", False)
+FUSE = FileSystemKind("fuse", "a FUSE file system, which may be remote and may hang", False)
+AUTOMOUNT = FileSystemKind("automount",
+                           "an automount point, where the next access may mount anything", False)
+KERNEL = FileSystemKind("kernel", "a kernel pseudo file system that cannot store files", False)
+UNKNOWN = FileSystemKind("unknown", "of a type that is not known to be suitable for mail", False)
 
 # A type that is not listed here is rejected. A list of only the unsuitable types would not work,
 # because new network file systems appear every year.
@@ -303,7 +305,7 @@ KIND_OF = {name: kind for kind, names in _KINDS.items() for name in names.split(
 """The kind of each known type. Use :func:`kind_of`, which also handles FUSE subtypes."""
 
 
-def kind_of(fstype: str) -> Kind:
+def kind_of(fstype: str) -> FileSystemKind:
     """Return the kind of a file system, given its type in the mount table.
 
     "fuseblk" and every "fuse.*" (even "fuse.nfs") are FUSE, because the program chooses the

@@ -26,7 +26,7 @@ class VersionUnreadable(errors.Failed):
     """A text is not a valid version."""
 
 
-class PackagesSilent(errors.Failed):
+class PackageQueryFailed(errors.Failed):
     """A package database does not respond, so the state of the package is unknown."""
 
 
@@ -50,8 +50,8 @@ def version(machine: Machine, package: str, timeout: float) -> Version | None:
         if installed is not None:
             return installed
     if last_error is not None:
-        raise PackagesSilent(f"cannot determine the version of {package}: {last_error.reason}",
-                             remedy=last_error.remedy or "check whether the node is overloaded")
+        raise PackageQueryFailed(f"cannot determine the version of {package}: {last_error.reason}",
+                                 remedy=last_error.remedy or "check whether the node is overloaded")
     return None
 
 

@@ -21,18 +21,18 @@ from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.commands import ChildTimedOut
 from mailha.node.machine import Machine
-from mailha.node.mounts import Mount, Table
+from mailha.node.mounts import Mount, MountTable
 
-MOST_LINKS = 40
-LONGEST = 4095
+MAX_LINKS = 40
+MAX_PATH = 4095
 """Kernel limits: symbolic links in a path (MAXSYMLINKS), and bytes in a path (PATH_MAX)."""
 
 
-class DiskSilent(errors.Failed):
+class DiskTimedOut(errors.Failed):
     """An access to a path timed out, because its disk or server is dead or badly overloaded."""
 
 
-class NotAccepted(errors.Failed):
+class MountRejected(errors.Failed):
     """The path leads to a mount that must not be accessed.
 
     path: the part that was resolved. rest: the remaining part. mount: the rejected mount.
@@ -46,16 +46,17 @@ class NotAccepted(errors.Failed):
         self.mount = mount
         self.rest = rest
 
-    def __reduce__(self) -> tuple[type[NotAccepted], tuple[str, Mount, str]]:
+    def __reduce__(self) -> tuple[type[MountRejected], tuple[str, Mount, str]]:
         """Return the constructor arguments for pickle."""
         return type(self), (self.path, self.mount, self.rest)
 
 
-class Endless(errors.Failed):
+class PathUnresolvable(errors.Failed):
     """The path cannot exist: it is too long, or has a link loop or too many symbolic links."""
 
 
-def touch(machine: Machine, path: str, work: Callable[[], bytes], timeout: float) -> bytes:
+def access_in_child(machine: Machine, path: str, work: Callable[[], bytes],
+                    timeout: float) -> bytes:
     """Run work() in a child and return its result. path: the accessed path, for the message.
 
     Raises DiskTimedOut after timeout seconds, and commands.ChildFailed if work() raises.
@@ -63,9 +64,9 @@ def touch(machine: Machine, path: str, work: Callable[[], bytes], timeout: float
     try:
         return machine.children.bounded(work, timeout=timeout)
     except ChildTimedOut:
-        raise DiskSilent(f"'{path}' did not respond within {timeout:g} s",
-                         remedy="check its disk or server: 'ps -eo pid,stat,wchan,args' shows the "
-                                "processes that hang in state D") from None
+        raise DiskTimedOut(f"'{path}' did not respond within {timeout:g} s",
+                           remedy="check its disk or server: 'ps -eo pid,stat,wchan,args' shows the "
+                                  "processes that hang in state D") from None
 
 
 def resolve(machine: Machine, path: str, *, timeout: float,
@@ -78,7 +79,7 @@ def resolve(machine: Machine, path: str, *, timeout: float,
     errors.Failed for an unreadable component or an invalid path, and DiskTimedOut if the disk does
     not respond.
     """
-    mounts.lexical(path)
+    mounts.normalize_path(path)
     result = resolve_each(machine, [path], timeout=timeout, accept=accept,
                           table=mounts.mounts(machine))[path]
     if isinstance(result, errors.MailhaError):
@@ -87,7 +88,7 @@ def resolve(machine: Machine, path: str, *, timeout: float,
 
 
 def resolve_each(machine: Machine, paths: Sequence[str], *, timeout: float,
-                 accept: Callable[[Mount], bool], table: Table
+                 accept: Callable[[Mount], bool], table: MountTable
                  ) -> dict[str, str | errors.MailhaError]:
     """Resolve several paths in one child. Return the result or the error for each path."""
 
@@ -104,7 +105,7 @@ def resolve_each(machine: Machine, paths: Sequence[str], *, timeout: float,
                 if directory not in directories:
                     directories[directory] = follow(table, directory or "/", accept, readlink)
                 results[path] = follow(table, name, accept, readlink, directories[directory])
-            except NotAccepted as refused:
+            except MountRejected as refused:
                 refused.rest += f"/{name}" if directory not in directories else ""
                 results[path] = refused
             except errors.MailhaError as error:
@@ -113,13 +114,13 @@ def resolve_each(machine: Machine, paths: Sequence[str], *, timeout: float,
 
     try:
         results: dict[str, str | errors.MailhaError] = pickle.loads(
-            touch(machine, paths[0], work, timeout))
+            access_in_child(machine, paths[0], work, timeout))
         return results
     except errors.MailhaError as error:
         return dict.fromkeys(paths, error)
 
 
-def follow(table: Table, path: str, accept: Callable[[Mount], bool],
+def follow(table: MountTable, path: str, accept: Callable[[Mount], bool],
            readlink: Callable[[str], str], start: str = "") -> str:
     """Resolve a path in this process. ``..`` in a link is handled as the kernel handles it.
 
@@ -127,9 +128,9 @@ def follow(table: Table, path: str, accept: Callable[[Mount], bool],
 
     Raises MountRejected, PathUnresolvable and errors.Failed, as :func:`resolve` does.
     """
-    if len(os.fsencode(path)) > LONGEST:
+    if len(os.fsencode(path)) > MAX_PATH:
         raise _too_long(path)
-    pending = (path if start else mounts.lexical(path)).split("/")
+    pending = (path if start else mounts.normalize_path(path)).split("/")
     resolved = start.rstrip("/")
     links = 0
     while pending:
@@ -142,15 +143,15 @@ def follow(table: Table, path: str, accept: Callable[[Mount], bool],
         current = f"{resolved}/{part}"
         mount = table.find(current)
         if not accept(mount):
-            raise NotAccepted(current, mount, "/".join(pending))
+            raise MountRejected(current, mount, "/".join(pending))
         target = "" if mount.mount_point == current else _link_target(current, readlink)
         if not target:
             resolved = current
             continue
         links += 1
-        if links > MOST_LINKS:
-            raise Endless(f"'{path}' has more than {MOST_LINKS} levels of symbolic links",
-                          remedy=f"check the links with 'namei -l {shlex.quote(path)}'")
+        if links > MAX_LINKS:
+            raise PathUnresolvable(f"'{path}' has more than {MAX_LINKS} levels of symbolic links",
+                                   remedy=f"check the links with 'namei -l {shlex.quote(path)}'")
         pending = target.split("/") + pending
         if target.startswith("/"):
             resolved = ""
@@ -171,6 +172,7 @@ def _link_target(path: str, readlink: Callable[[str], str]) -> str:
         raise errors.Failed(f"cannot read '{path}': {error.strerror}", remedy=remedy) from None
 
 
-def _too_long(path: str) -> Endless:
+def _too_long(path: str) -> PathUnresolvable:
     """Return the error for a path that exceeds the kernel's length limit."""
-    return Endless(f"the path '{path}' is too long", remedy="correct it in the configuration")
+    return PathUnresolvable(f"the path '{path}' is too long",
+                            remedy="correct it in the configuration")

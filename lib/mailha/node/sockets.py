@@ -23,7 +23,7 @@ from mailha.node.commands import ChildFailed, Children
 Endpoint = Union[tuple[str, int], str]
 """A numeric address and a port, or the path of a unix socket."""
 
-ANYWHERE = "any"
+ANY_ADDRESS = "any"
 """Matches any address, for services that have only a fixed port."""
 
 # The flags of a listening socket: __SO_ACCEPTCON in linux/net.h, the only flag that /proc shows.
@@ -147,7 +147,7 @@ def listens(listener: TcpListener, host: str, port: int) -> bool:
     """
     if listener.port != port:
         return False
-    if host == ANYWHERE:
+    if host == ANY_ADDRESS:
         return True
     if host == "localhost":
         return listens(listener, "127.0.0.1", port) or listens(listener, "::1", port)
@@ -169,7 +169,7 @@ def is_local(address: str, local: set[str]) -> bool:
 
     A wildcard can always be bound. All of 127.0.0.0/8 can be bound if 127.0.0.1 is configured.
     """
-    if address in ("*", "", ANYWHERE):
+    if address in ("*", "", ANY_ADDRESS):
         return True
     target = canonical("127.0.0.1" if address == "localhost" else address)
     if target in ("0.0.0.0", "::") or target in local:
@@ -363,14 +363,14 @@ def bind(listener: socket, path: str) -> None:
 
 def _call_with_short_path(path: str, call: Callable[[str], None]) -> None:
     """Call connect(2) or bind(2) with a short path of the same socket."""
-    short, directory = through_directory(path)
+    short, directory = short_path(path)
     try:
         call(short)
     finally:
         os.close(directory)
 
 
-def through_directory(path: str) -> tuple[str, int]:
+def short_path(path: str) -> tuple[str, int]:
     """Return a short path to the same socket, and a descriptor of its directory.
 
     The path is valid until the caller closes the descriptor. Raises OSError if the directory does

@@ -37,7 +37,7 @@ class Space:
 def measure(machine: Machine, directories: Sequence[str], timeout: float) -> list[Space]:
     """Return the usage of the file systems of some directories.
 
-    Each file system appears once, under its first directory. Raises mailha.node.paths.DiskSilent
+    Each file system appears once, under its first directory. Raises mailha.node.paths.DiskTimedOut
     and ChildFailed.
     """
     def measure_all() -> bytes:
@@ -45,11 +45,11 @@ def measure(machine: Machine, directories: Sequence[str], timeout: float) -> lis
         for directory in directories:
             if os.path.isdir(machine.root + directory):
                 spaces.setdefault(os.stat(machine.root + directory).st_dev,
-                                  _of(directory, os.statvfs(machine.root + directory)))
+                                  _from_statvfs(directory, os.statvfs(machine.root + directory)))
         return json.dumps([asdict(space) for space in spaces.values()]).encode()
 
     return [Space(**members) for members in json.loads(
-        paths.touch(machine, ", ".join(directories), measure_all, timeout))]
+        paths.access_in_child(machine, ", ".join(directories), measure_all, timeout))]
 
 
 def size(count: int) -> str:
@@ -59,7 +59,7 @@ def size(count: int) -> str:
     return f"{value:.{int(power > 2 and value < 10)}f} {'MGT'[power - 2]}iB"
 
 
-def _of(directory: str, usage: os.statvfs_result) -> Space:
+def _from_statvfs(directory: str, usage: os.statvfs_result) -> Space:
     used = (usage.f_blocks - usage.f_bfree) * usage.f_frsize
     free = usage.f_bavail * usage.f_frsize
     return Space(directory, used, free, usage.f_files, usage.f_favail, max(

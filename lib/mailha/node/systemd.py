@@ -79,7 +79,7 @@ class Unit(NamedTuple):
     pid_file: str = ""
 
     @property
-    def only_groups(self) -> bool:
+    def is_wrapper(self) -> bool:
         """True if the unit only runs /bin/true, like Debian's postgresql.service."""
         return bool(self.commands) and all(command[0] in _NO_OPERATION for command in self.commands)
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 import time
 from typing import NamedTuple
 
-from mailha.cluster.cib import every, without_instance
+from mailha.cluster.cib import all_resources, without_instance
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
@@ -71,14 +71,14 @@ def _require_upgrading_service(resource: ManagedResource) -> None:
     if resource.cib is None or any(map(product.upgrades_data, resource.possible("services"))):
         return
     candidates = []
-    for primitive in every(resource.cib):
+    for primitive in all_resources(resource.cib):
         if primitive.agent == product.type:
             candidate = ManagedResource(primitive.identifier, product, resource.cib, primitive)
             if any(map(product.upgrades_data, candidate.possible("services"))):
                 candidates.append(f"'{primitive.identifier}'")
     raise errors.Failed(
         f"'{resource.name}' never needs an approval: it does not run {product.name}'s "
-        f"{product.keeper}, the only service that upgrades the data",
+        f"{product.version_service}, the only service that upgrades the data",
         remedy=f"name {' or '.join(candidates)}" if candidates else "")
 
 

@@ -25,13 +25,13 @@ from mailha.cluster import cib, constraints, pacemaker
 from mailha.cluster.pacemaker import Status
 from mailha.common import errors
 from mailha.node import mounts, space
-from mailha.node.commands import ENVIRONMENT, ending
+from mailha.node.commands import ENVIRONMENT, describe_exit
 from mailha.node.machine import Machine
 from mailha.site import backup
-from mailha.site.backup import DIRECTORY, QUESTION, UNIT, Database
+from mailha.site.backup import DIRECTORY, QUERY_TIMEOUT, UNIT, DatabaseDump
 from mailha.status.gather import View
-from mailha.steps.cluster import SERVING
-from mailha.steps.runner import Say
+from mailha.steps.cluster import SERVING_TIMEOUT
+from mailha.steps.runner import Reporter
 
 LEASE = 120.0
 """Promise: if the node dies during a backup with --stop, the other node starts the services within
@@ -60,14 +60,15 @@ class BackupPlan(NamedTuple):
     node: str
     points: list[str]
     paths: list[str]
-    databases: list[Database]
+    databases: list[DatabaseDump]
     stopped: list[str]
     watched: list[str]
 
 
-def plan(machine: Machine, view: View, resources: backup.Resources, *, stop: bool) -> BackupPlan:
+def plan(machine: Machine, view: View, resources: backup.BackupResources, *,
+         stop: bool) -> BackupPlan:
     """Return the plan for the node that has the disks. Raises errors.Failed."""
-    situation, site = view.situation, backup.listed(machine)
+    situation, site = view.situation, backup.read_site_list(machine)
     status, stopped = situation.status, resources.services if stop else []
     if stop and view.service.server not in stopped:
         raise errors.Failed(f"stopping '{view.service.server}' would also unmount a disk",
@@ -89,7 +90,7 @@ def plan(machine: Machine, view: View, resources: backup.Resources, *, stop: boo
 class Backup:
     """Runs a backup plan. Its methods raise errors.Failed and KeyboardInterrupt."""
 
-    def __init__(self, machine: Machine, planned: BackupPlan, say: Say) -> None:
+    def __init__(self, machine: Machine, planned: BackupPlan, say: Reporter) -> None:
         self._machine = machine
         self._plan = planned
         self._say = say
@@ -154,31 +155,32 @@ class Backup:
              # At shutdown, this service must stop while Pacemaker still runs.
              "--property=After=pacemaker.service",
              *(f"--property=ExecStopPost=-{shlex.join(words)}" for words in cleanup),
-             "tail", f"--pid={os.getpid()}", "--follow", "/dev/null"], timeout=QUESTION)
+             "tail", f"--pid={os.getpid()}", "--follow", "/dev/null"], timeout=QUERY_TIMEOUT)
         try:
             yield
         finally:
             # Exit code 5: the administrator has already stopped the service.
-            self._machine.children.run(["systemctl", "stop", UNIT], timeout=SERVING, accept=(0, 5))
+            self._machine.children.run(["systemctl", "stop", UNIT], timeout=SERVING_TIMEOUT,
+                                       accept=(0, 5))
             for child in self._children:
                 child.kill()        # a child may not have entered its scope yet
 
     def _cleanup_service_runs(self) -> bool:
-        return self._machine.children.run(["systemctl", "is-active", UNIT], timeout=QUESTION,
+        return self._machine.children.run(["systemctl", "is-active", UNIT], timeout=QUERY_TIMEOUT,
                                           accept=range(256)).code == 0
 
     def _prepare_directory(self) -> None:
         """Create the directory for the dumps, and save the CIB in it."""
         machine = self._machine
-        machine.children.run(["rm", "-rf", machine.root + DIRECTORY], timeout=SERVING)
+        machine.children.run(["rm", "-rf", machine.root + DIRECTORY], timeout=SERVING_TIMEOUT)
         machine.files.make_directory(DIRECTORY, 0o700)
         machine.files.write_atomic(f"{DIRECTORY}/cib.xml",
-                                   pacemaker.ask(machine, cib.QUERY, QUESTION), 0o600)
+                                   pacemaker.run_tool(machine, cib.QUERY, QUERY_TIMEOUT), 0o600)
 
-    def _dump(self, database: Database) -> None:
+    def _dump(self, database: DatabaseDump) -> None:
         """Dump one database. A file size limit keeps the dump from filling the disk."""
         self._say(f"{self._plan.node}: dump {database.name}")
-        [disk] = space.measure(self._machine, [DIRECTORY], QUESTION)
+        [disk] = space.measure(self._machine, [DIRECTORY], QUERY_TIMEOUT)
         blocks = max(0, disk.free - min(RESERVE, (disk.used + disk.free) // 10)) // 512
         file = self._machine.root + database.file
         environment = {**ENVIRONMENT, "HOME": os.path.expanduser("~root"), "file": file,
@@ -197,7 +199,7 @@ class Backup:
         if code:
             raise errors.Failed(
                 f"the dump of {database.name} failed, so no backup was made: "
-                f"{' '.join(lines[-3:]) or f'it {ending(code)}'}",
+                f"{' '.join(lines[-3:]) or f'it {describe_exit(code)}'}",
                 remedy=f"fix the cause, or use --no-dump {database.name}")
 
     def _stop_services(self) -> None:
@@ -206,13 +208,13 @@ class Backup:
         self._say(f"{self._plan.node}: stop {', '.join(stopped)}")
         self._renewed = clock.monotonic()
         # A node that died may have left the constraint.
-        pacemaker.ask(self._machine, [
+        pacemaker.run_tool(self._machine, [
             CIBADMIN, "--modify", "--allow-create", "--scope", "constraints", "--xml-text",
-            backup.ban(stopped, clock.wall() + LEASE)], QUESTION)
-        deadline = clock.monotonic() + SERVING
+            backup.ban(stopped, clock.wall() + LEASE)], QUERY_TIMEOUT)
+        deadline = clock.monotonic() + SERVING_TIMEOUT
         while running := self._running(self._check()):
             if clock.monotonic() > deadline:
-                raise errors.Failed(f"'{running[0]}' did not stop within {SERVING:.0f} s, so no "
+                raise errors.Failed(f"'{running[0]}' did not stop within {SERVING_TIMEOUT:.0f} s, so no "
                                     "backup was made", remedy="'mailha why' shows the cause")
             clock.sleep(POLL / 4)
         self._are_stopped = True
@@ -226,7 +228,8 @@ class Backup:
         self._check()
         # Newer releases of systemd would expand "$NAME" in the arguments.
         literal = ["--expand-environment=no"] if b"--expand-environment" in \
-            self._machine.children.run(["systemd-run", "--help"], timeout=QUESTION).stdout else []
+            self._machine.children.run(["systemd-run", "--help"],
+                                       timeout=QUERY_TIMEOUT).stdout else []
         child = subprocess.Popen(
             ["systemd-run", "--scope", "--quiet", "--collect", "--description=mailha backup",
              f"--unit={UNIT}-{os.getpid()}-{len(self._children)}", *literal,
@@ -241,7 +244,7 @@ class Backup:
 
     def _check(self) -> Status:
         """Raise if the backup must be aborted. Otherwise renew the ban and return the status."""
-        status, node = pacemaker.status(self._machine, QUESTION), self._plan.node
+        status, node = pacemaker.status(self._machine, QUERY_TIMEOUT), self._plan.node
         for name in self._plan.watched:
             if node not in status.places.get(name, ()) or name in status.changing:
                 raise errors.Failed(f"the backup was aborted, because Pacemaker is stopping "
@@ -257,7 +260,7 @@ class Backup:
             raise errors.Failed("the backup was aborted, because the services did not stay stopped",
                                 remedy="'mailha why' shows the cause")
         if now - self._renewed >= RENEW:
-            pacemaker.ask(self._machine, [CIBADMIN, "--modify", "--xml-text", backup.ban_end(
-                self._machine.clock.wall() + LEASE)], QUESTION)
+            pacemaker.run_tool(self._machine, [CIBADMIN, "--modify", "--xml-text", backup.ban_end(
+                self._machine.clock.wall() + LEASE)], QUERY_TIMEOUT)
             self._renewed = now
         return status

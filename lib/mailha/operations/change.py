@@ -15,22 +15,22 @@ from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.node.sockets import canonical
 from mailha.operations import unit, watchdog
-from mailha.operations.watchdog import Watchdog
+from mailha.operations.watchdog import WatchdogConfig
 from mailha.site import devices, model
 from mailha.site.devices import BMC_PASSWORD, PASSWORD, FencingDevice
 from mailha.site.model import Pair, Site
-from mailha.site.node import DIRECTORY, SiteNode, leave
+from mailha.site.node import DIRECTORY, SiteNode, remove_keys
 from mailha.steps import addresses, cluster, configuration, corosync, fencing_changes, node_timeout
 from mailha.steps.fencing_changes import CERTIFICATE, NEXT
 from mailha.steps.step import Step
-from mailha.steps.watchdog import RelyOnWatchdog, TryWatchdog
+from mailha.steps.watchdog import EnableWatchdogFencing, VerifyWatchdog
 from mailha.sync.cluster import addresses as floating_addresses
 
 RECORD = f"{DIRECTORY}/change.json"
 
 
 @dataclass
-class Change:
+class PairChange:
     """The new values. An empty value, None or 0 means no change.
 
     bmcs: the new address of each node's BMC. user: the user of both BMCs. passwords: the password
@@ -50,13 +50,13 @@ class Change:
     old: list[str] = field(default_factory=list)
     parameters: dict[str, dict[str, str]] = field(default_factory=dict)
     is_last: bool = False
-    watchdog: Watchdog | None = None
+    watchdog: WatchdogConfig | None = None
     node_timeout: int = 0
 
 
-def read(machine: Machine) -> Change | None:
+def read(machine: Machine) -> PairChange | None:
     """Return the unfinished change of this node, if there is one."""
-    return documents.read(machine, RECORD, Change)
+    return documents.read(machine, RECORD, PairChange)
 
 
 def bmcs(site: Site) -> dict[str, FencingDevice]:
@@ -67,8 +67,8 @@ def bmcs(site: Site) -> dict[str, FencingDevice]:
             and node_devices[0].parameters.get("password_script") == BMC_PASSWORD}
 
 
-def plan(pair: Pair, change: Change, passwords: Mapping[str, str],
-         confirm: Callable[[str, str], None]) -> Change:
+def plan(pair: Pair, change: PairChange, passwords: Mapping[str, str],
+         confirm: Callable[[str, str], None]) -> PairChange:
     """Verify a change, and add the fields that its steps need. Raises errors.Failed.
 
     passwords: the new password of each password script.
@@ -85,7 +85,7 @@ def plan(pair: Pair, change: Change, passwords: Mapping[str, str],
                    parameters=_fencing_parameters(pair, change, confirm))
 
 
-def _old_addresses(pair: Pair, change: Change) -> list[str]:
+def _old_addresses(pair: Pair, change: PairChange) -> list[str]:
     """Verify the new addresses, and return the old ones that must be replaced in files."""
     site, old = pair.site, set(change.old)
     floating = list(map(canonical, floating_addresses(model.configuration(pair.active))))
@@ -94,7 +94,7 @@ def _old_addresses(pair: Pair, change: Change) -> list[str]:
             continue
         if current or new not in floating:
             addresses.require_free(pair.nodes, new)
-        addresses.place(pair.nodes, new)
+        addresses.find_network(pair.nodes, new)
         if current:
             addresses.require_unbound(pair, current)
             old.add(current)
@@ -104,7 +104,7 @@ def _old_addresses(pair: Pair, change: Change) -> list[str]:
     return sorted(old - {change.address or site.ip, change.address6 or site.ip6})
 
 
-def _fencing_parameters(pair: Pair, change: Change, confirm: Callable[[str, str], None]
+def _fencing_parameters(pair: Pair, change: PairChange, confirm: Callable[[str, str], None]
                         ) -> dict[str, dict[str, str]]:
     """Query each node's power with the new values, and return the new device parameters."""
     current = bmcs(pair.site)
@@ -136,13 +136,13 @@ def _fencing_parameters(pair: Pair, change: Change, confirm: Callable[[str, str]
 
 def discard(machine: Machine, pair: Pair) -> None:
     """Remove the passwords that plan() has tested, unless an unfinished change needs them."""
-    unfinished = read(machine) or Change()
+    unfinished = read(machine) or PairChange()
     for node in pair.nodes:
         node.run("rm -f " + " ".join(program + NEXT for program in (BMC_PASSWORD, PASSWORD)
                                      if program not in unfinished.passwords))
 
 
-def steps(machine: Machine, pair: Pair, change: Change) -> list[Step]:
+def steps(machine: Machine, pair: Pair, change: PairChange) -> list[Step]:
     """Return the steps of a change that plan() has verified."""
     result: list[Step] = [fencing_changes.SetPassword(node, program)
                           for program in change.passwords for node in pair.nodes]
@@ -157,13 +157,13 @@ def steps(machine: Machine, pair: Pair, change: Change) -> list[Step]:
     if change.address or change.address6 or change.old:
         result += _address_steps(pair, change)
     for step in watchdog.steps(machine, pair, change.watchdog) if change.watchdog else ():
-        if isinstance(step, TryWatchdog) and not step.node.address:
-            result.append(HandOver(machine, pair, step, change))
+        if isinstance(step, VerifyWatchdog) and not step.node.address:
+            result.append(HandOverChange(machine, pair, step, change))
         result.append(step)
     return result
 
 
-def _address_steps(pair: Pair, change: Change) -> list[Step]:
+def _address_steps(pair: Pair, change: PairChange) -> list[Step]:
     """Return the steps for the addresses.
 
     The files change before the IPv4 address, so the MTA starts with the new one.
@@ -186,19 +186,19 @@ def _address_steps(pair: Pair, change: Change) -> list[Step]:
 def simulate(planned: list[Step]) -> None:
     """Simulate the resource changes, so that a bad one fails early. Raises errors.Failed."""
     for step in planned:
-        if isinstance(step, (addresses.SetAddress, RelyOnWatchdog)) and not step.done():
+        if isinstance(step, (addresses.SetAddress, EnableWatchdogFencing)) and not step.done():
             step.simulate()
 
 
-class HandOver(Step):
+class HandOverChange(Step):
     """Hand the task over to the other node, because the next step resets this node."""
 
-    def __init__(self, machine: Machine, pair: Pair, reset: Step, change: Change) -> None:
+    def __init__(self, machine: Machine, pair: Pair, reset: Step, change: PairChange) -> None:
         super().__init__(reset.node)
         self._machine = machine
         self._other = next(node for node in pair.nodes if node is not reset.node)
         self._reset = reset
-        self._rest = Change(is_last=True, watchdog=change.watchdog)
+        self._rest = PairChange(is_last=True, watchdog=change.watchdog)
         self.title = f"hand the remaining steps over to {self._other.name}"
 
     def done(self) -> bool:
@@ -212,12 +212,12 @@ class HandOver(Step):
         unit.hand_over(self._machine, self._other, ["setup"], f"{self.node.name} is reset")
 
 
-class Finish(Step):
+class FinishChange(Step):
     """Remove the record, and also the login on the other node if setup no longer needs it."""
 
     title = "remove the files of this change"
 
-    def __init__(self, here: SiteNode, other: SiteNode, change: Change) -> None:
+    def __init__(self, here: SiteNode, other: SiteNode, change: PairChange) -> None:
         super().__init__(here)
         self._other = other
         self._change = change
@@ -233,4 +233,4 @@ class Finish(Step):
         for node in (self._other, self.node):
             node.run(f"rm -f {BMC_PASSWORD}{NEXT} {PASSWORD}{NEXT}")
         if self._change.is_last:
-            leave([self.node, self._other])
+            remove_keys([self.node, self._other])

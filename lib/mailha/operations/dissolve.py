@@ -14,7 +14,7 @@ from typing import Iterator, Mapping, Sequence
 
 from mailha.check.cluster import is_on
 from mailha.cluster import mirrors
-from mailha.cluster.cib import Cib, Resource, every
+from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.cluster.disks import FILESYSTEM
 from mailha.common import errors
 from mailha.node import documents, mounts
@@ -25,14 +25,14 @@ from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.services import contents, guards, records
 from mailha.site import disks, model
 from mailha.site.model import ADDRESS, PING, Pair
-from mailha.site.node import DIRECTORY, SiteNode, leave, remote
+from mailha.site.node import DIRECTORY, SiteNode, remote, remove_keys
 from mailha.steps import addresses, cluster, single, units, watchdog
 from mailha.steps.single import SingleMachine
 from mailha.steps.step import Step
 
 RECORD = f"{DIRECTORY}/undo.json"
 
-BY_HAND = "follow the runbook 'Back to one machine' in /usr/share/doc/mailha/docs/runbooks.md"
+MANUAL_REMEDY = "follow the runbook 'Back to one machine' in /usr/share/doc/mailha/docs/runbooks.md"
 
 
 def read(machine: Machine) -> SingleMachine | None:
@@ -49,12 +49,12 @@ def record(nodes: Sequence[SiteNode], planned: SingleMachine) -> None:
 def require_possible(running: Cib) -> None:
     """Raise errors.Failed if the cluster has a resource that the single machine could not run."""
     model.of_configuration(running, contents.Contents())
-    for resource in every(running):
+    for resource in all_resources(running):
         if not (resource.standard in ("stonith", "systemd") or resource.provider == "mailha"
                 or resource.agent in (ADDRESS, PING, mirrors.AGENT)
                 or resource.agent == FILESYSTEM and resource.value("device").startswith("/")):
             raise errors.Failed(f"--undo cannot run '{resource.identifier}' ({resource.agent}) "
-                                "without the cluster; nothing was changed", remedy=BY_HAND)
+                                "without the cluster; nothing was changed", remedy=MANUAL_REMEDY)
 
 
 def plan(pair: Pair) -> SingleMachine:
@@ -65,13 +65,13 @@ def plan(pair: Pair) -> SingleMachine:
     if 'managed="false"' in active.run("crm_mon -1r --output-as=xml"):
         raise errors.Failed("some resources are unmanaged, so Pacemaker would not stop them; "
                             "nothing was changed", remedy="'mailha check' shows how to fix that")
-    used = [resource for resource in every(running) if not resource.is_stopped]
+    used = [resource for resource in all_resources(running) if not resource.is_stopped]
     names = [resource.identifier for resource in used if resource.identifier in in_cluster(running)]
     for name in names:
         if model.locate(active, name) != site.active:
             raise errors.Failed(f"'{name}' does not run on {active.name}; nothing was changed",
                                 remedy="'mailha status' shows why")
-    resources = [resource.value("drbd_resource") for resource in every(running)
+    resources = [resource.value("drbd_resource") for resource in all_resources(running)
                  if resource.agent == mirrors.AGENT]
     backing = _backing(pair, used, resources)
     started = [*active.call(_recorded_units, resources=names),
@@ -101,7 +101,7 @@ def _backing(pair: Pair, used: Sequence[Resource], resources: Sequence[str]) -> 
     for name in resources:
         if name not in (volume.resource for volume in volumes.values()):
             raise errors.Failed(f"the cluster does not mount a device of the DRBD resource "
-                                f"'{name}' directly; nothing was changed", remedy=BY_HAND)
+                                f"'{name}' directly; nothing was changed", remedy=MANUAL_REMEDY)
         for node in pair.nodes:
             if not node.exists(single.resource_file(name)):
                 raise errors.Failed(
@@ -191,10 +191,11 @@ def steps(nodes: Sequence[SiteNode], planned: SingleMachine) -> list[Step]:
             single.StopTimer(standby), single.StopTimer(active), *leaving,
             *(single.RemoveMirror(node, name) for node in (active, standby)
               for name in planned.mirrors),
-            single.KeepSite(active, planned), single.StartSite(active, planned), Forget(nodes)]
+            single.WriteSiteUnit(active, planned), single.StartSite(active, planned),
+            FinishUndo(nodes)]
 
 
-class Forget(Step):
+class FinishUndo(Step):
     """Remove the remaining files and keys of the pair. nodes: this machine first."""
 
     title = "remove the list of the site, and the keys of both machines"
@@ -212,4 +213,4 @@ class Forget(Step):
         for node, other in zip(self._nodes[::-1], self._nodes):
             node.run(f"mailha sync pair {other.name} --remove >/dev/null 2>&1 || :\n"
                      f"rm -f {contents.FILE} {DIRECTORY}/answers {RECORD}")
-        leave(self._nodes)
+        remove_keys(self._nodes)

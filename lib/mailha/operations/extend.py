@@ -13,7 +13,7 @@ from dataclasses import replace
 from typing import NamedTuple, Sequence
 
 from mailha.check import companions
-from mailha.cluster.cib import Cib, every
+from mailha.cluster.cib import Cib, all_resources
 from mailha.common import errors, text_files
 from mailha.operations import setup
 from mailha.products import programs
@@ -24,7 +24,7 @@ from mailha.services.contents import MAILSERVER, MTA, Contents
 from mailha.site import model, render, survey
 from mailha.site.model import Pair, Site
 from mailha.site.render import Patch
-from mailha.site.survey import Survey
+from mailha.site.survey import SiteSurvey
 from mailha.steps import adoption, cluster, configuration, corosync, postfix
 from mailha.steps.adoption import Adoption
 from mailha.steps.step import Step
@@ -40,14 +40,14 @@ class Extension(NamedTuple):
     pair: Pair
     before: Contents
     converts: bool
-    survey: Survey
+    survey: SiteSurvey
 
 
-def is_whole(running: Cib, site: Site) -> bool:
+def moves_whole_site(running: Cib, site: Site) -> bool:
     """Return True if a pair moves its whole site, and any conversion is finished."""
     return bool(site.contents.group) and any(
         resource.identifier == site.sync and resource.value("profile") == "site"
-        for resource in every(running))
+        for resource in all_resources(running))
 
 
 def plan(pair: Pair, stays: Sequence[str] = (), both: Sequence[str] = (), moves: Sequence[str] = ()
@@ -63,7 +63,7 @@ def plan(pair: Pair, stays: Sequence[str] = (), both: Sequence[str] = (), moves:
     before = site.contents if site.contents.group else _initial_contents(pair, running)
     answered = before._replace(machine=sorted({*before.machine, *stays}),
                                both=sorted({*before.both, *both}))
-    rule = {**survey.rule(answered, running, pair.active.name), "moves": moves}
+    rule = {**survey.existing_decisions(answered, running, pair.active.name), "moves": moves}
     site_survey = survey.of_node(pair.active, **rule)
     if site.database is None and MARIADB.agent.name in site_survey.products:
         site_survey = survey.of_node(pair.active, **rule, strict=True)
@@ -77,31 +77,32 @@ def plan(pair: Pair, stays: Sequence[str] = (), both: Sequence[str] = (), moves:
         [database] = survey.resources(pair.active, MARIADB.agent.name, [], site_survey)
         site = replace(site, database=database)
     return Extension(pair._replace(site=replace(site, contents=listed)), before,
-                     not is_whole(running, pair.site), site_survey)
+                     not moves_whole_site(running, pair.site), site_survey)
 
 
 def _initial_contents(pair: Pair, running: Cib) -> Contents:
     """Return the contents for a pair that has none yet, with the answers of earlier setups."""
     site = pair.site
     server = in_cluster(running)[site.server[-1].name].agent.name
-    stays = text_files.names(
-        text_files.decode(os.fsencode(pair.active.ask(f"cat {companions.STAYS}"))))
+    stays = text_files.parse_list(
+        text_files.decode(os.fsencode(pair.active.query(f"cat {companions.ONE_NODE_FILE}"))))
     return Contents(server, server, site.ip, site.nodes, machine=stays, address6=site.ip6)
 
 
-def _claim(site_survey: Survey, running: Cib, before: Contents) -> None:
+def _claim(site_survey: SiteSurvey, running: Cib, before: Contents) -> None:
     """Mark the units that the cluster already runs as claimed by their resources."""
     products = set(in_cluster(running).values())
     for name in list(site_survey.claimed):
         if any(product.runs_unit(name) for product in products):
             site_survey.claimed[name] = before.guarded.get(name, "")
-    for resource in every(running):
+    for resource in all_resources(running):
         if resource.standard in ("systemd", "service", "lsb"):
             name = resource.type if "." in resource.type else f"{resource.type}.service"
             site_survey.claimed[name] = ""
 
 
-def _keep_known(pair: Pair, before: Contents, listed: Contents, site_survey: Survey) -> Contents:
+def _keep_known(pair: Pair, before: Contents, listed: Contents,
+                site_survey: SiteSurvey) -> Contents:
     """Return the contents with each old unit unchanged, even if it is not running now.
 
     A unit is dropped only if it was removed or masked, or if it now belongs to the machine.
@@ -126,10 +127,10 @@ def steps(extension: Extension) -> list[Step]:
     """Return the steps that extend the pair."""
     pair, site_survey = extension.pair, extension.survey
     site, active, listed = pair.site, pair.active, pair.site.contents
-    old = cluster.is_old(active)
-    rows = [row for row in programs.of_site(listed) if row is not programs.POSTFIX
-            and (extension.converts or row not in programs.of_site(extension.before))]
-    is_new = site.database is not None and not cluster.has(active, site.database.name)
+    old = cluster.is_old_pacemaker(active)
+    rows = [row for row in programs.rows_for_site(listed) if row is not programs.POSTFIX
+            and (extension.converts or row not in programs.rows_for_site(extension.before))]
+    is_new = site.database is not None and not cluster.has_element(active, site.database.name)
     current_site = replace(site, database=None) if is_new else site
 
     def database() -> Patch:
@@ -141,21 +142,21 @@ def steps(extension: Extension) -> list[Step]:
               *map(corosync.DelayBoot, pair.nodes),
               adoption.ConfigurePrograms(pair, rows)]
     if extension.converts:
-        result += [adoption.BeginList(pair),
+        result += [adoption.CreateSiteList(pair),
                    cluster.ApplyPatch(active, "add the resources of the site",
                                       lambda: render.conversion(current_site, old=old)),
                    cluster.ApplyPatch(active, "make the mail services depend on their directories",
-                                      lambda: render.dependence(current_site, old=old))]
+                                      lambda: render.mount_constraints(current_site, old=old))]
     for batch in _adoptions(extension):
         result += [adoption.CopyDirectories(batch), adoption.MountDirectories(batch)]
     if site.mta is None and POSTFIX.agent.name in site_survey.products:
         result.append(postfix.AddPostfix(pair))
-    result.append(adoption.FinishList(pair))
+    result.append(adoption.CompleteSiteList(pair))
     if is_new:
         result += [cluster.ApplyPatch(active, "add the resource of MariaDB", database),
                    cluster.GuardProducts(pair.standby, [MARIADB.resource])]
-    return [*result, *(configuration.RelayOwnMail(node, pair, rows) for node in pair.nodes),
-            *(configuration.AddressOwnMail(node, active) for node in pair.nodes),
+    return [*result, *(configuration.RelayLocalMail(node, pair, rows) for node in pair.nodes),
+            *(configuration.SetRelayOrigin(node, active) for node in pair.nodes),
             adoption.SyncWholeSite(pair), configuration.PushConfiguration(pair),
             *([adoption.SwitchoverTest(pair)] if extension.converts else [])]
 
@@ -163,9 +164,10 @@ def steps(extension: Extension) -> list[Step]:
 def _adoptions(extension: Extension) -> list[Adoption]:
     """Return the new directories, grouped by the units that use them."""
     pair = extension.pair
-    users = pair.active.call(adoption.users_of, directories=extension.survey.inventory.directories,
+    users = pair.active.call(adoption.units_using,
+                             directories=extension.survey.inventory.directories,
                              names=[unit.name for unit in pair.site.contents.units],
-                             timeout=survey.LONGEST)
+                             timeout=survey.INVENTORY_TIMEOUT)
     batches: dict[tuple[str, ...], list[str]] = {}
     for directory, names in users.items():
         batches.setdefault(tuple(names), []).append(directory)

@@ -16,7 +16,7 @@ from mailha.common import errors
 from mailha.node.space import size
 from mailha.products.product import Volume
 from mailha.site import disks
-from mailha.site.disks import Device, DrbdVolume, FileSystem, VolumeGroup
+from mailha.site.disks import BlockDevice, DrbdVolume, FileSystem, VolumeGroup
 from mailha.site.node import SiteNode
 from mailha.steps import drbd, growing
 from mailha.steps.growing import fills
@@ -27,14 +27,14 @@ class NoRoom(errors.Failed):
     """A mail disk cannot grow until the administrator has enlarged the storage below it."""
 
 
-class Request(NamedTuple):
+class SizeRequest(NamedTuple):
     """A size from the command line. amount: in bytes. is_added: relative to the current size."""
 
     amount: int
     is_added: bool
 
     @classmethod
-    def parse(cls, text: str) -> Request:
+    def parse(cls, text: str) -> SizeRequest:
         """Parse a size such as "+50G". Raises Invalid."""
         match = re.fullmatch(r"(\+?)(\d{1,9}(?:\.\d+)?)([MGT])(?:i?B)?", text, re.IGNORECASE)
         if not match:
@@ -51,7 +51,7 @@ class Backing(NamedTuple):
     """
 
     node: SiteNode
-    device: Device
+    device: BlockDevice
     group: VolumeGroup | None = None
 
     @property
@@ -71,16 +71,16 @@ class Growth(NamedTuple):
     is_mirrored: bool
 
 
-class Plan(NamedTuple):
+class GrowPlan(NamedTuple):
     """The steps for all mail disks. remarks: sentences for the administrator."""
 
     steps: list[Step]
     remarks: list[str]
 
 
-def choose(volumes: Sequence[Volume], directory: str, request: Request | None) -> list[Volume]:
+def choose(volumes: Sequence[Volume], directory: str, request: SizeRequest | None) -> list[Volume]:
     """Return the mail disks that the command line selects. Raises errors.Failed."""
-    places = errors.listed([volume.place for volume in volumes])
+    places = errors.join_names([volume.place for volume in volumes])
     if directory:
         holders = [(len(path), number) for number, volume in enumerate(volumes)
                    for path in (volume.place, *volume.directories)
@@ -95,7 +95,8 @@ def choose(volumes: Sequence[Volume], directory: str, request: Request | None) -
     return list(volumes)
 
 
-def plan(nodes: Sequence[SiteNode], volumes: Sequence[Volume], request: Request | None) -> Plan:
+def plan(nodes: Sequence[SiteNode], volumes: Sequence[Volume],
+         request: SizeRequest | None) -> GrowPlan:
     """Return the steps for the disks that have room. Raises errors.Failed, also if none has room.
 
     It changes nothing, except that the kernel rescans the size of SCSI disks.
@@ -114,12 +115,13 @@ def plan(nodes: Sequence[SiteNode], volumes: Sequence[Volume], request: Request 
         if groups.count(group) > 1:
             raise errors.Failed(f"several mail disks are in the volume group {group}",
                                 remedy="name one disk and its size: mailha grow DIRECTORY +SIZE")
-    return Plan([step for growth in growths for step in growth.steps],
-                [*(f"Note: {refusal}." for refusal in refusals),
-                 *([growing.NO_FAILOVER] if any(growth.is_mirrored for growth in growths) else [])])
+    return GrowPlan([step for growth in growths for step in growth.steps],
+                    [*(f"Note: {refusal}." for refusal in refusals),
+                     *([growing.NO_FAILOVER] if any(growth.is_mirrored for growth in growths)
+                       else [])])
 
 
-def _plan_disk(nodes: Sequence[SiteNode], volume: Volume, request: Request | None) -> Growth:
+def _plan_disk(nodes: Sequence[SiteNode], volume: Volume, request: SizeRequest | None) -> Growth:
     """Return the steps for one mail disk. Raises NoRoom and errors.Failed."""
     place, path = volume.place, disks.path_of(volume.device)
     nodes, mounted = _find_mount(nodes, place)
@@ -167,11 +169,11 @@ def _drbd_volumes(nodes: Sequence[SiteNode], path: str) -> dict[SiteNode, DrbdVo
 def _check_mirror(active: SiteNode, resource: str) -> errors.Failed | None:
     """Return None for a healthy mirror, and an error during a resync. Raise it for other faults."""
     mirror = drbd.status(active, resource)
-    if mirror and not mirror.behind:
+    if mirror and not mirror.why_behind:
         return None
     refusal = errors.Failed(
         f"nothing was changed: the DRBD resource '{resource}' has no second copy "
-        f"({mirror.behind if mirror else 'it does not run'})",
+        f"({mirror.why_behind if mirror else 'it does not run'})",
         remedy="run 'mailha grow' again when 'mailha status' shows both copies up to date")
     if not mirror or not mirror.done:
         raise refusal
@@ -194,7 +196,7 @@ def _shared(node: SiteNode, path: str) -> Backing:
     return Backing(node, device)
 
 
-def _goal(backings: Sequence[Backing], place: str, current: int, request: Request | None, *,
+def _goal(backings: Sequence[Backing], place: str, current: int, request: SizeRequest | None, *,
           is_shared: bool) -> int:
     """Return the new size of the backing storage in bytes. Raises NoRoom and errors.Failed.
 
@@ -241,9 +243,9 @@ def _no_room(reason: str, short: Sequence[Backing]) -> NoRoom:
     return NoRoom(reason, remedy="; ".join(remedies))
 
 
-def _describe(device: Device) -> str:
+def _describe(device: BlockDevice) -> str:
     """Return the name and size of a device, and what else must grow with it."""
-    parents = errors.listed([parent.name for parent in device.parents])
+    parents = errors.join_names([parent.name for parent in device.parents])
     hint = {"part": f", a partition of {parents}: use growpart, or 'partx -u' if it has grown",
             "mpath": f", on each of its paths {parents}",
             "lvm": ": use lvextend"}.get(device.kind, f", on {parents}" if parents else "")

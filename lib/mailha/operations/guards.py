@@ -131,7 +131,7 @@ def _query(machine: Machine, guard: GuardFile) -> tuple[str, str]:
     if unit.load != "loaded":
         return at_boot, (f"the unit does not exist (systemd: {unit.load}); it will be guarded when "
                          "it is installed")
-    flaw = guards.flaw(machine, unit, guard.owner)
+    flaw = guards.find_problem(machine, unit, guard.owner)
     return at_boot, f"{flaw}: see 'systemctl cat {shlex.quote(guard.unit)}'" if flaw else ""
 
 
@@ -151,7 +151,7 @@ def install(machine: Machine, resource: ManagedResource, services: str | None) -
     """Guard the units of a resource. services: the value of --services. Raises errors.Failed."""
     units = resource.product.units_of(machine, _services(resource, services), SYSTEMD_TIMEOUT,
                                       resource)
-    lock = records.take(machine, resource.name, LOCK_TIMEOUT)
+    lock = records.lock(machine, resource.name, LOCK_TIMEOUT)
     try:
         for unit in units.values():
             _refuse_other_owner(machine, resource, unit.name)
@@ -229,7 +229,7 @@ def _write(machine: Machine, resource: ManagedResource, units: dict[str, Unit]) 
     services = {name: resource.product.services[name].run_by(unit) for name, unit in units.items()}
     absent = [service for name, service in services.items() if units[name].load != "loaded"]
     loaded = [service for name, service in services.items() if units[name].load == "loaded"]
-    changed = [guards.set_up(machine, service, resource.name) for service in absent]
+    changed = [guards.install(machine, service, resource.name) for service in absent]
     if any(changed):
         # The package that installs such a unit later may not reload systemd.
         machine.systemd.reload(timeout=SYSTEMD_TIMEOUT)
@@ -251,7 +251,7 @@ def remove(machine: Machine, files: Sequence[GuardFile], warn: Warn, *, force: b
         for owner in owners:
             _refuse_active(machine, owner, warn, force=force)
         for guard in files:
-            guards.take_down(machine, guard.unit)
+            guards.uninstall(machine, guard.unit)
         return _reload(machine)
     finally:
         for lock in locks:
@@ -261,7 +261,7 @@ def remove(machine: Machine, files: Sequence[GuardFile], warn: Warn, *, force: b
 def _lock(machine: Machine, owner: str, warn: Warn, *, force: bool) -> list[FileLock]:
     """Lock a resource, so that it cannot start or stop meanwhile."""
     try:
-        return [records.take(machine, owner, LOCK_TIMEOUT)]
+        return [records.lock(machine, owner, LOCK_TIMEOUT)]
     except errors.MailhaError as error:
         if not force:
             raise

@@ -23,11 +23,11 @@ from mailha.products import programs
 from mailha.services import contents
 from mailha.services.contents import PARTS
 from mailha.site.model import Pair, Site
-from mailha.site.node import DIRECTORY, SiteNode, Unreachable, in_time, local
+from mailha.site.node import DIRECTORY, NodeUnreachable, SiteNode, local, wait_until
 from mailha.steps import (cluster, configuration, data, drbd, postfix, rehearsal, runner, units,
                           watch_timer)
 from mailha.steps.interruptions import Uninterrupted
-from mailha.steps.runner import Say
+from mailha.steps.runner import Reporter
 from mailha.steps.state import BEGUN, COMMITTED, PLAN, STOPPED
 from mailha.steps.step import Step
 
@@ -57,7 +57,7 @@ ExecStart=/usr/sbin/mailha setup --move{{options}}
 ExecStopPost=/usr/sbin/mailha setup --put-back{{options}}
 Restart=on-failure
 RestartSec=15
-TimeoutStopSec={2 * units.STOP:.0f}
+TimeoutStopSec={2 * units.STOP_TIMEOUT:.0f}
 StandardOutput=append:{LOG}
 StandardError=append:{LOG}
 
@@ -65,14 +65,14 @@ StandardError=append:{LOG}
 WantedBy=multi-user.target
 """
 
-STANDBY_RETURNS = 120.0
+STANDBY_TIMEOUT = 120.0
 """Seconds that the rollback waits for a standby that does not respond."""
 
 POLL = 0.5
 
 
 @dataclass
-class Plan:
+class MigrationPlan:
     """The input of the unit.
 
     own, other: the addresses of the original node and of the standby. mark: identifies this setup.
@@ -90,7 +90,7 @@ class Plan:
         return json.dumps({**vars(self), "site": self.site.to_json()})
 
     @classmethod
-    def read(cls, machine: Machine) -> Plan:
+    def read(cls, machine: Machine) -> MigrationPlan:
         """Return the plan of the migration that is in progress on this machine."""
         members = json.loads(machine.files.read(PLAN, contents.LARGEST))
         return cls(Site.from_json(members.pop("site")), **members)
@@ -100,11 +100,11 @@ class Plan:
         return Pair(self.site, local(machine), SiteNode(machine, self.site.standby, self.other))
 
 
-def steps(pair: Pair, plan: Plan) -> list[Step]:
+def steps(pair: Pair, plan: MigrationPlan) -> list[Step]:
     """Return the steps of the migration."""
     active, standby, site = pair.active, pair.standby, pair.site
-    copy, findings = data.Copy(), rehearsal.Findings()
-    rows = programs.of_site(site.contents)
+    copy, findings = data.CopyState(), rehearsal.RehearsalResults()
+    rows = programs.rows_for_site(site.contents)
     products = sorted(set(site.contents.guarded.values())
                       - {site.contents.resource(part) for part in PARTS})
     return [
@@ -128,7 +128,7 @@ def steps(pair: Pair, plan: Plan) -> list[Step]:
         cluster.LoadSite(pair),
         cluster.WaitForSite(pair),
         configuration.KeepReplaced(active),
-        *(configuration.RelayOwnMail(node, pair, rows) for node in pair.nodes),
+        *(configuration.RelayLocalMail(node, pair, rows) for node in pair.nodes),
         cluster.GuardProducts(standby, products),
         configuration.PushConfiguration(pair),
         *watch_timer.timers(pair)]
@@ -136,7 +136,7 @@ def steps(pair: Pair, plan: Plan) -> list[Step]:
 
 # Called by `mailha setup`, on either node
 
-def begin(original: SiteNode, plan: Plan, *, debug: bool) -> None:
+def begin(original: SiteNode, plan: MigrationPlan, *, debug: bool) -> None:
     """Start the unit on the original node. Raises errors.Failed."""
     with Uninterrupted():
         original.run(f"rm -f {LOG} {CAUSE} {BEGUN} {STOPPED} {COMMITTED}")
@@ -147,7 +147,7 @@ def begin(original: SiteNode, plan: Plan, *, debug: bool) -> None:
         original.run(f"systemctl start {UNIT}")
 
 
-def is_under_way(node: SiteNode) -> bool:
+def is_in_progress(node: SiteNode) -> bool:
     """Return True if the site of a node is being migrated. Raises errors.Failed."""
     if node.exists(EARLIER_PLAN):
         raise errors.Failed(f"an earlier release of mailha has started to migrate the mail of "
@@ -156,7 +156,7 @@ def is_under_way(node: SiteNode) -> bool:
     return node.exists(PLAN)
 
 
-def follow(original: SiteNode, show: Say) -> None:
+def follow(original: SiteNode, show: Reporter) -> None:
     """Show the output of the unit until it ends.
 
     Raises errors.Failed if the migration has failed or is not finished yet.
@@ -165,12 +165,13 @@ def follow(original: SiteNode, show: Say) -> None:
     try:
         original.run(f"[ ! -e {PLAN} ] || systemctl start --no-block {UNIT}")
         state = log.follow()
-    except Unreachable as error:
-        raise Unreachable(error.reason, remedy=f"{original.name} finishes the migration or rolls "
-                          "it back automatically; 'mailha setup' shows the result") from None
+    except NodeUnreachable as error:
+        raise NodeUnreachable(error.reason,
+                              remedy=f"{original.name} finishes the migration or rolls "
+                              "it back automatically; 'mailha setup' shows the result") from None
     if state == "ended" and original.exists(COMMITTED):
         return
-    cause = original.ask(f"cat {CAUSE}") or "the migration was interrupted"
+    cause = original.query(f"cat {CAUSE}") or "the migration was interrupted"
     if state == "ended":
         raise errors.Failed(f"{cause}. The single server runs on {original.name} as before")
     raise errors.Failed(cause,
@@ -181,7 +182,7 @@ def cancel(original: SiteNode) -> str:
     """Roll back an uncommitted migration, and describe the result. Raises errors.Failed."""
     original.run(f"""[ -e {PLAN} ] || exit 0
 [ -e {COMMITTED} ] || systemctl stop {UNIT}
-[ ! -e {PLAN} ] || systemctl start --no-block {UNIT}""", timeout=3 * units.STOP)
+[ ! -e {PLAN} ] || systemctl start --no-block {UNIT}""", timeout=3 * units.STOP_TIMEOUT)
     if not original.exists(PLAN):
         return "The site is in the cluster." if original.exists(COMMITTED) else \
             f"The single server runs on {original.name} as before."
@@ -191,7 +192,7 @@ def cancel(original: SiteNode) -> str:
 class _Log:
     """The output of the unit."""
 
-    def __init__(self, original: SiteNode, show: Say) -> None:
+    def __init__(self, original: SiteNode, show: Reporter) -> None:
         self._original = original
         self._show = show
         self._shown = 0
@@ -213,20 +214,21 @@ class _Log:
             time.sleep(POLL)
 
 
-def examine(machine: Machine) -> list[Finding]:
+def check_migration(machine: Machine) -> list[Finding]:
     """Return the finding of `mailha check` for a migration on this machine."""
     if not machine.files.exists(PLAN) or not machine.files.exists(STOPPED):
         return []
-    return [Finding("mail-moves", CRITICAL, f"{Plan.read(machine).site.title} is stopped: its mail "
+    return [Finding("mail-moves", CRITICAL,
+                    f"{MigrationPlan.read(machine).site.title} is stopped: its mail "
                     "is being moved to the disks of the cluster", "No client gets mail until the "
                     "migration is finished.", "mailha setup     # shows the progress, and resumes")]
 
 
 # The unit, on the original node
 
-def run(machine: Machine, say: Say) -> bool:
+def run(machine: Machine, say: Reporter) -> bool:
     """Migrate the site, or finish a committed migration. Return True on success."""
-    plan = Plan.read(machine)
+    plan = MigrationPlan.read(machine)
     pair = plan.pair(machine)
     try:
         if not machine.files.exists(COMMITTED):
@@ -238,7 +240,7 @@ def run(machine: Machine, say: Say) -> bool:
         runner.run(steps(pair, plan), say)
     except errors.MailhaError as error:
         pair.active.write(CAUSE, f"{error}\n", 0o600)
-        if isinstance(error, rehearsal.ClientGotIn):
+        if isinstance(error, rehearsal.LockoutBreached):
             _keep_copy(pair)
         return False
     _remove(pair.active)
@@ -252,14 +254,14 @@ def _keep_copy(pair: Pair) -> None:
             node.write(f"{pair.site.volumes[0].place}/{data.MOVED}", "rehearsal\n")
 
 
-def put_back(machine: Machine, say: Say) -> None:
+def roll_back(machine: Machine, say: Reporter) -> None:
     """Roll back: start the single server again, unless the migration is committed.
 
     This needs neither the cluster nor the standby. Raises errors.Failed.
     """
     if not machine.files.exists(PLAN) or machine.files.exists(COMMITTED):
         return
-    site, active, standby = Plan.read(machine).pair(machine)
+    site, active, standby = MigrationPlan.read(machine).pair(machine)
     say(f"{active.name}: go back to the single server")
     rehearsal.end(active, site)
     if machine.files.exists(STOPPED):
@@ -273,13 +275,13 @@ def put_back(machine: Machine, say: Say) -> None:
     data.unmount(site, active)
 
     def is_standby_stopped() -> bool:
-        with contextlib.suppress(Unreachable):
+        with contextlib.suppress(NodeUnreachable):
             rehearsal.end(standby, site)
             return True
         return False
 
     try:
-        if not in_time(STANDBY_RETURNS, is_standby_stopped):
+        if not wait_until(STANDBY_TIMEOUT, is_standby_stopped):
             say(f"  warning: {standby.name} does not respond; if it still runs the rehearsal, "
                 "restart it")
     finally:

@@ -29,7 +29,7 @@ def advice(pair: Pair) -> list[tuple[str, str]]:
     site, server = pair.site, survey.product(pair.site.contents.server)
     sender = " Outgoing mail also uses this address, so its PTR record and your SPF record must " \
         "match." \
-        if site.mta and site.mta.agent != SERVICES_AGENT or programs.EXIM in programs.of_site(
+        if site.mta and site.mta.agent != SERVICES_AGENT or programs.EXIM in programs.rows_for_site(
             site.contents) else ""
     users = server.new_user if server else "as before, on the active node."
     users = users.format(address=site.ip,

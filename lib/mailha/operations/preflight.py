@@ -13,7 +13,7 @@ import mailha
 from mailha.common import errors
 from mailha.site.inventory import Inventory
 from mailha.site.model import Pair
-from mailha.site.node import SiteNode, how_to_install
+from mailha.site.node import SiteNode, install_hint
 from mailha.steps import configuration, corosync
 
 TOOLS = {"corosync": "corosync", "cibadmin": "pacemaker-cli-utils", "mailha": "mailha",
@@ -32,8 +32,8 @@ def require_tools(nodes: Sequence[SiteNode]) -> None:
             missing.append("python3-lxml")
         if missing:
             raise errors.Failed(f"{node.name} is missing {', '.join(missing)}",
-                                remedy=how_to_install(node, *missing))
-        release = node.ask("mailha --version").rpartition(" ")[2]
+                                remedy=install_hint(node, *missing))
+        release = node.query("mailha --version").rpartition(" ")[2]
         if release != mailha.__version__:
             raise errors.Failed(f"{node.name} has mailha {release or 'of an unknown release'}, but "
                                 f"{nodes[0].name} has {mailha.__version__}",
@@ -51,17 +51,17 @@ def require_unbound(pair: Pair, inventory: Inventory) -> None:
     files = pair.active.call(configuration.bound_files, listed=pair.site.contents.to_json(),
                              others=standby_addresses,
                              running=[unit.source for unit in inventory.units],
-                             timeout=configuration.SCAN)
+                             timeout=configuration.SCAN_TIMEOUT)
     for unit in inventory.units:
         for socket in unit.listens:
             if socket.rpartition(":")[0] in active_addresses:
-                where = f" (see {errors.listed(list(files))})" if files else ""
+                where = f" (see {errors.join_names(list(files))})" if files else ""
                 raise errors.Failed(
                     f"{unit.name} listens on {socket}, an address that only {pair.active.name} has"
                     f"{where}", remedy="configure it to listen on all addresses, and restart it")
     if files:
         raise errors.Failed(
-            f"{errors.listed(list(files))} {'contains' if len(files) == 1 else 'contain'} "
+            f"{errors.join_names(list(files))} {'contains' if len(files) == 1 else 'contain'} "
             f"{next(iter(files.values()))}, an address that only {pair.active.name} has",
             remedy="use 127.0.0.1 or all addresses instead; in a list of trusted hosts, add "
                    f"{standby_addresses[0]}; or answer that the file belongs to the machine")
@@ -70,8 +70,8 @@ def require_unbound(pair: Pair, inventory: Inventory) -> None:
 def require_network_mounts(pair: Pair, inventory: Inventory, stays: Sequence[str]) -> None:
     """Raise errors.Failed if the standby lacks a network mount. stays: the paths to skip."""
     for path in inventory.network:
-        sources = [node.ask(f"findmnt --noheadings --output SOURCE --types noautofs --mountpoint "
-                            f"{shlex.quote(path)}") for node in pair.nodes]
+        sources = [node.query(f"findmnt --noheadings --output SOURCE --types noautofs --mountpoint "
+                              f"{shlex.quote(path)}") for node in pair.nodes]
         if path not in stays and not sources[1]:
             raise errors.Failed(f"{sources[0]} is mounted at {path} on {pair.active.name}, but not "
                                 f"on {pair.standby.name}", remedy="add it to /etc/fstab there and "

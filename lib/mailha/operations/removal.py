@@ -64,7 +64,7 @@ def _running_resources(machine: Machine) -> list[str]:
     """Return the resources of mailha that run on this node."""
     return sorted({name for directory in RECORDS for name in _names(machine, directory)}
                   | {name for name in _names(machine, settings.RUN_DIRECTORY)
-                     if control.holder(machine, name)})
+                     if control.sender_pid(machine, name)})
 
 
 def _names(machine: Machine, directory: str) -> list[str]:

@@ -14,7 +14,7 @@ from typing import Callable, NamedTuple, Sequence
 
 from mailha.check.cluster import is_on
 from mailha.cluster import pacemaker, quorum
-from mailha.cluster.cib import every
+from mailha.cluster.cib import all_resources
 from mailha.common import errors
 from mailha.node import documents
 from mailha.node.machine import Machine
@@ -26,18 +26,18 @@ from mailha.site import model, survey
 from mailha.site.devices import FencingDevice
 from mailha.site.inventory import Inventory
 from mailha.site.model import Pair, Site
-from mailha.site.node import DIRECTORY, SiteNode, leave, local, remote
+from mailha.site.node import DIRECTORY, SiteNode, local, remote, remove_keys
 from mailha.status.gather import View
 from mailha.steps import (cluster, configuration, corosync, disk, drbd, fencing, fencing_changes,
                           postfix, replacement, watch_timer)
-from mailha.steps.roles import QUESTION, SetService
+from mailha.steps.roles import QUERY_TIMEOUT, SetService
 from mailha.steps.step import Step
 from mailha.steps.updating import WaitForSync
 from mailha.steps.watchdog import MODULES, needs_softdog, require_usable
 
 RECORD = f"{DIRECTORY}/replace.json"
 
-BY_HAND = "follow the runbook 'Replacing a node' in /usr/share/doc/mailha/docs/runbooks.md"
+MANUAL_REMEDY = "follow the runbook 'Replacing a node' in /usr/share/doc/mailha/docs/runbooks.md"
 
 JOBS = ("/etc/cron*", "/etc/anacrontab", "/var/spool/cron*")
 """These are not copied if the pair's jobs do not move with the mail, since they would run twice."""
@@ -93,7 +93,7 @@ def require_possible(machine: Machine, view: View, node: str) -> Site:
         raise errors.Failed(f"{here} is not the active node", remedy=f"power off the new {node}, "
                             "and run 'mailha takeover' first; 'mailha status' shows the details")
     site = model.read(local(machine))
-    configured = watchdog.present(local(machine))
+    configured = watchdog.read_config(local(machine))
     reason = "has no config-sync" if not site.sync else \
         "has a watchdog that setup has not configured" \
         if is_on(situation.cib, "have-watchdog") and configured.kind == watchdog.NONE else \
@@ -104,14 +104,15 @@ def require_possible(machine: Machine, view: View, node: str) -> Site:
         f"has a DRBD resource other than {drbd.FILE}" \
         if site.mirror and (site.mirror != drbd.NAME or node not in site.backing) else ""
     if reason:
-        raise errors.Failed(f"nothing was changed, because this cluster {reason}", remedy=BY_HAND)
+        raise errors.Failed(f"nothing was changed, because this cluster {reason}",
+                            remedy=MANUAL_REMEDY)
     return site
 
 
 def is_off(machine: Machine, view: View, node: str) -> bool:
     """Return True if the old machine was fenced, shut down, or confirmed to be off."""
     return node in view.situation.status.online or node not in view.situation.status.lost \
-        and pacemaker.node_states(machine, QUESTION).get(node.lower()) == pacemaker.OFF
+        and pacemaker.node_states(machine, QUERY_TIMEOUT).get(node.lower()) == pacemaker.OFF
 
 
 def links(view: View, node: str) -> list[str]:
@@ -155,22 +156,23 @@ def require_fresh(view: View, site: Site, nodes: Sequence[SiteNode], *, is_resum
                             "installed", remedy="if it is the old machine, run 'systemctl start "
                             "corosync pacemaker' on it")
     for link in links(view, site.standby):
-        address = here.ask(f"getent ahosts {shlex.quote(link)}").partition(" ")[0]
-        if not new.ask(f"ip -oneline address show to {shlex.quote(address)}"):
+        address = here.query(f"getent ahosts {shlex.quote(link)}").partition(" ")[0]
+        if not new.query(f"ip -oneline address show to {shlex.quote(address)}"):
             raise errors.Failed(f"{new.name} does not have {link}, its address in {corosync.FILE}",
                                 remedy="give the new machine all addresses of the old one")
     if site.mirror:
         drbd.require(nodes)
-    cluster.require_agents([new], [resource.agent for resource in every(view.situation.cib)])
+    cluster.require_agents([new],
+                           [resource.agent for resource in all_resources(view.situation.cib)])
 
 
 def require_shared_disks(view: View, pair: Pair) -> None:
     """Raise errors.Failed unless the new machine sees each shared disk. Changes nothing."""
     # A volume that the cluster activates has no device on the standby.
-    if any("lvm" in resource.type.lower() for resource in every(view.situation.cib)):
+    if any("lvm" in resource.type.lower() for resource in all_resources(view.situation.cib)):
         return
     for device in (volume.device for volume in pair.site.volumes):
-        active_uuid, standby_uuid = (node.ask(f"blkid -p -s UUID -o value {shlex.quote(device)}")
+        active_uuid, standby_uuid = (node.query(f"blkid -p -s UUID -o value {shlex.quote(device)}")
                                      for node in pair.nodes)
         if active_uuid:
             disk.require_free([pair.standby], device)
@@ -191,22 +193,22 @@ def choose_disks(pair: Pair, named: Sequence[str], confirm: Confirm) -> list[str
         for device in pair.site.backing[pair.site.standby]]
     if len(set(chosen)) != len(sizes):
         raise errors.Failed(f"DRBD mirrors {len(sizes)} disks", remedy="give --disk once for each")
-    if drbd.is_made(new, [disk.device(answer) for answer in chosen]):
+    if drbd.has_metadata(new, [disk.device(answer) for answer in chosen]):
         return chosen
     for answer, size in zip(chosen, sizes):
         device = disk.device(answer)
         if not disk.exists(new, device) and answer not in disk.volume_groups(new):
             free = "; ".join(f"{name} ({description})"
-                             for name, description in disk.free(new).items())
+                             for name, description in disk.free_disks(new).items())
             raise errors.Failed(f"{new.name} has no disk or volume group {answer}", remedy=(
                 f"name a disk of {size >> 20} MiB with --disk; available: {free or 'none'}"))
-        if (room := disk.room(new, answer)) < size:
+        if (room := disk.capacity(new, answer)) < size:
             raise errors.Failed(f"{answer} on {new.name} has {room >> 20} MiB, but the mail needs "
                                 f"{size >> 20} MiB", remedy="name a larger disk with --disk")
         if disk.exists(new, device):
             replacement.require_other_disk(pair, device)
             disk.require_free([new], device)
-            if content := disk.content(new, device, "", disk.LOOK):
+            if content := disk.describe_contents(new, device, "", disk.SCAN_SECONDS):
                 confirm(f"{device} on {new.name} holds {content}, and all of it would be lost. If "
                         f"the old {new.name} had mail that {pair.active.name} lacks, save it first",
                         device)
@@ -254,7 +256,7 @@ def choose_fencing(pair: Pair, address: str, plug: str, confirm: Confirm) -> dic
 
 def choose_softdog(pair: Pair, confirm: Confirm) -> bool:
     """Return True if the new machine gets softdog. Raises errors.Failed if sbd cannot run there."""
-    configured, new = watchdog.present(pair.active), pair.standby
+    configured, new = watchdog.read_config(pair.active), pair.standby
     if configured.kind == watchdog.NONE:
         return False
     watchdog.require_not_paused(pair.site, [new])
@@ -280,23 +282,25 @@ def steps(machine: Machine, new_pair: NewPair, planned: Replacement) -> list[Ste
     """Return the steps of the replacement."""
     pair, name = new_pair.pair, planned.node
     site, here, new = pair
-    running, rows = model.configuration(here), programs.of_site(site.contents)
-    started = [resource.type for resource in every(running) if resource.standard == "systemd"]
+    running, rows = model.configuration(here), programs.rows_for_site(site.contents)
+    started = [resource.type
+               for resource in all_resources(running) if resource.standard == "systemd"]
     result: list[Step] = [
-        SetService(machine, name, in_service=False), replacement.Revoke(pair, planned.secrets),
+        SetService(machine, name, in_service=False),
+        replacement.RevokeSecrets(pair, planned.secrets),
         *setup.standby_steps(pair, new_pair.inventory, planned.conflicts),
-        replacement.CopyOwnFiles(pair), replacement.CopySite(pair, started)]
+        replacement.CopyMailhaFiles(pair), replacement.CopySite(pair, started)]
     if programs.POSTFIX in rows:
         result.append(postfix.CopyQueueMounts(pair))
-    if configuration.RelayOwnMail(here, pair, rows).done():
-        result.append(configuration.RelayOwnMail(new, pair, rows))
+    if configuration.RelayLocalMail(here, pair, rows).done():
+        result.append(configuration.RelayLocalMail(new, pair, rows))
     if planned.fencing:
         result.append(cluster.ChangeResources(
             here, f"change the fencing device of {name}",
             {fencing_changes.resource_of(here, site.fencing[name][0]): planned.fencing}))
     if site.fencing:
-        result += [fencing.TryFencing(machine, new, {node.name: node for node in pair.nodes},
-                                      _with_parameters(site.fencing[name], planned.fencing)),
+        result += [fencing.VerifyFencing(machine, new, {node.name: node for node in pair.nodes},
+                                         _with_parameters(site.fencing[name], planned.fencing)),
                    fencing_changes.RetryDevices(here)]
     testing, enabling = watchdog.replacement_steps(pair, planned.softdog)
     result += testing
@@ -306,14 +310,15 @@ def steps(machine: Machine, new_pair: NewPair, planned: Replacement) -> list[Ste
                corosync.DelayBoot(new), replacement.WaitForNode(machine, name),
                cluster.GuardProducts(new, list(in_cluster(running))),
                configuration.PairNodes(here, new), replacement.RequireConfiguration(pair),
-               replacement.BeginService(machine, name, in_service=True)]
+               replacement.PutInService(machine, name, in_service=True)]
     if watch_timer.StartTimer(here).done():
         result.append(watch_timer.StartTimer(new))
-    return [*result, Finish(pair), *[replacement.WaitForCopy(machine, name)] * bool(site.mirror),
+    return [*result, FinishReplacement(pair),
+            *[replacement.WaitForCopy(machine, name)] * bool(site.mirror),
             WaitForSync(machine, site.sync)]
 
 
-class Finish(Step):
+class FinishReplacement(Step):
     """Remove the record, and the login on the new node."""
 
     title = "remove the temporary SSH key"
@@ -329,7 +334,7 @@ class Finish(Step):
     def apply(self) -> None:
         """Remove the record and the key."""
         self.node.run(f"rm -f {RECORD}; sync {DIRECTORY}")
-        leave(self._pair.nodes)
+        remove_keys(self._pair.nodes)
 
 
 def conflicts(new_pair: NewPair) -> list[str]:

@@ -7,7 +7,7 @@ from typing import Collection
 
 from mailha.check import safety
 from mailha.check.finding import CRITICAL, Finding
-from mailha.cluster.cib import every
+from mailha.cluster.cib import all_resources
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.site import watch_settings
@@ -15,13 +15,13 @@ from mailha.site.model import SYNC
 from mailha.status import gather
 from mailha.status.gather import View
 from mailha.status.topics import FENCING, WITNESS, Topics
-from mailha.steps.roles import CONFIG_SYNC, FinishSync, MoveMail, SetService, under_way
+from mailha.steps.roles import CONFIG_SYNC, FinishSync, SetService, SwitchOverTo, pending_switchover
 from mailha.steps.step import Step
 
 
-def look(machine: Machine) -> View:
+def read_view(machine: Machine) -> View:
     """Return this node's view of the cluster. Raises errors.Failed if no cluster runs."""
-    view = gather.look(machine)
+    view = gather.read_view(machine)
     if isinstance(view, Finding):
         raise errors.Failed(view.found, remedy=view.remedy)
     return view
@@ -34,10 +34,10 @@ def node_named(view: View, name: str) -> str:
         if name.lower() in (node.lower(), node.lower().partition(".")[0]):
             return node
     raise errors.Failed(f"this cluster has no node '{name}'",
-                        remedy=f"name one of {errors.listed(nodes)}")
+                        remedy=f"name one of {errors.join_names(nodes)}")
 
 
-def other_than(view: View, node: str) -> str:
+def other_node(view: View, node: str) -> str:
     """Return the other node of a pair. Raises errors.Failed in any other cluster."""
     others = [name for name in view.situation.status.nodes if name != node]
     if len(others) != 1:
@@ -55,18 +55,19 @@ def require_active(view: View) -> str:
     return view.active
 
 
-def usual_target(view: View) -> str:
+def default_target(view: View) -> str:
     """Return the standby, or the target of a switchover that was interrupted."""
-    return under_way(view.situation.cib, view.service) or other_than(view, require_active(view))
+    return pending_switchover(view.situation.cib, view.service) or other_node(view,
+                                                                              require_active(view))
 
 
 def switchover(machine: Machine, view: View, target: str, ignored: Collection[str]) -> list[Step]:
     """Return the steps of a switchover to the target node."""
     has_sync = any(resource.agent == SYNC and view.active in view.situation.status.places.get(
-        resource.identifier, ()) for resource in every(view.situation.cib))
+        resource.identifier, ()) for resource in all_resources(view.situation.cib))
     sync = [FinishSync(machine, view.active or "", view.situation.here)] \
         if has_sync and view.active != target and CONFIG_SYNC not in ignored else []
-    return [*sync, MoveMail(machine, view.service, target)]
+    return [*sync, SwitchOverTo(machine, view.service, target)]
 
 
 def maintenance_on(machine: Machine, view: View, node: str, ignored: Collection[str]) -> list[Step]:
@@ -75,7 +76,7 @@ def maintenance_on(machine: Machine, view: View, node: str, ignored: Collection[
     An active node first does a switchover. In standby mode it could not take the mail back if the
     start failed on the other node.
     """
-    leaving = switchover(machine, view, other_than(view, node), ignored) \
+    leaving = switchover(machine, view, other_node(view, node), ignored) \
         if view.active == node else []
     return [*leaving, SetService(machine, node, in_service=False)]
 
@@ -94,7 +95,7 @@ def require_ready(machine: Machine, view: View, target: str, ignored: Collection
             if target in status.online else f"power on {target} first")
     topics = Topics.of(view.situation.cib, False)
     ignored = {*ignored, *watch_settings.read(machine)[0].ignored}
-    for finding in sorted(safety.examine(machine, [], login=True).findings, key=topics.order):
+    for finding in sorted(safety.run_checks(machine, [], login=True).findings, key=topics.order):
         name = CONFIG_SYNC if topics.agents.get(finding.resource) == SYNC else finding.check
         is_relevant = name in (CONFIG_SYNC, "mirror-behind") or target != view.active and (
             _blocks_switchover(topics, finding))

@@ -38,11 +38,11 @@ def cluster_steps(nodes: Sequence[SiteNode], links: Sequence[CommonNetwork]) -> 
 
 
 def fencing_steps(machine: Machine, site: Site, nodes: Sequence[SiteNode]
-                  ) -> list[fencing.TryFencing]:
+                  ) -> list[fencing.VerifyFencing]:
     """Return the fencing test of each node. nodes: this machine first; it restarts last."""
     by_name = {node.name: node for node in nodes}
-    return [fencing.TryFencing(machine, node, by_name, site.fencing[node.name],
-                               site.contents if node.name == site.active else None)
+    return [fencing.VerifyFencing(machine, node, by_name, site.fencing[node.name],
+                                  site.contents if node.name == site.active else None)
             for node in reversed(nodes) if site.fencing]
 
 
@@ -64,7 +64,7 @@ def prove(machine: Machine, here: SiteNode, site: Site) -> str:
 
     Raises errors.Failed if the configuration is not valid, or if a fault endangers the data.
     """
-    document = cluster.draft(here, render.new_pair(site, old=cluster.is_old(here)))
+    document = cluster.draft(here, render.new_pair(site, old=cluster.is_old_pacemaker(here)))
     votes = quorum.parse(machine.files.read(corosync.FILE).decode("utf-8", "replace"))
     report = proof.prove(reading.parse(machine.children, document.encode()), votes)
     for finding in report.findings:
@@ -74,4 +74,4 @@ def prove(machine: Machine, here: SiteNode, site: Site) -> str:
                 remedy=finding.remedy or f"'mailha prove {cluster.DRAFT}' shows the details")
     return f"Pacemaker's scheduler has simulated {report.single} faults of this configuration: " \
         f"the data are never active on two nodes. The mail recovers automatically from " \
-        f"{report.single - report.hurt} of them; 'mailha prove {cluster.DRAFT}' lists the others."
+        f"{report.single - report.with_outage} of them; 'mailha prove {cluster.DRAFT}' lists the others."

@@ -7,37 +7,37 @@ import socket
 from concurrent.futures import ThreadPoolExecutor
 
 from mailha.cluster import mirrors, pacemaker, quorum, witness
-from mailha.cluster.cib import every
+from mailha.cluster.cib import all_resources
 from mailha.common import errors
 from mailha.node import drbd
 from mailha.node.machine import Machine
-from mailha.site.node import in_time, local
+from mailha.site.node import local, wait_until
 from mailha.status import gather
 from mailha.status.gather import View
-from mailha.steps.roles import QUESTION, SetService
-from mailha.steps.runner import Say
+from mailha.steps.roles import QUERY_TIMEOUT, SetService
+from mailha.steps.runner import Reporter
 from mailha.steps.step import Step
-from mailha.steps.takeover import GoOnAlone, RaiseEpoch, UseOwnCopy, WaitForMail
+from mailha.steps.takeover import ContinueAlone, RaiseEpoch, UseLocalCopy, WaitForMail
 
 ACCEPT = "--accept-data-loss"
 
-ANSWER = 3.0
+RESPONSE_TIMEOUT = 3.0
 """Seconds to wait for a response from the other node."""
 
-BOOT = 300.0
+BOOT_TIMEOUT = 300.0
 
 PORTS = (22, 25, 143)
 
 
-def wait_for_boot(machine: Machine, say: Say) -> None:
+def wait_for_boot(machine: Machine, say: Reporter) -> None:
     """Wait while the cluster starts on this node, as it does in the first minute after a boot."""
     def is_starting() -> bool:
-        return not isinstance(gather.look(machine), View) and local(machine).test(
+        return not isinstance(gather.read_view(machine), View) and local(machine).test(
             "systemctl --quiet is-active pacemaker || systemctl list-jobs | grep -q pacemaker")
 
     if is_starting():
         say("Waiting for the cluster to start on this node. That takes about a minute.")
-        in_time(BOOT, lambda: not is_starting())
+        wait_until(BOOT_TIMEOUT, lambda: not is_starting())
 
 
 def require_alone(machine: Machine, view: View, other: str) -> None:
@@ -55,15 +55,15 @@ def require_alone(machine: Machine, view: View, other: str) -> None:
     if situation.votes.device_votes and not situation.status.quorate:
         raise errors.Failed(f"{situation.here} can reach neither {other} nor the witness, so it "
                             "has no quorum; nothing was changed",
-                            remedy=witness.go_on_alone(situation.corosync, other))
+                            remedy=witness.single_node_remedy(situation.corosync, other))
 
 
 def _sign_of_life(machine: Machine, view: View, other: str) -> str:
-    if pacemaker.node_states(machine, QUESTION).get(other.lower()) in (pacemaker.ONLINE,
-                                                                       pacemaker.STOPPED):
+    if pacemaker.node_states(machine, QUERY_TIMEOUT).get(other.lower()) in (pacemaker.ONLINE,
+                                                                            pacemaker.STOPPED):
         return "it is a member of Corosync"
     if _drbd_resources(view) and any(mirror.peer
-                                     for mirror in drbd.status(machine, QUESTION).values()):
+                                     for mirror in drbd.status(machine, QUERY_TIMEOUT).values()):
         return "DRBD is connected to it"
     _, nodes, _ = quorum.settings(view.situation.corosync)
     candidates = [value for node in nodes
@@ -82,10 +82,11 @@ def _responds(machine: Machine, address: str, port: int) -> bool:
     """Return True if a TCP port is open. Port 0 means: if the address responds to ping."""
     try:
         if port:
-            socket.create_connection((address, port), ANSWER).close()
+            socket.create_connection((address, port), RESPONSE_TIMEOUT).close()
         else:
-            machine.children.run(["ping", "-c", "1", "-W", f"{ANSWER:.0f}", "--", address],
-                                 timeout=3 * ANSWER)
+            machine.children.run(["ping", "-c", "1", "-W", f"{RESPONSE_TIMEOUT:.0f}", "--",
+                                  address],
+                                 timeout=3 * RESPONSE_TIMEOUT)
     except (OSError, errors.Failed):
         return False
     return True
@@ -93,23 +94,23 @@ def _responds(machine: Machine, address: str, port: int) -> bool:
 
 def _drbd_resources(view: View) -> list[str]:
     """Return the names of the cluster's DRBD resources."""
-    return [resource.value("drbd_resource") for resource in every(view.situation.cib)
+    return [resource.value("drbd_resource") for resource in all_resources(view.situation.cib)
             if resource.agent == mirrors.AGENT]
 
 
-def doubt_about_data(machine: Machine, view: View, other: str) -> str:
+def data_loss_risk(machine: Machine, view: View, other: str) -> str:
     """Return why this node's DRBD copy may lack mail, "" if it is proven to be the newest.
 
     DRBD reports both a stale copy and the newest one as Consistent. Raises errors.Failed for a copy
     that cannot be used at all.
     """
-    running = drbd.status(machine, QUESTION) if _drbd_resources(view) else {}
+    running = drbd.status(machine, QUERY_TIMEOUT) if _drbd_resources(view) else {}
     doubts = []
     for name in _drbd_resources(view):
         # DRBD 8.4 prints "OWN/PEER" for each volume, from the metadata if the resource is down.
         states = set(running[name].own) if name in running else {
             line.partition("/")[0] for line in machine.children.run(
-                ["drbdadm", "dstate", name], timeout=QUESTION).stdout.decode().split()}
+                ["drbdadm", "dstate", name], timeout=QUERY_TIMEOUT).stdout.decode().split()}
         unusable = states - {drbd.UP_TO_DATE, "Consistent", "Outdated"}
         if unusable or not states:
             raise errors.Failed(
@@ -130,6 +131,6 @@ def steps(machine: Machine, view: View) -> list[Step]:
     """Return the steps that start the mail when the other node is off."""
     here = view.situation.here
     return [RaiseEpoch(machine),
-            *(UseOwnCopy(machine, name, here) for name in _drbd_resources(view)),
-            GoOnAlone(machine), *[SetService(machine, here, in_service=True)]
+            *(UseLocalCopy(machine, name, here) for name in _drbd_resources(view)),
+            ContinueAlone(machine), *[SetService(machine, here, in_service=True)]
             * (here in view.situation.status.standby), WaitForMail(machine, view.service)]

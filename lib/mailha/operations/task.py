@@ -17,7 +17,7 @@ from mailha.status import remote
 from mailha.steps import runner
 from mailha.steps.step import Step
 
-OTHERWISE = "run the command in a terminal, or with --yes"
+NO_TERMINAL_REMEDY = "run the command in a terminal, or with --yes"
 
 HANDED_OVER = 3
 """The exit code if the task continues on the other node."""
@@ -26,7 +26,7 @@ Steps = Callable[[], Sequence[Step]]
 """Returns the steps of a task for the current state of the pair. The unit calls it again."""
 
 
-def is_resumed(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> bool:
+def follow_if_running(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> bool:
     """If an earlier run has started this command's unit, follow it to its end and return True.
 
     Raises errors.Failed if a different task is running, or if this task fails.
@@ -44,7 +44,7 @@ def is_resumed(machine: Machine, terminal: Terminal, options: argparse.Namespace
                                    f"stop {unit.UNIT}' aborts it")
     terminal.say(f"'{command}' is already running.")
     follow(machine, terminal, arguments)
-    conclude(machine, terminal)
+    show_final_status(machine, terminal)
     return True
 
 
@@ -56,19 +56,19 @@ def perform(machine: Machine, terminal: Terminal, options: argparse.Namespace,
     introduce: returns a description of the task, or raises errors.Failed to refuse it.
     """
     if options.in_unit:
-        unit.work(machine, steps, terminal.line)
+        unit.run_steps(machine, steps, terminal.line)
         return
     introduction, plan = introduce(), steps()
     if all(step.done() for step in plan):
         terminal.say(introduction)
         if not options.dry_run:
-            conclude(machine, terminal)
-    elif is_agreed(terminal, options, introduction, plan):
+            show_final_status(machine, terminal)
+    elif confirm_plan(terminal, options, introduction, plan):
         launch(machine, terminal, arguments)
 
 
-def is_agreed(terminal: Terminal, options: argparse.Namespace, introduction: str,
-              plan: Sequence[Step]) -> bool:
+def confirm_plan(terminal: Terminal, options: argparse.Namespace, introduction: str,
+                 plan: Sequence[Step]) -> bool:
     """Show the plan, and call confirm()."""
     terminal.say(introduction)
     runner.show(plan, terminal.line)
@@ -79,7 +79,7 @@ def confirm(terminal: Terminal, options: argparse.Namespace) -> bool:
     """Return True to start the plan, False in a dry run. Raises errors.Failed if declined."""
     if options.dry_run:
         terminal.say("Nothing was changed.")
-    elif not options.yes and not questions.agrees("begin", OTHERWISE):
+    elif not options.yes and not questions.ask_yes_no("begin", NO_TERMINAL_REMEDY):
         raise errors.Failed("nothing was changed")
     return not options.dry_run
 
@@ -88,10 +88,10 @@ def launch(machine: Machine, terminal: Terminal, arguments: Sequence[str]) -> No
     """Start the unit, follow it, and show the status. Raises errors.Failed."""
     unit.start(machine, arguments)
     follow(machine, terminal, arguments)
-    conclude(machine, terminal)
+    show_final_status(machine, terminal)
 
 
-def conclude(machine: Machine, terminal: Terminal) -> None:
+def show_final_status(machine: Machine, terminal: Terminal) -> None:
     """Wait until mail flows, and show the status. Raises errors.Failed if mail does not flow."""
     report = remote.when_mail_flows(machine)
     terminal.say()

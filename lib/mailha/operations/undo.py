@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from typing import Sequence
 
-from mailha.check.fencing import TRIED
+from mailha.check.fencing import TESTED_DEVICES
 from mailha.cluster import boot
 from mailha.cluster.fence_agents import KEY
 from mailha.common import errors
@@ -18,7 +18,7 @@ from mailha.steps import corosync, drbd, watchdog
 from mailha.steps.configuration import OVERWRITTEN
 from mailha.steps.state import COMMITTED
 
-OURS = "^# Made by 'mailha setup'"
+MARKER = "^# Made by 'mailha setup'"
 """Matches the first line of a file that setup has written."""
 
 
@@ -30,7 +30,7 @@ def undo(hosts: Sequence[SiteNode]) -> None:
     keeps its guards.
     """
     for host in hosts:
-        if move.is_under_way(host):
+        if move.is_in_progress(host):
             raise errors.Failed(f"{host.name} is migrating its mail", remedy="'mailha setup' shows "
                                 f"the progress; 'systemctl stop {move.UNIT}' on {host.name} aborts "
                                 "the migration")
@@ -44,7 +44,7 @@ def undo(hosts: Sequence[SiteNode]) -> None:
     for host in hosts:
         watchdog.remove(host)
     for host, other in zip(hosts, hosts[::-1]):
-        host.run(f"""ours() {{ grep -qs "{OURS}" "$1"; }}
+        host.run(f"""ours() {{ grep -qs "{MARKER}" "$1"; }}
 mailha sync pair {other.name} --remove >/dev/null 2>&1 || :
 # With the site's configuration the standby would run the site's jobs a second time.
 [ -e {OVERWRITTEN} ] || mailha guards off --all >/dev/null
@@ -66,4 +66,5 @@ if [ -s {WATCH_BEFORE} ]; then
 elif [ -e {WATCH_BEFORE} ]; then
     rm -f {watch_settings.FILE} {WATCH_BEFORE}
 fi
-rm -f {BMC_PASSWORD} {PASSWORD} {KEY} {KEY}.pub {TRIED} {FILE}""", timeout=corosync.STOP)
+rm -f {BMC_PASSWORD} {PASSWORD} {KEY} {KEY}.pub {TESTED_DEVICES} {FILE}""",
+                 timeout=corosync.STOP_TIMEOUT)

@@ -17,9 +17,9 @@ from mailha.cluster.pacemaker import TASK
 from mailha.common import errors
 from mailha.node import documents
 from mailha.node.machine import Machine
-from mailha.site.node import SiteNode, in_time
+from mailha.site.node import SiteNode, wait_until
 from mailha.steps import runner
-from mailha.steps.runner import Say
+from mailha.steps.runner import Reporter
 from mailha.steps.step import Step
 
 UNIT = "mailha-task.service"
@@ -79,8 +79,8 @@ def start(machine: Machine, arguments: Sequence[str]) -> None:
         timeout=TIMEOUT)
 
 
-def work(machine: Machine, steps: Callable[[], Iterable[Step]], say: Say,
-         explain: Callable[[errors.MailhaError], str] = str) -> None:
+def run_steps(machine: Machine, steps: Callable[[], Iterable[Step]], say: Reporter,
+              explain: Callable[[errors.MailhaError], str] = str) -> None:
     """Apply the steps inside the unit, and record the result. explain: formats an error."""
     record = documents.read(machine, RECORD, TaskRecord) or TaskRecord([])
     try:
@@ -110,10 +110,10 @@ def hand_over(machine: Machine, other: SiteNode, arguments: Sequence[str], event
 
 def wait_for_predecessor(other: SiteNode) -> None:
     """Wait until the unit that handed over the task has removed its key and ended."""
-    in_time(TIMEOUT, lambda: not other.test(f"systemctl --quiet is-active {UNIT}"))
+    wait_until(TIMEOUT, lambda: not other.test(f"systemctl --quiet is-active {UNIT}"))
 
 
-def follow(machine: Machine, show: Say) -> None:
+def follow(machine: Machine, show: Reporter) -> None:
     """Show the unit's output until it has ended. Raises errors.Failed if the task has failed."""
     shown = 0
     while True:

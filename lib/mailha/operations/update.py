@@ -13,7 +13,7 @@ import shlex
 from typing import Callable, Collection, Iterator, Mapping, NamedTuple, Sequence
 
 from mailha.cluster import mirrors, witness
-from mailha.cluster.cib import every
+from mailha.cluster.cib import all_resources
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
@@ -26,14 +26,15 @@ from mailha.site.node import SiteNode, local
 from mailha.site.packages import DPKG, MACHINE, kind_of, matcher
 from mailha.status.gather import View
 from mailha.steps import cluster, updating, upgrades
-from mailha.steps.roles import CONFIG_SYNC, ClusterStep, FinishSync, MoveMail, SetService, under_way
+from mailha.steps.roles import (CONFIG_SYNC, ClusterStep, FinishSync, SetService, SwitchOverTo,
+                                pending_switchover)
 from mailha.steps.step import Step
 from mailha.steps.updating import PauseSync, Reboot, RequireMail, TakeOut, WaitForSync
-from mailha.steps.upgrades import Download, Install, Offer
+from mailha.steps.upgrades import Download, Install, UpgradeOffer
 
-BY_HAND = "update each node by hand, between 'mailha maintenance on' and 'mailha maintenance off'"
+MANUAL_REMEDY = "update each node by hand, between 'mailha maintenance on' and 'mailha maintenance off'"
 
-READY = 900.0
+READY_TIMEOUT = 900.0
 """Seconds for a returning standby to become ready to take over, including the DRBD resync."""
 
 DIFFERENCES = (CONFIG_SYNC, "version-differs", "file-differs")
@@ -72,7 +73,7 @@ class Member(NamedTuple):
 
     name: str
     node: SiteNode
-    offer: Offer
+    offer: UpgradeOffer
     is_paused: bool = False
 
 
@@ -101,19 +102,19 @@ class UpdatePlan(NamedTuple):
         cib = self.view.situation.cib
         return self.active.is_paused or self.standby.is_paused \
             or updating.is_taken_out(cib, self.standby.name) \
-            or bool(under_way(cib, self.view.service))
+            or bool(pending_switchover(cib, self.view.service))
 
     @property
     def is_empty(self) -> bool:
         """True if there is nothing to do."""
         return not self.is_resumed and not any(
-            member.offer.pending or member.offer.asks_for_reboot
+            member.offer.pending or member.offer.requires_reboot
             for member in (self.active, self.standby))
 
 
-def needs_reboot(offer: Offer, versions: Collection[str] | None = None) -> bool:
+def needs_reboot(offer: UpgradeOffer, versions: Collection[str] | None = None) -> bool:
     """Return True if a node is known to need a reboot after all or some of its updates."""
-    return offer.asks_for_reboot or any(
+    return offer.requires_reboot or any(
         _needs_boot(name) or _disturbs_mail(offer.source(name))
         for name in (offer.pending if versions is None else versions))
 
@@ -121,14 +122,14 @@ def needs_reboot(offer: Offer, versions: Collection[str] | None = None) -> bool:
 def require_supported(view: View) -> str:
     """Return the other node. Raises errors.Failed if this command cannot update the cluster."""
     situation = view.situation
-    other = roles.other_than(view, situation.here)
+    other = roles.other_node(view, situation.here)
     if BLUEMIND in in_cluster(situation.cib).values():
         raise errors.Failed("BlueMind needs its own setup wizard after each update",
                             remedy="follow 'Updating BlueMind' in 'man mailha-bluemind'")
     members = {member.identifier for member in view.service.members}
     if any(server.identifier not in members for server in mail_servers(situation.cib)):
         raise errors.Failed("this cluster has several mail servers, so no node is the standby",
-                            remedy=BY_HAND)
+                            remedy=MANUAL_REMEDY)
     if other not in situation.status.online:
         raise errors.Failed(f"{other} is not online", remedy="wait until it has booted, or power "
                             "it on; if it is up, run 'systemctl start corosync pacemaker' on "
@@ -142,7 +143,7 @@ def require_tools(nodes: Sequence[SiteNode]) -> None:
     for node in nodes:
         if not node.test(f"[ -s {DPKG}/status ] && command -v apt-get"):
             raise errors.Failed(f"{node.name} has no apt, and this command supports neither dnf "
-                                "nor zypper", remedy=BY_HAND)
+                                "nor zypper", remedy=MANUAL_REMEDY)
         if not node.test("mailha update --help"):
             raise errors.Failed(f"mailha on {node.name} is too old: it has no command 'update'",
                                 remedy=f"install this release of mailha on {node.name} first")
@@ -151,11 +152,11 @@ def require_tools(nodes: Sequence[SiteNode]) -> None:
 def plan(machine: Machine, view: View, other: SiteNode) -> UpdatePlan:
     """Return the plan for the current package lists. Raises errors.Failed to refuse the update."""
     situation, name = view.situation, roles.require_active(view)
-    sync = next((resource.identifier for resource in every(situation.cib)
+    sync = next((resource.identifier for resource in all_resources(situation.cib)
                  if resource.agent == SYNC), "")
     active, standby = (
         Member(name, node, upgrades.offer(node), bool(sync) and updating.is_sync_paused(node, sync))
-        for name in (name, roles.other_than(view, name))
+        for name in (name, roles.other_node(view, name))
         for node in [local(machine) if name == situation.here else other])
     for member in (standby, active):
         _refuse_conversions(member)
@@ -173,8 +174,9 @@ def plan(machine: Machine, view: View, other: SiteNode) -> UpdatePlan:
         name: version for name, version in offer.pending.items()
         if name in synced and not must_wait(name)})
     if needed := sorted(filter(must_wait, in_place)):
-        raise errors.Failed(f"the site's packages need the new {errors.listed(needed)}, which "
-                            f"{active.name} cannot install while it is active", remedy=BY_HAND)
+        raise errors.Failed(f"the site's packages need the new {errors.join_names(needed)}, which "
+                            f"{active.name} cannot install while it is active",
+                            remedy=MANUAL_REMEDY)
     if in_place:
         _refuse_other_agents(view)
     return UpdatePlan(
@@ -186,7 +188,7 @@ def plan(machine: Machine, view: View, other: SiteNode) -> UpdatePlan:
         new_release, sync)
 
 
-def _synced_packages(offer: Offer, staying: Collection[str]) -> set[str]:
+def _synced_packages(offer: UpgradeOffer, staying: Collection[str]) -> set[str]:
     """Return the packages whose configuration config-sync copies, and others of the same source.
 
     That includes the base system. If the active node got these packages only after a switchover,
@@ -207,7 +209,7 @@ def _refuse_conversions(member: Member) -> None:
         raise errors.Failed(
             f"the repositories of {member.name} have a new distribution (base-files "
             f"{installed.version} would become {offer.system})",
-            remedy=f"correct its sources in /etc/apt, or {BY_HAND}")
+            remedy=f"correct its sources in /etc/apt, or {MANUAL_REMEDY}")
     servers = list(filter(matcher(["postgresql-[0-9]", "postgresql-[0-9][0-9]"]),
                           [*offer.installed, *offer.pending]))
     majors = [f"PostgreSQL {name.partition('-')[2]}" for name in servers
@@ -243,7 +245,7 @@ def _new_release(view: View, active: Member, standby: Member) -> tuple[str, str]
     if not new.newer_release(Version(installed.version)):
         return "", ""
     title = f"{product.name} {new.software}"
-    approval = re.search(r"(?m)^version (\S+)", standby.node.ask(
+    approval = re.search(r"(?m)^version (\S+)", standby.node.query(
         f"cat {shlex.quote(release.path_of(resource))}"))
     if product.package in standby.offer.pending or not approval \
             or Version(approval[1]).release != new.release:
@@ -266,11 +268,11 @@ def _require_same_versions(active: Member, standby: Member, shared: Sequence[str
 
 
 def _refuse_other_agents(view: View) -> None:
-    for resource in every(view.situation.cib):
+    for resource in all_resources(view.situation.cib):
         if not _is_unaffected(resource.agent) and not resource.is_stopped:
             raise errors.Failed(
                 f"Pacemaker would treat a restart of '{resource.identifier}' ({resource.agent}) "
-                "by its package as a failure", remedy=BY_HAND)
+                "by its package as a failure", remedy=MANUAL_REMEDY)
 
 
 def require_healthy(machine: Machine, planned: UpdatePlan, ignored: Collection[str]) -> None:
@@ -312,7 +314,8 @@ def steps(machine: Machine, planned: UpdatePlan, ignored: Collection[str],
         yield from install(member, versions, in_place=False)
         if needs_reboot(member.offer) or asks_for_reboot(member):
             other = active if member is standby else standby
-            yield HandOver(machine, other.node, ignored) if member.name == view.situation.here \
+            yield HandOverUpdate(machine, other.node,
+                                 ignored) if member.name == view.situation.here \
                 else Reboot(machine, service, member.node, member.name)
         yield SetService(machine, member.name, in_service=True)
         yield WaitForStandby(machine, member.name, ignored)
@@ -320,15 +323,15 @@ def steps(machine: Machine, planned: UpdatePlan, ignored: Collection[str],
     has_sync = bool(planned.sync) and CONFIG_SYNC not in ignored
     push = [FinishSync(machine, active.name, view.situation.here)] * has_sync
     pauses = bool(planned.sync and (standby.offer.pending or planned.in_place))
-    if under_way(view.situation.cib, service):
-        yield MoveMail(machine, service, active.name)       # it only removes the constraint
+    if pending_switchover(view.situation.cib, service):
+        yield SwitchOverTo(machine, service, active.name)       # it only removes the constraint
     if not planned.is_resumed and not planned.differing:
         yield from push
     yield from (Download(member.node, member.offer.pending) for member in (standby, active)
                 if member.offer.pending)
     if pauses:
         yield PauseSync(active.node, planned.sync, paused=True)
-    if standby.offer.pending or standby.offer.asks_for_reboot \
+    if standby.offer.pending or standby.offer.requires_reboot \
             or updating.is_taken_out(view.situation.cib, standby.name):
         yield from out_of_service(standby, standby.offer.pending)
     for serves in (False, True):
@@ -344,7 +347,7 @@ def steps(machine: Machine, planned: UpdatePlan, ignored: Collection[str],
     if planned.needs_move or asks_for_reboot(active):
         yield WaitForStandby(machine, standby.name, ignored)
         yield from push * (not planned.new_release)
-        yield MoveMail(machine, service, standby.name)
+        yield SwitchOverTo(machine, service, standby.name)
         yield RequireMail(machine)
         yield from out_of_service(active, rest)
     if planned.sync:
@@ -367,9 +370,9 @@ class WaitForStandby(ClusterStep):
     def apply(self) -> None:
         """Wait. Raises errors.Failed with the finding that remains."""
         machine = self._machine
-        deadline = machine.clock.monotonic() + READY
+        deadline = machine.clock.monotonic() + READY_TIMEOUT
         while True:
-            cluster.settle(self.node)
+            cluster.wait_until_idle(self.node)
             try:
                 self._require_ready()
                 return
@@ -381,17 +384,17 @@ class WaitForStandby(ClusterStep):
             machine.clock.sleep(10)
 
     def _require_ready(self) -> None:
-        view = roles.look(self._machine)
+        view = roles.read_view(self._machine)
         roles.require_ready(self._machine, view, self._name, self._ignored)
         # The constraint may outlast the resync until the next monitor of the guard.
-        for resource in every(view.situation.cib):
+        for resource in all_resources(view.situation.cib):
             name = resource.value("drbd_resource")
             if resource.agent == mirrors.AGENT and mirrors.newest(view.situation.cib, name):
                 raise errors.Failed(f"the constraint {mirrors.constraint(name)} blocks its copy",
                                     remedy=f"see 'drbdadm status {name}'")
 
 
-class HandOver(ClusterStep):
+class HandOverUpdate(ClusterStep):
     """Hand the task over to the other node, because a node cannot watch its own reboot."""
 
     def __init__(self, machine: Machine, other: SiteNode, ignored: Collection[str]) -> None:
@@ -413,7 +416,7 @@ class HandOver(ClusterStep):
 def explain(machine: Machine, error: errors.MailhaError) -> str:
     """Format an error, with the state of both nodes and the next command."""
     try:
-        view = roles.look(machine)
+        view = roles.read_view(machine)
     except errors.Failed:
         return f"{error}. The update has stopped; 'mailha status' shows what runs."
     status = view.situation.status

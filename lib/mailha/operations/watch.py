@@ -15,7 +15,7 @@ from mailha.alerts import delivery, records, states
 from mailha.alerts.delivery import Alert
 from mailha.alerts.records import AlertRecord
 from mailha.check.finding import Finding
-from mailha.check.safety import QUESTION
+from mailha.check.safety import QUERY_TIMEOUT
 from mailha.cluster import pacemaker
 from mailha.common import errors
 from mailha.flow import result
@@ -26,12 +26,12 @@ from mailha.site.watch_settings import WatchSettings
 from mailha.status import comparison, gather, parts, prometheus, text
 from mailha.status.gather import View
 from mailha.status.report import StatusReport
-from mailha.status.topics import GRACE, OF_THE_ACTIVE_NODE, Topics
+from mailha.status.topics import ACTIVE_NODE_TOPICS, GRACE, Topics
 
 FAULT_TO_START = 300.0
 """A start on this node counts as a failover within this many seconds of a fault on the other."""
 
-MOST_WAITING = 20
+MAX_QUEUED_ALERTS = 20
 """How many unsent alerts are kept. The oldest ones are dropped."""
 
 Log = Callable[[str], None]
@@ -43,14 +43,14 @@ def run(machine: Machine, log: Log) -> None:
     An error in the probe is logged, and does not stop the alerts.
     """
     settings, _ = watch_settings.read(machine)
-    view = gather.look(machine)
+    view = gather.read_view(machine)
     if isinstance(view, View) and view.is_serving:
         try:
             _record_failover(machine, view)
             gather.refresh(machine, view, settings, by_hand=False)
         except errors.MailhaError as error:
             log(str(error))
-        view = gather.look(machine)
+        view = gather.read_view(machine)
     report, topics = gather.report(machine, view, settings)
     if settings.has_alerts:
         _alert(machine, settings, view, report, topics, log)
@@ -91,7 +91,7 @@ def _alert(machine: Machine, settings: WatchSettings, view: View | Finding, repo
                                  report.time)
         if decision:
             log(f"alert: {decision.subject}")
-            record.outbox = [*record.outbox[1 - MOST_WAITING:], _compose(decision, report)]
+            record.outbox = [*record.outbox[1 - MAX_QUEUED_ALERTS:], _compose(decision, report)]
     else:
         record.runs.clear()
     # Save first: a run that is killed while it sends must not lose the alert.
@@ -102,31 +102,32 @@ def _alert(machine: Machine, settings: WatchSettings, view: View | Finding, repo
 
 
 def _observe(machine: Machine, view: View | Finding, report: StatusReport, topics: Topics,
-             ledger: states.Ledger) -> states.Seen:
+             ledger: states.Ledger) -> states.RunObservation:
     """Convert a status report to the input of states.decide()."""
     topics = topics._replace(
-        is_updating="update" in pacemaker.attributes(machine, pacemaker.TASK, QUESTION).values())
+        is_updating="update" in pacemaker.attributes(machine, pacemaker.TASK,
+                                                     QUERY_TIMEOUT).values())
     problems = topics.problems([finding for finding in report.findings
                                 if finding.check != parts.ALERT_FAILED])
     summary = f"{parts.how_mail_flows(report)} on {report.mail.node}"
     if report.takeover.state == result.OK:
         summary += f", and {report.takeover.text}"
     if isinstance(view, Finding):
-        return states.Seen(problems, False, summary)
+        return states.RunObservation(problems, False, summary)
     compared = comparison.read(machine)
     is_complete = view.is_serving and report.flow.time is not None \
         and not any(test.has_failed and not test.is_confirmed for test in report.flow.tests) \
-        and compared is not None and compared.holds(report.time, view.layout)
+        and compared is not None and compared.is_current(report.time, view.layout)
     status = view.situation.status
     if report.unknown or set(status.nodes) != set(status.online):
         # A problem on a node is not resolved just because that node does not respond.
         current = {problem.topic for problem in problems}
         problems += [states.Problem(topic, reported.severity, reported.headline, is_fading=True)
                      for topic, reported in ledger.reported.items()
-                     if topic not in (*current, *OF_THE_ACTIVE_NODE)]
+                     if topic not in (*current, *ACTIVE_NODE_TOPICS)]
     fencing = next(((moment, f"{node} was fenced at {parts.when(moment, report.time)}; {summary}")
                     for moment, node in view.fencings() if report.time - moment < GRACE), None)
-    return states.Seen(problems, is_complete, summary, fencing)
+    return states.RunObservation(problems, is_complete, summary, fencing)
 
 
 def _compose(decision: states.Decision, report: StatusReport) -> Alert:

@@ -32,7 +32,7 @@ KINDS = (NONE, WITNESS, DISK)
 
 
 @dataclass
-class Watchdog:
+class WatchdogConfig:
     """The watchdog settings of a pair.
 
     kind: one of KINDS. witness: its address. authority: its CA. disk: the sbd disk. softdog: the
@@ -46,12 +46,12 @@ class Watchdog:
     softdog: list[str] = field(default_factory=list)
 
 
-def present(node: SiteNode) -> Watchdog:
+def read_config(node: SiteNode) -> WatchdogConfig:
     """Return the settings that setup has configured on a node, even if only in part."""
     settings, host = watchdog.settings(node), witness.address(node)
     if settings and settings.disks:
-        return Watchdog(DISK, disk=settings.disks[0])
-    return Watchdog(WITNESS, host) if settings or host else Watchdog()
+        return WatchdogConfig(DISK, disk=settings.disks[0])
+    return WatchdogConfig(WITNESS, host) if settings or host else WatchdogConfig()
 
 
 def require_not_paused(site: Site, nodes: Sequence[SiteNode]) -> None:
@@ -65,10 +65,10 @@ def require_not_paused(site: Site, nodes: Sequence[SiteNode]) -> None:
                        "use DRBD")
 
 
-def require_own(nodes: Sequence[SiteNode], kind: str) -> None:
+def require_compatible_sbd(nodes: Sequence[SiteNode], kind: str) -> None:
     """Raise errors.Failed for an sbd that setup has not configured, or that is of another kind."""
     for node in nodes:
-        configured = present(node).kind
+        configured = read_config(node).kind
         if not watchdog.settings(node) and watchdog.is_running(node):
             raise errors.Failed(f"{node.name} runs an sbd that setup has not configured",
                                 remedy="disable it, and reboot that node while it is the standby")
@@ -81,7 +81,7 @@ def require_possible(machine: Machine, pair: Pair, kind: str) -> None:
     """Raise errors.Failed unless a running pair can get this kind of watchdog now."""
     running = model.configuration(pair.active)
     corosync.require_both(pair.nodes)
-    require_own(pair.nodes, kind)
+    require_compatible_sbd(pair.nodes, kind)
     for node in pair.nodes:
         votes = quorum.parse_partial(node.run(f"cat {corosync.FILE}"))
         if not witness.address(node) and (votes.device_votes or not votes.two_node):
@@ -104,12 +104,12 @@ def require_possible(machine: Machine, pair: Pair, kind: str) -> None:
             raise errors.Failed("setup cannot add the watchdog to this fencing topology",
                                 remedy="give each level a target node, and leave level "
                                        f"{render.LAST_RESORT} free")
-        if all(present(node).kind == NONE for node in pair.nodes):
-            view = roles.look(machine)
-            roles.require_ready(machine, view, roles.usual_target(view), ())
+        if all(read_config(node).kind == NONE for node in pair.nodes):
+            view = roles.read_view(machine)
+            roles.require_ready(machine, view, roles.default_target(view), ())
 
 
-def disk_trouble(site: Site, nodes: Sequence[SiteNode], device: str) -> str:
+def validate_disk(site: Site, nodes: Sequence[SiteNode], device: str) -> str:
     """Return the problem with an sbd disk, "" if there is none. Raises errors.Failed if in use."""
     if not re.fullmatch(r"/dev/[\w./:+@-]+", device):
         return "that is not a device"
@@ -119,7 +119,7 @@ def disk_trouble(site: Site, nodes: Sequence[SiteNode], device: str) -> str:
         if _device_numbers(node, [device]) & _device_numbers(node, [volume.device
                                                                     for volume in site.volumes]):
             return "that is the mail disk, or a part of it; sbd needs a separate disk"
-        if len(node.ask(f"lsblk --noheadings --list --output NAME {device}").splitlines()) > 1:
+        if len(node.query(f"lsblk --noheadings --list --output NAME {device}").splitlines()) > 1:
             return f"{node.name} has partitions or volumes on that disk"
     disk.require_free(nodes, device)
     return ""
@@ -127,12 +127,12 @@ def disk_trouble(site: Site, nodes: Sequence[SiteNode], device: str) -> str:
 
 def _device_numbers(node: SiteNode, names: Sequence[str]) -> set[str]:
     """Return the major:minor numbers of these devices, and of all devices below them."""
-    return set(node.ask("\n".join(
+    return set(node.query("\n".join(
         f"printf '%d:%d\\n' $(stat -L -c '0x%t 0x%T' {name}); lsblk --noheadings --list --inverse "
         f"--output MAJ:MIN {name} || :" for name in map(shlex.quote, names))).split()) - {"0:0"}
 
 
-def with_watchdog(site: Site, planned: Watchdog) -> Site:
+def with_watchdog(site: Site, planned: WatchdogConfig) -> Site:
     """Return the site with the planned watchdog."""
     return replace(site, watchdog="" if planned.kind == NONE else planned.kind,
                    sbd_disk=planned.disk)
@@ -142,12 +142,12 @@ def _cluster_name(site: Site, node: SiteNode) -> str:
     return next(name for name in site.nodes if name.partition(".")[0].lower() == node.name.lower())
 
 
-def _install(node: SiteNode, planned: Watchdog) -> list[Step]:
+def _install(node: SiteNode, planned: WatchdogConfig) -> list[Step]:
     return [watchdog.InstallSbd(node, ["sbd", *[witness.UNIT] * (planned.kind == WITNESS)]),
             *[watchdog.LoadSoftdog(node)] * (node.name in planned.softdog)]
 
 
-def _switch(machine: Machine, site: Site, nodes: Sequence[SiteNode], planned: Watchdog, *,
+def _switch(machine: Machine, site: Site, nodes: Sequence[SiteNode], planned: WatchdogConfig, *,
             switchover: Callable[[], list[Step]] | None) -> list[Step]:
     """Return the steps that change the watchdog on both nodes, in the order of nodes.
 
@@ -168,7 +168,7 @@ def _switch(machine: Machine, site: Site, nodes: Sequence[SiteNode], planned: Wa
 
     def watchdog_test(node: SiteNode) -> Step:
         is_original = not switchover and node.name == site.active
-        return watchdog.TryWatchdog(node, require_spare, site.contents if is_original else None)
+        return watchdog.VerifyWatchdog(node, require_spare, site.contents if is_original else None)
 
     def with_waits(*steps: Step) -> list[Step]:
         """Return the steps, with a wait for the cluster after each one that is not done."""
@@ -183,20 +183,21 @@ def _switch(machine: Machine, site: Site, nodes: Sequence[SiteNode], planned: Wa
 
     if planned.kind == NONE:
         return [*in_turn(*(watchdog.StopSbd(node, require_standby) for node in nodes)),
-                witness.RemoveVote(nodes), *map(watchdog.RemoveSettings, nodes)]
+                witness.RemoveVote(nodes), *map(watchdog.RemoveSbdSettings, nodes)]
     has_witness = planned.kind == WITNESS
     return [
         *_install(first, planned), *_install(second, planned),
         witness.GetCertificate(machine, nodes, planned.witness, planned.authority) if has_witness
-        else watchdog.CreateDisk(nodes, planned.disk),
-        *(watchdog.WriteSettings(node, _cluster_name(site, node), planned.disk) for node in nodes),
+        else watchdog.CreateSbdDisk(nodes, planned.disk),
+        *(watchdog.WriteSbdSettings(node, _cluster_name(site, node), planned.disk)
+          for node in nodes),
         *map(corosync.DelayBoot, nodes), *with_waits(watchdog_test(first)),
         *[witness.AddVote(nodes, planned.witness, site.volumes[0].place)] * has_witness,
         *in_turn(watchdog.StartSbd(first, require_standby), watchdog_test(second),
                  watchdog.StartSbd(second, require_standby))]
 
 
-def new_pair_steps(machine: Machine, site: Site, nodes: Sequence[SiteNode], planned: Watchdog
+def new_pair_steps(machine: Machine, site: Site, nodes: Sequence[SiteNode], planned: WatchdogConfig
                    ) -> list[Step]:
     """Return the steps for a cluster without resources. nodes: this machine first.
 
@@ -207,24 +208,25 @@ def new_pair_steps(machine: Machine, site: Site, nodes: Sequence[SiteNode], plan
     return _switch(machine, site, nodes[::-1], planned, switchover=None)
 
 
-def steps(machine: Machine, pair: Pair, planned: Watchdog) -> list[Step]:
+def steps(machine: Machine, pair: Pair, planned: WatchdogConfig) -> list[Step]:
     """Return the steps for a running pair. They need at most one switchover, even if resumed."""
     site, nodes = pair.site, (pair.standby, pair.active)
     on_nodes = _switch(machine, site, nodes, planned, switchover=lambda: roles.switchover(
-        machine, roles.look(machine), site.standby, ()))
+        machine, roles.read_view(machine), site.standby, ()))
     if planned.kind == NONE:
-        return [watchdog.ForgetWatchdog(pair.active), *on_nodes]
-    return [*on_nodes, watchdog.RelyOnWatchdog(pair.nodes, with_watchdog(site, planned))]
+        return [watchdog.DisableWatchdogFencing(pair.active), *on_nodes]
+    return [*on_nodes, watchdog.EnableWatchdogFencing(pair.nodes, with_watchdog(site, planned))]
 
 
 def replacement_steps(pair: Pair, softdog: bool) -> tuple[list[Step], list[Step]]:
     """Return the steps for a new machine: those before it gets corosync.conf, and those after."""
-    planned, new = present(pair.active), pair.standby
+    planned, new = read_config(pair.active), pair.standby
     if planned.kind == NONE:
         return [], []
     planned.softdog = [new.name] * softdog
-    return ([*_install(new, planned), watchdog.WriteSettings(new, pair.site.standby, planned.disk),
-             watchdog.TryWatchdog(new, lambda node: None)],
+    return ([*_install(new, planned),
+             watchdog.WriteSbdSettings(new, pair.site.standby, planned.disk),
+             watchdog.VerifyWatchdog(new, lambda node: None)],
             [watchdog.EnableSbd(new),
              *[witness.JoinWitness(new, pair.active)] * (planned.kind == WITNESS)])
 
@@ -233,7 +235,7 @@ def require_same_disk(pair: Pair, device: str) -> None:
     """Raise errors.Failed unless a new machine sees the sbd disk. Changes nothing."""
     command = f"dd if={shlex.quote(device)} bs=4096 count=1 iflag=direct status=none " \
         "| head -c 512 | sha256sum"
-    active_digest, standby_digest = (node.ask(command) for node in pair.nodes)
+    active_digest, standby_digest = (node.query(command) for node in pair.nodes)
     if active_digest != standby_digest:
         raise errors.Failed(f"{device} on {pair.standby.name} is not the sbd disk",
                             remedy=f"give that disk the name that it has on {pair.active.name}")

@@ -31,7 +31,7 @@ CLUSTERS = "/var/lib/mailha/witness"
 LIFETIME = 24 * 3600
 """Seconds for which the key of a setup is accepted."""
 
-LARGEST = 1 << 14
+MAX_REQUEST_SIZE = 1 << 14
 """The maximum size of a certificate request in bytes."""
 
 
@@ -126,7 +126,7 @@ def remove(machine: Machine, cluster: str) -> None:
     if not any(map(machine.files.exists, paths)):
         raise errors.Failed(f"this witness has no cluster '{cluster}'",
                             remedy=f"'ls {CLUSTERS}' shows the names")
-    if f'Cluster "{cluster}":' in local(machine).ask("corosync-qnetd-tool -l"):
+    if f'Cluster "{cluster}":' in local(machine).query("corosync-qnetd-tool -l"):
         raise errors.Failed(f"the cluster '{cluster}' is connected to this witness",
                             remedy="turn its watchdog off first: mailha setup --change")
     peers.authorize(machine, lambda line: line.endswith(_comment(cluster)), [])

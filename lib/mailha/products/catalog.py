@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from mailha.cluster.cib import Cib, Resource, every
+from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.products.bluemind.product import PRODUCT as BLUEMIND
@@ -55,7 +55,7 @@ def of_resource(resource: Resource) -> Product | None:
 def in_cluster(cib: Cib) -> dict[str, Product]:
     """Return the products that the cluster runs on one node at a time, by resource."""
     products = {}
-    for resource in every(cib):
+    for resource in all_resources(cib):
         product = of_resource(resource)
         if product is not None and not resource.is_cloned:
             products[resource.identifier] = product
@@ -65,6 +65,6 @@ def in_cluster(cib: Cib) -> dict[str, Product]:
 def mail_servers(cib: Cib) -> list[Resource]:
     """Return the resources that run a mail server, with its own agent or with the generic agent."""
     products = in_cluster(cib)
-    return [resource for resource in every(cib)
+    return [resource for resource in all_resources(cib)
             if resource.identifier in products and products[resource.identifier].has_mailboxes
             or resource.agent == SERVICES_AGENT and resource.value("part") == MAILSERVER]

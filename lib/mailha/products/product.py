@@ -104,7 +104,7 @@ class Product:
 
     package: str = ""
     """The package whose version is the product's version. installed_version() may override it."""
-    keeper: str = ""
+    version_service: str = ""
     """The service that upgrades the data, or the only service. Its start compares versions."""
     has_mailboxes: bool = True
     """True for a mail server. Other products move with a mail server."""
@@ -116,7 +116,7 @@ class Product:
     """The names of other products that it includes. These do not count as separate products."""
     starts: Sequence[str] = ()
     """Units of other software that its agent starts when it needs them."""
-    any_number: bool = False
+    any_uid: bool = False
     """True if its start changes the owner of the data, so uids may differ between the nodes."""
     has_instances: bool = False
     """True if several instances may run on a node, each with its own disk."""
@@ -188,7 +188,7 @@ class Product:
 
         A resource that names no services runs all of them.
         """
-        return not services or self.keeper in services
+        return not services or self.version_service in services
 
     def data_directories(self, machine: Machine, resource: ManagedResource) -> list[str]:
         """Return the possible data directories of a resource; none or several if unknown."""
@@ -209,7 +209,7 @@ class Product:
         services if the product is not installed yet. timeout: seconds for each query to systemd.
         """
         units = self.find_units(machine, names or self.services, timeout, resource)
-        if names or units[self.keeper].load == "not-found":
+        if names or units[self.version_service].load == "not-found":
             return units
         return {name: unit for name, unit in units.items() if unit.load != "not-found"}
 

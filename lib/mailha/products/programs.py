@@ -55,7 +55,7 @@ done
 
 STANDBY_POSTFIX, STANDBY_EXIM = "/etc/mailha/postfix", "/etc/mailha/exim.conf"
 STANDBY_POSTFIX_FILE = f"{STANDBY_POSTFIX}/main.cf"
-TRUSTED = "/etc/postfix/mailha-nodes.cidr"
+TRUSTED_TABLE = "/etc/postfix/mailha-nodes.cidr"
 
 READ_ORIGIN = """\
 origin=$(postconf -xh myorigin)
@@ -74,7 +74,7 @@ postconf -c {STANDBY_POSTFIX} -e "myorigin = $origin" "recipient_canonical_maps 
 
 POSTFIX = Program(
     agent="postfix",
-    files=(*POSTFIX_FILES, "/etc/postfix-*/master.cf", TRUSTED),
+    files=(*POSTFIX_FILES, "/etc/postfix-*/master.cf", TRUSTED_TABLE),
     configure="""\
 # Other mail servers check the address from which mail comes. A relay on this machine, such as a
 # second instance, trusts only the loopback address.
@@ -353,7 +353,7 @@ class Dump(NamedTuple):
     name: str
     units: Sequence[str]
     agents: Sequence[str]
-    ending: str
+    suffix: str
     script: str
 
 
@@ -381,13 +381,13 @@ $client --rdb "$file"
 """))
 
 
-def of_site(site: Contents) -> list[Program]:
+def rows_for_site(site: Contents) -> list[Program]:
     """Return the rows that apply to a site."""
     return [row for row in TABLE if row.agent in site.guarded.values() or any(
         fnmatch(unit.name, pattern) for unit in site.units for pattern in row.units)]
 
 
-def script(text: str, address: str, nodes: Iterable[str], origin: str = "") -> str:
+def with_variables(text: str, address: str, nodes: Iterable[str], origin: str = "") -> str:
     """Return a script of the table with its variables. nodes: their fixed addresses."""
     return f"address={shlex.quote(address)}; nodes={shlex.quote(' '.join(nodes))}; " \
         f"origin={shlex.quote(origin)}\n{text}"

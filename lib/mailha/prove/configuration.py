@@ -11,8 +11,8 @@ from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
 
 from mailha.cluster import constraints
-from mailha.cluster.cib import (INFINITY, Cib, Resource, boolean, certain, every, is_zero,
-                                knows_new_names, property_values, score)
+from mailha.cluster.cib import (INFINITY, Cib, Resource, all_resources, boolean, is_zero,
+                                knows_new_names, only_value, property_values, score)
 from mailha.cluster.devices import (Device, devices, has_watchdog, hosts_of_map, levels,
                                     uses_watchdog)
 from mailha.cluster.fence_agents import WATCHDOG
@@ -139,7 +139,7 @@ class ProvedConfiguration:
         self.nodes = {node.name: node.identifier for node in members}
         self.remotes = remote.nodes(self.model)
         if limited:
-            require_size(len(self.all_nodes), len(every(self.model)))
+            require_size(len(self.all_nodes), len(all_resources(self.model)))
         self.tie_breakers = quorum.tie_breakers(self.nodes)
         self.fencing = not fencing_disabled(self.model)[0]
         self.watchdog_nodes = {name for name in self.machines if has_watchdog(self.model, name)}
@@ -242,7 +242,7 @@ class ProvedConfiguration:
         names = {str(constraint.get("node"))
                  for constraint in self._configuration.iter("rsc_location")
                  if constraint.get("node")}
-        for resource in every(self.model):
+        for resource in all_resources(self.model):
             names.update(re.split(r"[\s,;]+", resource.value("pcmk_host_list")))
             names.update(hosts_of_map(resource.value("pcmk_host_map")))
         return sorted(names - {""})
@@ -299,7 +299,8 @@ class ProvedConfiguration:
 
     def _enable_resources(self) -> None:
         """Enable all resources if all are disabled, as they often are while a cluster is built."""
-        services = [resource for resource in every(self.model) if resource.standard != "stonith"]
+        services = [resource
+                    for resource in all_resources(self.model) if resource.standard != "stonith"]
         if not services or not all(service.is_stopped for service in services):
             return
         for owner, attributes in _owned_sets(self._configuration):
@@ -330,7 +331,7 @@ class ProvedConfiguration:
         fencing = devices(self.model)
         colocations = constraints.reverse(constraints.colocations(self.model))
         dependencies = [*colocations, *constraints.reverse(constraints.orders(self.model))]
-        resources = every(self.model)
+        resources = all_resources(self.model)
         has_storage = any(agent_traits.matches(resource.type,
                                                (*agent_traits.DISKS, *agent_traits.STORES))
                           for resource in resources)
@@ -401,15 +402,15 @@ def _simulated(resource: Resource, device: Device | None, dependencies: list[con
     """
     name, parameters = resource.identifier, resource.parameters()
     is_device = resource.standard == "stonith"
-    unique = boolean(certain(resource.meta("globally-unique"))) is True
+    unique = boolean(only_value(resource.meta("globally-unique"))) is True
     return SimulatedResource(
         name, resource.standard, resource.provider, resource.type, device,
         resource.containers[0] if resource.containers else name, parameters,
-        resource.is_cloned and certain(resource.meta("clone-max")) != "1",
+        resource.is_cloned and only_value(resource.meta("clone-max")) != "1",
         resource.promoted_max, resource.is_stopped,
         critical=all(value is None or boolean(value) for value in resource.meta("critical")),
         threshold=resource.migration_threshold,
-        has_priority=score(certain(resource.meta("priority"))) != 0,
+        has_priority=score(only_value(resource.meta("priority"))) != 0,
         ignores_stop_failure=any(operation.get("name") == "stop"
                                  and operation.get("on-fail") == "ignore"
                                  for operation in resource.operations()),
@@ -419,7 +420,7 @@ def _simulated(resource: Resource, device: Device | None, dependencies: list[con
         monitored=any(operation.get("name") == "monitor"
                       and not is_zero(operation.get("interval", "0"))
                       for operation in resource.operations()),
-        notified=boolean(certain(resource.meta("notify"))) is True,
+        notified=boolean(only_value(resource.meta("notify"))) is True,
         holds_data=not is_device
         and agent_traits.holds_data(resource.type, parameters, has_storage=has_storage),
         exclusive="" if is_device or unique else agent_traits.exclusive(resource.type, parameters),

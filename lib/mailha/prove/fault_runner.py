@@ -6,7 +6,7 @@ from __future__ import annotations
 import copy
 from typing import NamedTuple, Sequence
 
-from mailha.common.errors import listed
+from mailha.common.errors import join_names
 from mailha.prove import faults, remedies, verdict
 from mailha.prove.configuration import ProvedConfiguration
 from mailha.prove.faults import Fault
@@ -151,7 +151,7 @@ class FaultRunner:
         moved, restarted = verdict.on_return(self._simulation, world, fault.target)
         if moved:
             return [Case((fault,), Flaw(verdict.HINT, verdict.FAILBACK,
-                                        f"When {fault.target} is back, {listed(moved)} "
+                                        f"When {fault.target} is back, {join_names(moved)} "
                                         f"{'move' if len(moved) > 1 else 'moves'} to it, "
                                         "which causes a second outage"))]
         if restarted:
@@ -160,7 +160,7 @@ class FaultRunner:
                                 if {resource.name, resource.top} & set(restarted))
             severity = verdict.SERVICE if causes_outage else verdict.HINT
             return [Case((fault,), Flaw(severity, verdict.RESTARTS,
-                                        f"When {fault.target} is back, {listed(restarted)} "
+                                        f"When {fault.target} is back, {join_names(restarted)} "
                                         f"{'restart' if len(restarted) > 1 else 'restarts'} on "
                                         "the healthy nodes, which causes a second outage"))]
         return []

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from typing import Callable, Iterator, NamedTuple
 
-from mailha.cluster.fence_agents import CONTROLLER
+from mailha.cluster.fence_agents import BMC_DEVICE
 from mailha.cluster.quorum import HIGHEST, LOWEST
 from mailha.prove import agent_traits, fencing
 from mailha.prove.configuration import ProvedConfiguration
@@ -89,7 +89,7 @@ def singles(configuration: ProvedConfiguration, start: World, bmc_power: str = "
     """
     devices = configuration.devices
     for node in configuration.all_nodes:
-        has_bmc = any(resource.device and resource.device.method.kind == CONTROLLER
+        has_bmc = any(resource.device and resource.device.method.kind == BMC_DEVICE
                       and fencing.claims(resource, node) for resource in devices)
         if node in configuration.machines:      # a guest fails through its virtual machine
             if not has_bmc or bmc_power != BMC_SHARED:

@@ -8,8 +8,8 @@ from typing import Iterator
 
 from mailha.cluster.cib import is_zero, property_values
 from mailha.cluster.devices import shared_addresses
-from mailha.cluster.fence_agents import CONTROLLER, MANAGER, STORAGE
-from mailha.common.errors import listed
+from mailha.cluster.fence_agents import BMC_DEVICE, MANAGER, STORAGE
+from mailha.common.errors import join_names
 from mailha.prove import fencing
 from mailha.prove.configuration import ProvedConfiguration, SimulatedResource
 from mailha.prove.verdict import DATA, MINORITY, MUTUAL, NO_DEVICE, SERVICE, WRONG_NODE, Hazard
@@ -48,15 +48,15 @@ def _without_device(configuration: ProvedConfiguration) -> Iterator[Hazard]:
     named = {name for device in all_devices if device.device for name in device.device.nodes or ()}
     unknown = sorted(named - {node.lower() for node in configuration.all_nodes})
     if disabled and len(disabled) == len(all_devices):
-        reason, remedy = f"{listed(disabled)} {'are' if len(disabled) > 1 else 'is'} disabled " \
-            "(target-role=Stopped)", f"enable {listed(disabled)}"
+        reason, remedy = f"{join_names(disabled)} {'are' if len(disabled) > 1 else 'is'} disabled " \
+            "(target-role=Stopped)", f"enable {join_names(disabled)}"
     else:
         reason = "it has no fence device" if len(unfenceable) == 1 else "they have no fence device"
         if unknown:
-            reason += f"; {listed(unknown)} " \
+            reason += f"; {join_names(unknown)} " \
                 + ("are not nodes" if len(unknown) > 1 else "is not a node")
         remedy = "a fence device for each node, with the node's name in pcmk_host_list"
-    yield Hazard(SERVICE, NO_DEVICE, f"{listed(unfenceable)} cannot be fenced: {reason}. The "
+    yield Hazard(SERVICE, NO_DEVICE, f"{join_names(unfenceable)} cannot be fenced: {reason}. The "
                  "resources of a lost node do not fail over", remedy)
 
 
@@ -70,11 +70,11 @@ def _for_the_wrong_node(configuration: ProvedConfiguration) -> Iterator[Hazard]:
         fixed = _fixed_machine(device)
         if fixed and len(targets) > 1 and not configuration.is_in_topology(device.name):
             wrong[device.name] = f"{device.name} always powers off the same machine ({fixed}), " \
-                f"but is used for {listed(targets)}"
+                f"but is used for {join_names(targets)}"
     if wrong:
-        more = f". The same applies to {listed(list(wrong)[1:])}" if len(wrong) > 1 else ""
+        more = f". The same applies to {join_names(list(wrong)[1:])}" if len(wrong) > 1 else ""
         yield Hazard(DATA, WRONG_NODE, f"{next(iter(wrong.values()))}, so a running node can count "
-                     f"as fenced{more}", f"pcmk_host_list=NODE for {listed(list(wrong))}, "
+                     f"as fenced{more}", f"pcmk_host_list=NODE for {join_names(list(wrong))}, "
                      "with the one node that it powers off", about=frozenset(wrong))
 
 
@@ -97,7 +97,7 @@ def _fixed_machine(device: SimulatedResource) -> str:
     if device.device is None:
         return ""
     method, argument = device.device.method, device.parameters.get("pcmk_host_argument", "")
-    if method.kind == CONTROLLER and not method.chosen_by and not argument:
+    if method.kind == BMC_DEVICE and not method.chosen_by and not argument:
         return "its BMC"
     for name in [argument] if argument else method.chosen_by:
         value = device.parameters.get(name, "dynamic")
@@ -125,8 +125,8 @@ def _fence_race(configuration: ProvedConfiguration) -> Hazard:
     seconds = (15 if slow else 5) + max(
         _seconds(_base_delay(device, node)) for device in _devices_for(configuration, node))
     return Hazard(SERVICE, MUTUAL, "The nodes lose contact and fence each other, so both are down",
-                  f"pcmk_delay_base={seconds}s for {listed(devices[node])}, so that {node} survives"
-                  if is_separate else f"pcmk_delay_max={seconds}s for {listed(devices[node])}",
+                  f"pcmk_delay_base={seconds}s for {join_names(devices[node])}, so that {node} survives"
+                  if is_separate else f"pcmk_delay_max={seconds}s for {join_names(devices[node])}",
                   "both fence at the same time")
 
 

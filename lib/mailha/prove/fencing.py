@@ -7,7 +7,7 @@ import re
 from typing import NamedTuple
 
 from mailha.cluster import fence_agents
-from mailha.cluster.devices import switches_off
+from mailha.cluster.devices import powers_off
 from mailha.cluster.watchdog import LEVEL
 from mailha.prove.configuration import ProvedConfiguration, SimulatedResource
 from mailha.prove.world import World
@@ -42,9 +42,9 @@ def attempt(configuration: ProvedConfiguration, world: World, target: str) -> Fe
         if not any(obstacles):
             used = [device for name in level for device in [configuration.resources[name].device]
                     if device]
-            diskless = all(device.flaw or device.method.kind == fence_agents.STORAGE
+            diskless = all(device.why_unproven or device.method.kind == fence_agents.STORAGE
                            for device in used)
-            proven = switches_off(used)
+            proven = powers_off(used)
             return FencingResult("", proven and not diskless, proven and diskless)
         reasons += [obstacle for obstacle in obstacles if obstacle]
     # With diskless SBD the lost node resets itself, and the other nodes wait for the timeout.
@@ -89,10 +89,10 @@ def _obstacle(configuration: ProvedConfiguration, world: World, name: str, targe
     if resource.device.node not in ("", target.lower()):
         return f"{name} is for {resource.device.node}"
     kind = resource.device.method.kind
-    if kind == fence_agents.CONTROLLER and target in world.dead_bmcs:
+    if kind == fence_agents.BMC_DEVICE and target in world.dead_bmcs:
         return f"the BMC of {name} has no power"
-    if kind == fence_agents.NEEDS_LIFE and target not in world.members():
+    if kind == fence_agents.NEEDS_RUNNING_NODE and target not in world.members():
         return f"{name} needs a node that responds"
-    if kind == fence_agents.BY_HAND:
+    if kind == fence_agents.MANUAL_CONFIRMATION:
         return f"{name} waits for an administrator"
     return ""

@@ -8,8 +8,8 @@ from typing import Iterator
 from xml.etree.ElementTree import Element
 
 from mailha.cluster import constraints
-from mailha.cluster.cib import Cib, every, score
-from mailha.common.errors import listed
+from mailha.cluster.cib import Cib, all_resources, score
+from mailha.common.errors import join_names
 from mailha.prove import agent_traits
 from mailha.prove.configuration import ProvedConfiguration
 from mailha.prove.reasons import PROMOTED_PREFIX
@@ -59,8 +59,8 @@ def _without_address(configuration: ProvedConfiguration, tied: dict[str, set[str
     if unused and lacking:
         labels = [PROMOTED_PREFIX + resource.top if resource.promoted_max else resource.name
                   for resource in map(configuration.resource, lacking)]
-        yield Hazard(SERVICE, APART, f"{listed(unused)} may run on another node than "
-                     f"{listed(labels)}: no constraint keeps them together",
+        yield Hazard(SERVICE, APART, f"{join_names(unused)} may run on another node than "
+                     f"{join_names(labels)}: no constraint keeps them together",
                      f"a colocation of {unused[0]} with {labels[0]}",
                      f"users reach {lacking[0]} through {unused[0]}", frozenset(unused))
 
@@ -84,14 +84,14 @@ def _without_disk(configuration: ProvedConfiguration, tied: dict[str, set[str]]
                if resource.kind == "drbd"}
     lacking = sorted(name for name in users if not tied[name] & (disks | mirrors))
     if unused and lacking:
-        yield Hazard(SERVICE, APART, f"{listed(lacking)} may run on another node than "
-                     f"{listed(unused)}: no constraint keeps them together",
+        yield Hazard(SERVICE, APART, f"{join_names(lacking)} may run on another node than "
+                     f"{join_names(unused)}: no constraint keeps them together",
                      "a group with the disk first, then the resources that use it",
                      f"{lacking[0]} has its data on {unused[0]}", frozenset(lacking))
         return
     alone = [name for name in lacking if len(tied[name]) == 1]
     if alone and disks:
-        yield Hazard(HINT, APART, f"{listed(alone)} may run on another node than the disks and "
+        yield Hazard(HINT, APART, f"{join_names(alone)} may run on another node than the disks and "
                      "the addresses: there is no colocation with any other resource",
                      "a colocation with the resources that it needs", about=frozenset(alone))
 
@@ -121,7 +121,7 @@ def _before_disk(configuration: ProvedConfiguration, tied: dict[str, set[str]]) 
                             and {mount.name, mount.top} & order
                             for order in orders) for mount in mounts):
             yield Hazard(SERVICE, UNORDERED, f"{resource.name} may start before "
-                         f"{listed([mount.name for mount in mounts])} is mounted: no constraint "
+                         f"{join_names([mount.name for mount in mounts])} is mounted: no constraint "
                          "sets the order", f"an order: {mounts[0].name}, then {resource.name}",
                          f"{resource.name} has its data on it", frozenset((resource.name,)))
 
@@ -137,10 +137,10 @@ def _ties(model: Cib) -> dict[str, set[str]]:
 
     A colocation with a promotable clone counts only if it refers to the promoted instance.
     """
-    primaries = {name for resource in every(model) if resource.promoted_max == 1
+    primaries = {name for resource in all_resources(model) if resource.promoted_max == 1
                  for name in resource.containers}
     sets: list[set[str]] = [{resource.identifier, *resource.containers}
-                            for resource in every(model)]
+                            for resource in all_resources(model)]
     for constraint in model.elements("rsc_colocation"):
         role = constraint.get("with-rsc-role", "").lower()
         if score(constraint.get("score", "INFINITY")) > 0 and (
@@ -162,7 +162,7 @@ def _ties(model: Cib) -> dict[str, set[str]]:
 def _tied_by_rules(model: Cib) -> Iterator[set[str]]:
     """Yield the resources that a rule on the promotion score ties to the promoted instance."""
     clones = {f"master-{resource.identifier}": {resource.identifier, *resource.containers}
-              for resource in every(model) if resource.promoted_max}
+              for resource in all_resources(model) if resource.promoted_max}
     for constraint in model.elements("rsc_location"):
         for rule in constraint.iter("rule"):
             for expression in rule.iter("expression"):

@@ -14,7 +14,7 @@ from xml.etree.ElementTree import Element
 
 from mailha.cluster.quorum import Quorum
 from mailha.common import errors
-from mailha.common.errors import listed
+from mailha.common.errors import join_names
 from mailha.node.commands import Children
 from mailha.prove import faults, rules, verdict
 from mailha.prove.accepted import Accepted, BaselineFlaws, FindingSelection
@@ -73,7 +73,7 @@ class Proof:
     single: int = 0
     double: int = 0
     starts: bool = True
-    hurt: int = 0
+    with_outage: int = 0
     seconds: float = 0.0
     missed: str = ""
     findings: list[ProofFinding] = field(default_factory=list)
@@ -147,7 +147,7 @@ def _simulate(workers: _Workers, configuration: ProvedConfiguration, *, limit: f
     report = Proof(len(by_fault), starts=bool(start.world.serving(configuration)),
                    simulated=list(map(str, by_fault)))
     cases = [case for result in by_fault.values() for case in result.cases]
-    report.hurt = len({case.injected for case in cases if case.flaw.causes_outage})
+    report.with_outage = len({case.injected for case in cases if case.flaw.causes_outage})
     if double:
         report.double, double_cases = _doubles(workers, deadline, start, singles, by_fault)
         cases += double_cases
@@ -260,7 +260,7 @@ def _assumed(configuration: ProvedConfiguration, start: World) -> list[str]:
         resource = configuration.resource(name)
         if not resource.cloned and not resource.internal:
             running.setdefault(node, set()).add(resource.top)
-    assumptions = [f"before each fault {node} runs {listed(sorted(names))}"
+    assumptions = [f"before each fault {node} runs {join_names(sorted(names))}"
                    for node, names in sorted(running.items())]
     if not configuration.quorum.known and len(configuration.nodes) == 2:
         votes = "has a quorum device" if configuration.quorum.device_votes else "sets two_node: 1"
@@ -274,7 +274,7 @@ def _assumed(configuration: ProvedConfiguration, start: World) -> list[str]:
     cycling = [device.name for device in configuration.devices
                if device.parameters.get("method") == "cycle"]
     if cycling:
-        assumptions.append(f"a node is off as soon as {listed(cycling)} "
+        assumptions.append(f"a node is off as soon as {join_names(cycling)} "
                            f"{'report' if len(cycling) > 1 else 'reports'} success, which "
                            "method=cycle does not check, unlike method=onoff")
     if any(resource.holds_data for resource in configuration.resources.values()):

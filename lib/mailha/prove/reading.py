@@ -45,7 +45,7 @@ _COLOURS = re.compile(r"\x1b\[[\d;]*m")
 """crmsh colours the words ERROR and WARNING wherever it writes them."""
 
 
-def running(children: Children) -> Element:
+def read_running(children: Children) -> Element:
     """Return the CIB of the local cluster. Raises errors.Failed."""
     try:
         output = children.run(["cibadmin", "--query", "--local"], timeout=TIMEOUT).stdout
@@ -96,7 +96,7 @@ def read_cluster(children: Children, paths: Sequence[str], corosync: str | None
                 raise
         else:
             settings = quorum.parse(text_files.decode(data))
-    return read(children, *paths) if paths else Draft(running(children), []), settings
+    return read(children, *paths) if paths else Draft(read_running(children), []), settings
 
 
 def read(children: Children, *paths: str) -> Draft:

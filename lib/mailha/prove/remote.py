@@ -5,14 +5,14 @@ from __future__ import annotations
 
 from xml.etree.ElementTree import Element
 
-from mailha.cluster.cib import Cib, Node, Resource, certain, every
+from mailha.cluster.cib import Cib, Node, Resource, all_resources, only_value
 
 
 def nodes(model: Cib) -> dict[str, str]:
     """Return these nodes, each with its virtual machine resource, or "" for a remote node."""
     machines = {}
-    for resource in every(model):
-        guest = certain(resource.meta("remote-node"))
+    for resource in all_resources(model):
+        guest = only_value(resource.meta("remote-node"))
         if guest:
             machines[guest] = resource.identifier
         elif resource.agent == "ocf:pacemaker:remote":

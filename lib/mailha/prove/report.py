@@ -25,12 +25,13 @@ def summary(proof: Proof) -> list[tuple[str, str]]:
     if verdict.DATA in proof.severities:
         data = "NOT SAFE, see below" if verdict.DATA in shown \
             else "NOT SAFE, but accepted with --ignore or --baseline"
-    recovered = proof.single - proof.hurt
+    recovered = proof.single - proof.with_outage
     service = f"recovers automatically after {recovered} of {proof.single} single failures" \
-        if proof.hurt else f"recovers automatically after each of {proof.single} single failures"
+        if proof.with_outage \
+        else f"recovers automatically after each of {proof.single} single failures"
     if any(finding.cause == verdict.NEVER for finding in proof.findings):
         service = f"NOT ALL RESOURCES START; the rest {service}"
-    if verdict.SERVICE in shown or proof.hurt and verdict.HINT in shown:
+    if verdict.SERVICE in shown or proof.with_outage and verdict.HINT in shown:
         service += "; see below"
     return [("data", data), ("service", service)]
 

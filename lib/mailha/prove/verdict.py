@@ -7,7 +7,7 @@ import shlex
 from typing import NamedTuple, Sequence
 
 from mailha.cluster.mail_pair import is_mail_pair
-from mailha.common.errors import listed
+from mailha.common.errors import join_names
 from mailha.prove import agent_traits, faults, reasons
 from mailha.prove.configuration import ProvedConfiguration
 from mailha.prove.faults import Fault
@@ -142,7 +142,7 @@ def not_started(configuration: ProvedConfiguration, start: World) -> list[Flaw]:
         return [Flaw(SERVICE, NEVER, f"With all nodes healthy, {start.reason}")] \
             if start.reason == LOOPING else []
     labels = _labels(configuration, set(lost))
-    text = f"With all nodes healthy, {listed(labels)} "
+    text = f"With all nodes healthy, {join_names(labels)} "
     text += "do not start" if len(labels) > 1 else "does not start"
     conflict = reasons.find_conflict(configuration, start, lost)
     if conflict:
@@ -161,7 +161,7 @@ def _kept_down(configuration: ProvedConfiguration, names: frozenset[str]) -> str
         disabled = sorted(need for need in configuration.resources[name].needs
                           if configuration.resources[need].stopped)
         if disabled:
-            return f"{name} needs {listed(disabled)}, which the configuration disables"
+            return f"{name} needs {join_names(disabled)}, which the configuration disables"
         if not configuration.allowed(name):
             return f"constraints allow {name} on no node"
     return ""
@@ -191,7 +191,7 @@ def _doubled(configuration: ProvedConfiguration, world: World) -> Flaw:
     names = {double.name for double in with_data or world.doubled}
     labels = _labels(configuration, names)
     pronoun = "them" if len(labels) > 1 else "it"
-    text = f"{first.new} starts {listed(labels)} while {first.old} still runs " \
+    text = f"{first.new} starts {join_names(labels)} while {first.old} still runs " \
         + (pronoun if first.name == first.other else first.other)
     if with_data:
         return Flaw(DATA, DOUBLED, f"{text}: two nodes write to the same data"
@@ -284,7 +284,7 @@ def _stays_down(configuration: ProvedConfiguration, world: World, lost: frozense
     """Return the finding that resources stay down although they could run."""
     names = {name.partition(":")[0] for name in lost}
     labels = _labels(configuration, names)
-    down = f"{listed(labels)} {'stay' if len(labels) > 1 else 'stays'} down"
+    down = f"{join_names(labels)} {'stay' if len(labels) > 1 else 'stays'} down"
     if injected[-1].kind == "blackout" and configuration.quorum.wait_for_all:
         return Flaw(HINT, COLD, "It starts nothing until it has seen the other node, which may "
                     "have newer data (wait_for_all)", lost)
@@ -311,9 +311,9 @@ def _stays_down(configuration: ProvedConfiguration, world: World, lost: frozense
                     f"{' and '.join(world.members())}, so {down}", lost)
     elif lacks_disk_and_peer(configuration, world):
         return Flaw(SERVICE, WATCHDOG, "SBD has lost its disk and the other node, and resets "
-                    f"{listed(world.members())}, so {down}", lost)
+                    f"{join_names(world.members())}, so {down}", lost)
     elif not has_quorum(configuration, world):
-        ending = f"SBD resets {listed([*world.resets])} for lack of a quorum" if world.resets \
+        ending = f"SBD resets {join_names([*world.resets])} for lack of a quorum" if world.resets \
             else f"{' and '.join(world.members())} cannot continue without a quorum"
         # With three or more nodes it is only a hint, because successive losses stop any cluster.
         return Flaw(HINT if len(injected) > 1 and len(configuration.nodes) > 2 else SERVICE,
@@ -322,7 +322,7 @@ def _stays_down(configuration: ProvedConfiguration, world: World, lost: frozense
         rival = reasons.yields_to(configuration, world, names)
         if rival:
             verb = "stop" if len(labels) > 1 else "stops"
-            return Flaw(HINT, YIELDS, f"{listed(labels)} {verb} to make room for {rival}, as a "
+            return Flaw(HINT, YIELDS, f"{join_names(labels)} {verb} to make room for {rival}, as a "
                         "constraint demands", lost)
         conflict = reasons.find_conflict(configuration, world, names)
         if conflict:
@@ -343,9 +343,9 @@ def _pinned(configuration: ProvedConfiguration, lost: set[str]) -> list[Flaw]:
         configuration.may_run(configuration.resources[name], peer)
         for peer in configuration.all_nodes if peer != node)} or bound
     labels, all_lost = _labels(configuration, bound), _labels(configuration, names)
-    subject = listed(all_lost) if all_lost != labels else "they" if len(labels) > 1 else "it"
+    subject = join_names(all_lost) if all_lost != labels else "they" if len(labels) > 1 else "it"
     verb = "run" if bound & lost else "be promoted"
-    return [Flaw(SERVICE, ONE_NODE, f"{listed(labels)} can {verb} on {node} only, so {subject} "
+    return [Flaw(SERVICE, ONE_NODE, f"{join_names(labels)} can {verb} on {node} only, so {subject} "
                  f"{'stay' if len(all_lost) > 1 else 'stays'} down", frozenset(lost), only=node)]
 
 
@@ -361,7 +361,7 @@ def _collateral(configuration: ProvedConfiguration, start: World, world: World, 
               if target.name not in configuration.resources[name].needs
               and not configuration.resources[name].cloned}
     return [Flaw(HINT, COLLATERAL, "This interrupts resources that do not need it: "
-                 f"{listed(_labels(configuration, others))}")] if others else []
+                 f"{join_names(_labels(configuration, others))}")] if others else []
 
 
 def recovery_condition(simulation: Simulation, world: World, lost: frozenset[str]) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from typing import Callable
 
-from mailha.agent.declaration import Action, Call, take_over_parameters
+from mailha.agent.declaration import Action, Call, reload_agent
 from mailha.node.machine import Machine
 from mailha.services.mailserver import MailServer
 from mailha.services.monitor import monitor
@@ -28,4 +28,4 @@ def actions(server: Callable[[Call, Machine], MailServer], *, to_start: int, to_
             Action("stop", run(stop), timeout=to_stop),
             Action("monitor", run(monitor), timeout=60, interval=30, depth=0),
             Action("monitor", run(monitor), timeout=to_answer, interval=120, depth=10),
-            Action("reload-agent", take_over_parameters, timeout=20))
+            Action("reload-agent", reload_agent, timeout=20))

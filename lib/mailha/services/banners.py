@@ -16,7 +16,7 @@ from typing import Callable, Collection
 from mailha.agent.declaration import Call
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.node.sockets import ANYWHERE, ClientSocket, ConnectionFailed, canonical, listens
+from mailha.node.sockets import ANY_ADDRESS, ClientSocket, ConnectionFailed, canonical, listens
 from mailha.services.service import Group, Listening, Service
 
 # For each protocol: the request to send first, and the prefix of a working service's reply.
@@ -56,10 +56,10 @@ _OFFER = (6).to_bytes(4, "big") + (0x1ff).to_bytes(4, "big") + (0x1fffff).to_byt
 _MAX_REPLY_SIZE = 1 << 16
 
 # A function that returns the remaining time in seconds.
-Left = Callable[[], float]
+TimeLeft = Callable[[], float]
 
 
-class BadGreeting(errors.Failed):
+class BadBanner(errors.Failed):
     """A service did not send the banner of a working service.
 
     cause: a cause of ConnectionFailed ("timeout", "refused"...), "answer" for a wrong reply, or
@@ -71,9 +71,10 @@ class BadGreeting(errors.Failed):
         self.cause = cause
 
 
-def greets(service: Service) -> bool:
+def has_banner(service: Service) -> bool:
     """Return True if the service has an address with a banner to check."""
-    return any(address.protocol in _DIALOGUES for address in (*service.listens, *service.asked))
+    return any(address.protocol in _DIALOGUES
+               for address in (*service.listens, *service.extra_banners))
 
 
 def check(machine: Machine, service: Service, timeout: float,
@@ -85,9 +86,9 @@ def check(machine: Machine, service: Service, timeout: float,
     """
     deadline = machine.clock.monotonic() + timeout
     checked = set()
-    for listening in (*service.listens, *service.asked):
+    for listening in (*service.listens, *service.extra_banners):
         # "*:236 127.0.0.1:236" is checked only once.
-        host = reachable(machine, listening.host, listening.port)
+        host = reachable_address(machine, listening.host, listening.port)
         key = (listening.protocol, host, listening.port)
         if listening.protocol in _DIALOGUES and listening.protocol not in without \
                 and key not in checked:
@@ -96,13 +97,13 @@ def check(machine: Machine, service: Service, timeout: float,
                            max(0.1, deadline - machine.clock.monotonic()))
 
 
-def reachable(machine: Machine, host: str, port: int) -> str:
+def reachable_address(machine: Machine, host: str, port: int) -> str:
     """Return an address at which this node can reach a listener.
 
     For the host ANYWHERE, prefer loopback, because a firewall (such as bm-iptables) may block every
     other address. Otherwise use the address that the listener is bound to.
     """
-    if host != ANYWHERE:
+    if host != ANY_ADDRESS:
         return {"*": "127.0.0.1", "": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}.get(
             host, host)
     listeners = [listener for listener in machine.sockets.listeners() if listener.port == port]
@@ -115,7 +116,7 @@ def reachable(machine: Machine, host: str, port: int) -> str:
 def _check_address(machine: Machine, service: Service, listening: Listening, host: str,
                    timeout: float) -> None:
     """Raise BadBanner unless the service sends a valid banner at this address."""
-    name = f"{service.name} at " + (f"{host}:{listening.port}" if listening.host == ANYWHERE
+    name = f"{service.name} at " + (f"{host}:{listening.port}" if listening.host == ANY_ADDRESS
                                     else str(listening))
     deadline = machine.clock.monotonic() + timeout
 
@@ -126,21 +127,21 @@ def _check_address(machine: Machine, service: Service, listening: Listening, hos
         with machine.sockets.connect((host, listening.port) if listening.port else host, timeout
                                      ) as connection:
             if listening.protocol in ("postgresql", "milter"):
-                problem = postgresql(connection, left) \
-                    if listening.protocol == "postgresql" else milter(connection, left)
+                problem = probe_postgresql(connection, left) \
+                    if listening.protocol == "postgresql" else probe_milter(connection, left)
                 if problem:
-                    raise BadGreeting(f"{name} {problem}",
-                                      "starting" if problem.startswith("reports") else "answer")
+                    raise BadBanner(f"{name} {problem}",
+                                    "starting" if problem.startswith("reports") else "answer")
             elif listening.protocol != "connect":
                 _check_first_line(connection, listening.protocol, name, left)
     except ConnectionFailed as error:
         if error.cause == "timeout":
-            raise BadGreeting(f"{name} accepts connections but sends no banner within "
-                              f"{timeout:.3g} s", error.cause) from None
-        raise BadGreeting(f"{name} does not respond: {error.reason}", error.cause) from None
+            raise BadBanner(f"{name} accepts connections but sends no banner within "
+                            f"{timeout:.3g} s", error.cause) from None
+        raise BadBanner(f"{name} does not respond: {error.reason}", error.cause) from None
 
 
-def _check_first_line(connection: ClientSocket, protocol: str, name: str, left: Left) -> None:
+def _check_first_line(connection: ClientSocket, protocol: str, name: str, left: TimeLeft) -> None:
     """Raise BadBanner unless the first line of the reply is valid. Raises ConnectionFailed."""
     request, expected = _DIALOGUES[protocol]
     if request:
@@ -148,17 +149,17 @@ def _check_first_line(connection: ClientSocket, protocol: str, name: str, left: 
     line = connection.receive_line(left())
     reply = _printable(line)
     if not line.startswith(expected):
-        raise BadGreeting(f"{name} replies '{reply}', expected '{expected.decode()}'")
+        raise BadBanner(f"{name} replies '{reply}', expected '{expected.decode()}'")
     first_bad_status = _FIRST_BAD_STATUS.get(protocol)
     status = line.split(b" ")[1:2]
     if first_bad_status is not None and not (status and status[0].isdigit()
                                              and int(status[0]) < first_bad_status):
-        raise BadGreeting(f"{name} replies '{reply}', so it is not available")
+        raise BadBanner(f"{name} replies '{reply}', so it is not available")
     if protocol in _QUIT_COMMANDS:
         _quit(connection, _QUIT_COMMANDS[protocol], left)
 
 
-def _quit(connection: ClientSocket, command: bytes, left: Left) -> None:
+def _quit(connection: ClientSocket, command: bytes, left: TimeLeft) -> None:
     """Send the quit command, then read until the service closes, for at most one second.
 
     Kopano logs an error if the client disconnects earlier (measured). The banner was valid, so
@@ -175,10 +176,10 @@ def _quit(connection: ClientSocket, command: bytes, left: Left) -> None:
 
 def _printable(line: bytes) -> str:
     """Return the beginning of a line as printable text."""
-    return errors.plain(line[:160].decode("utf-8", "replace"))[:160]
+    return errors.one_line(line[:160].decode("utf-8", "replace"))[:160]
 
 
-def postgresql(connection: ClientSocket, left: Left) -> str:
+def probe_postgresql(connection: ClientSocket, left: TimeLeft) -> str:
     """Send a startup message to PostgreSQL. Return the problem with its reply, or "".
 
     A password request counts as success, and so does a refusal of this user or address. Only
@@ -201,11 +202,11 @@ def postgresql(connection: ClientSocket, left: Left) -> str:
     fields = {field[:1]: field[1:] for field in body.split(b"\0") if field}
     if fields.get(b"C") == _STARTING_UP:
         message = fields.get(b"M", b"the database system is starting up")
-        return f"reports '{errors.plain(message[:200].decode('utf-8', 'replace'))}'"
+        return f"reports '{errors.one_line(message[:200].decode('utf-8', 'replace'))}'"
     return ""
 
 
-def milter(connection: ClientSocket, left: Left) -> str:
+def probe_milter(connection: ClientSocket, left: TimeLeft) -> str:
     """Negotiate with a milter as Postfix does. Return the problem with its reply, or "".
 
     Raises ConnectionFailed.
@@ -226,7 +227,7 @@ def _packet(content: bytes) -> bytes:
     return len(content).to_bytes(4, "big") + content
 
 
-def _receive_exactly(connection: ClientSocket, count: int, left: Left) -> bytes:
+def _receive_exactly(connection: ClientSocket, count: int, left: TimeLeft) -> bytes:
     """Return exactly count bytes. Raises ConnectionFailed, also if the service closes early."""
     received = b""
     while len(received) < count:
@@ -243,50 +244,50 @@ def _receive_exactly(connection: ClientSocket, count: int, left: Left) -> bytes:
 # its server or the database is back, and a JVM on a loaded node does not respond during garbage
 # collection. A restart would add to the load. The retry is shorter if the service no longer
 # listens, because it is down then.
-GREETING_TIMEOUT = 20.0
+BANNER_TIMEOUT = 20.0
 LISTENER_TIMEOUT = 5.0
 PAUSE = 0.5
 
 # The services that failed the banner check, each with its error.
-BadGreetings = list[tuple[Service, BadGreeting]]
+BadBanners = list[tuple[Service, BadBanner]]
 
 
-def greet(call: Call, machine: Machine, services: list[Service],
-          without: tuple[str, ...] = ()) -> BadGreetings:
+def check_all(call: Call, machine: Machine, services: list[Service],
+              without: tuple[str, ...] = ()) -> BadBanners:
     """Check the banners of the services. Return those that fail, each with its error.
 
     without: protocols to skip.
     """
-    checkable = [service for service in services if greets(service)]
+    checkable = [service for service in services if has_banner(service)]
     bad = []
     for number, service in enumerate(checkable):
         # The services share half of the remaining time; the other half is for retries. The minimum
         # is small, so that a dozen unresponsive services cannot exceed the timeout.
-        share = max(0.1, min(10.0, call.left() / 2 / (len(checkable) - number)))
+        share = max(0.1, min(10.0, call.time_left() / 2 / (len(checkable) - number)))
         try:
             check(machine, service, share, without)
-        except BadGreeting as error:
+        except BadBanner as error:
             bad.append((service, error))
     return bad
 
 
-def ask_again(call: Call, machine: Machine, bad: BadGreetings, without: tuple[str, ...] = ()
-              ) -> BadGreetings:
+def retry(call: Call, machine: Machine, bad: BadBanners, without: tuple[str, ...] = ()
+          ) -> BadBanners:
     """Retry the failed banner checks for a while. Return those that still fail."""
-    begin, limit = machine.clock.monotonic(), call.left() / 2
+    begin, limit = machine.clock.monotonic(), call.time_left() / 2
     while bad and machine.clock.monotonic() < begin + min(limit, _retry_timeout(bad)):
         machine.clock.sleep(PAUSE)
-        bad = greet(call, machine, [service for service, _ in bad], without)
+        bad = check_all(call, machine, [service for service, _ in bad], without)
     return bad
 
 
-def _retry_timeout(bad: BadGreetings) -> float:
+def _retry_timeout(bad: BadBanners) -> float:
     """Return for how many seconds to retry."""
     gone = all(error.cause in ("refused", "missing") for _, error in bad)
-    return LISTENER_TIMEOUT if gone else GREETING_TIMEOUT
+    return LISTENER_TIMEOUT if gone else BANNER_TIMEOUT
 
 
-def judge(group: Group, bad: BadGreetings, explain: Callable[[str], str] = str) -> None:
+def raise_if_bad(group: Group, bad: BadBanners, explain: Callable[[str], str] = str) -> None:
     """Raise errors.Failed if a required service failed, errors.Degraded if only optional ones did.
 
     explain: may add to the reason of errors.Failed.

@@ -19,7 +19,7 @@ MARKER = ".mailha-data"
 """A file with this name marks a directory as the data directory although it is not a mount
 point."""
 
-LEAST_FREE = 15_360_000
+MIN_FREE = 15_360_000
 """Bytes: 1.5 times the default message_size_limit of Postfix."""
 
 DISK_TIMEOUT = 5.0
@@ -58,11 +58,11 @@ def require(machine: Machine, directory: str, *, timeout: float) -> str:
 
     Symbolic links are followed only on local file systems. timeout: seconds for each disk access.
 
-    Raises NotMounted, errors.Failed for an invalid path, and mailha.node.paths.DiskSilent.
+    Raises NotMounted, errors.Failed for an invalid path, and mailha.node.paths.DiskTimedOut.
     """
     real = paths.resolve(machine, directory, timeout=timeout,
                          accept=lambda mount: mounts.is_local(mount)
-                         or mount.mount_point == mounts.lexical(directory))
+                         or mount.mount_point == mounts.normalize_path(directory))
     table = mounts.mounts(machine)
     mount = table.find(real)
     name = f"'{directory}'" if real == directory else f"'{directory}' (resolves to '{real}')"
@@ -97,12 +97,12 @@ def _is_marked(machine: Machine, directory: str, timeout: float) -> bool:
         return b"yes" if machine.files.exists(os.path.join(directory, MARKER)) else b"no"
 
     try:
-        return paths.touch(machine, directory, marker, timeout) == b"yes"
+        return paths.access_in_child(machine, directory, marker, timeout) == b"yes"
     except ChildFailed as error:
         raise NotMounted(f"cannot access '{directory}': {error.reason}") from None
 
 
-def find(machine: Machine, where: Iterable[str], timeout: float) -> errors.Degraded | None:
+def find_full(machine: Machine, where: Iterable[str], timeout: float) -> errors.Degraded | None:
     """Write to each directory, and return a finding for the first full one; None if none is full.
 
     Cyrus and Kopano refuse mail (451) only when a write fails. Postfix refuses all mail when its
@@ -110,7 +110,7 @@ def find(machine: Machine, where: Iterable[str], timeout: float) -> errors.Degra
     is absolute, because one percent of a large disk lasts for months.
 
     A directory that cannot be tested, as on NFS with quotas, counts as not full. timeout: seconds
-    for all directories. Raises mailha.node.paths.DiskSilent and ChildFailed.
+    for all directories. Raises mailha.node.paths.DiskTimedOut and ChildFailed.
     """
     places = list(where)
 
@@ -121,7 +121,7 @@ def find(machine: Machine, where: Iterable[str], timeout: float) -> errors.Degra
                 return os.fsencode(_full_message(place, reason))
         return b""
 
-    message = paths.touch(machine, ", ".join(places), check_all, timeout)
+    message = paths.access_in_child(machine, ", ".join(places), check_all, timeout)
     if not message:
         return None
     return errors.Degraded(os.fsdecode(message), remedy="free some space there, or run 'mailha "
@@ -146,7 +146,7 @@ def probe_write(machine: Machine, path: str, *, timeout: float, mount_point: str
         return _write(directory, _user_of(directory), allow_named=True).encode()
 
     try:
-        reason = paths.touch(machine, path, write, timeout).decode()
+        reason = paths.access_in_child(machine, path, write, timeout).decode()
     except ChildFailed as error:
         if error.errno in (0, *_OUT_OF_RESOURCES):
             raise
@@ -165,7 +165,7 @@ def full_disk(call: Call, machine: Machine, places: Iterable[str], timeout: floa
               ) -> errors.Degraded | None:
     """Return a finding for the first full disk; None if no disk is full or the check fails."""
     try:
-        return find(machine, places, min(timeout, call.left() / 2))
+        return find_full(machine, places, min(timeout, call.time_left() / 2))
     except errors.MailhaError as error:
         call.log.warning(error.reason)
         return None
@@ -182,7 +182,7 @@ def _why_full(directory: str) -> str:
         usage = os.statvfs(directory)
         # Some blocks are reserved for root, and BlueMind's core writes mail as root.
         free = (usage.f_bavail if user else usage.f_bfree) * usage.f_frsize
-        return f"{free >> 20} MiB left" if free < LEAST_FREE else _write(directory, user)
+        return f"{free >> 20} MiB left" if free < MIN_FREE else _write(directory, user)
     except OSError as error:
         if error.errno == errno.EIO:
             raise

@@ -20,10 +20,10 @@ from mailha.common import errors
 from mailha.node.commands import ChildFailed
 from mailha.node.disks import text
 from mailha.node.machine import Machine
-from mailha.node.paths import DiskSilent
+from mailha.node.paths import DiskTimedOut
 from mailha.node.processes import Process
 from mailha.services import data, grace_period
-from mailha.services.evidence import Health
+from mailha.services.health import Health
 
 DISK_TIMEOUT = 120.0
 """Promise: a disk has at least this many seconds to recover. This is the default of open-iscsi."""
@@ -31,13 +31,13 @@ DISK_TIMEOUT = 120.0
 MULTIPATH_TIMEOUT = 600.0
 """The same with multipath, whose own limit (no_path_retry) is long or not set."""
 
-LEAST_WAIT = 8.0
+MIN_WAIT = 8.0
 """Seconds that a stop waits for a thread in state D, even if the monitor has waited already."""
 
-SILENCE_DIRECTORY = "/run/mailha/disk-silent"
+UNRESPONSIVE_DIRECTORY = "/run/mailha/disk-silent"
 """Holds a file for each resource with an unresponsive disk, with the time when that began."""
 
-FORGOTTEN_AFTER = 1800.0
+EXPIRES_AFTER = 1800.0
 """Seconds after which such a file is ignored as a leftover from maintenance mode."""
 
 ISCSI = "/sys/class/iscsi_session"
@@ -56,17 +56,19 @@ def storage_timeout(machine: Machine) -> float:
                 *(float(limit) for limit in limits if limit.isdigit())])
 
 
-def silence(call: Call, machine: Machine) -> grace_period.Lasting:
+def unresponsive_timer(call: Call, machine: Machine) -> grace_period.FaultTimer:
     """Return the timer for an unresponsive disk of the resource."""
-    return grace_period.Lasting(call, machine, SILENCE_DIRECTORY, call.resource, FORGOTTEN_AFTER)
+    return grace_period.FaultTimer(call, machine, UNRESPONSIVE_DIRECTORY, call.resource,
+                                   EXPIRES_AFTER)
 
 
-def no_answer(call: Call, machine: Machine, where: str, waited: float) -> errors.MailhaError:
+def timeout_error(call: Call, machine: Machine, where: str, waited: float) -> errors.MailhaError:
     """Return the monitor's error for a disk that has not responded for `waited` seconds.
 
     This is errors.Degraded until the storage timeout has passed, and errors.Failed after that.
     """
-    duration, limit = silence(call, machine).seconds(at_first=waited), storage_timeout(machine)
+    duration, limit = unresponsive_timer(call,
+                                         machine).seconds(at_first=waited), storage_timeout(machine)
     reason = f"a disk has not responded for {duration:.0f} s: {where}"
     if duration >= limit:
         return errors.Failed(reason, remedy=_REMEDY)
@@ -80,18 +82,18 @@ def check(call: Call, machine: Machine, directories: list[str]) -> errors.Degrad
     Raises the result of timeout_error() for an unresponsive disk, and errors.Failed for an I/O
     error.
     """
-    timeout = call.left() / 2
+    timeout = call.time_left() / 2
     try:
-        full = data.find(machine, directories, timeout)
-    except DiskSilent:
-        raise no_answer(call, machine, errors.listed(directories), timeout) from None
+        full = data.find_full(machine, directories, timeout)
+    except DiskTimedOut:
+        raise timeout_error(call, machine, errors.join_names(directories), timeout) from None
     except ChildFailed as error:
         if error.errno == errno.EIO:
-            raise errors.Failed(f"a disk has I/O errors: {errors.listed(directories)}",
+            raise errors.Failed(f"a disk has I/O errors: {errors.join_names(directories)}",
                                 remedy=_REMEDY) from None
         call.log.warning(error.reason)
         full = None
-    silence(call, machine).end()
+    unresponsive_timer(call, machine).reset()
     return full
 
 
@@ -102,13 +104,13 @@ class DiskWatch:
     """
 
     def __init__(self, machine: Machine) -> None:
-        self.is_given_up = False
+        self.timed_out = False
         self._machine = machine
         # Killed processes stay in here, because the main thread exits before a hung thread does.
         self._processes: dict[tuple[int, int], tuple[Process, str]] = {}
         self._since: dict[tuple[str, str, str], float] = {}
 
-    def hanging(self, states: Iterable[Health]) -> set[str]:
+    def hung_services(self, states: Iterable[Health]) -> set[str]:
         """Check again, and return the services that have waited longer than the storage timeout.
 
         A thread whose state cannot be read does not count as hung.
@@ -120,12 +122,12 @@ class DiskWatch:
             self._since = {wait: self._since.get(wait, now) for wait in self._waits()}
             limit = storage_timeout(self._machine)
             # The monitors of all resources count, because fencing affects the whole node.
-            self.is_given_up = grace_period.longest(self._machine, SILENCE_DIRECTORY,
-                                                    FORGOTTEN_AFTER) >= limit
+            self.timed_out = grace_period.longest(self._machine, UNRESPONSIVE_DIRECTORY,
+                                                  EXPIRES_AFTER) >= limit
         except errors.Failed:
             return set()
         return {service for (service, _, _), since in self._since.items()
-                if now - since >= (LEAST_WAIT if self.is_given_up else limit)}
+                if now - since >= (MIN_WAIT if self.timed_out else limit)}
 
     def _waits(self) -> Iterator[tuple[str, str, str]]:
         """Yield the service, thread ID and context switch count of each thread in state D."""

@@ -7,11 +7,11 @@ import math
 
 from mailha.agent.declaration import Call
 from mailha.common import errors
-from mailha.node.files import of_resource
+from mailha.node.files import resource_path
 from mailha.node.machine import Machine
 
 
-class Lasting:
+class FaultTimer:
     """The timer for one such fault, stored in a file.
 
     directory: a directory in /run, with one file for each name.
@@ -25,10 +25,10 @@ class Lasting:
         self._log = call.log
         self._machine = machine
         self._directory = directory
-        self._path = of_resource(directory, name)
+        self._path = resource_path(directory, name)
         self._forgotten_after = forgotten_after
 
-    def is_known(self) -> bool:
+    def is_running(self) -> bool:
         """Return True if the fault has been seen and has not ended."""
         return self._machine.files.exists(self._path)
 
@@ -45,10 +45,10 @@ class Lasting:
             self._log.warning(f"{error}; the duration of this fault cannot be tracked")
         return at_first
 
-    def end(self) -> None:
+    def reset(self) -> None:
         """Reset the timer because the fault is over. A failure to write to /run is only logged."""
         try:
-            if self.is_known():
+            if self.is_running():
                 self._machine.files.remove(self._path)
         except errors.MailhaError as error:
             self._log.warning(str(error))

@@ -53,7 +53,7 @@ Environment={}
 """
 
 
-class GuardNotInForce(errors.Failed):
+class GuardNotInEffect(errors.Failed):
     """The guard was written, but systemd does not apply it."""
 
 
@@ -62,11 +62,11 @@ def prepare(machine: Machine, services: Sequence[Service], resource: str, *, tim
     """Write the guards of the services, and verify that systemd applies them.
 
     timeout: seconds for all calls to systemd. mount_points: see set_up(). Raises errors.Failed,
-    GuardNotInForce, errors.NotAllowedHere, and the errors of mailha.node.systemd.
+    GuardNotInEffect, errors.NotAllowedHere, and the errors of mailha.node.systemd.
     """
     deadline = machine.clock.monotonic() + timeout
     # Build the whole list first: any() alone would stop at the first guard that changed.
-    changed = [set_up(machine, service, resource, mount_points) for service in services]
+    changed = [install(machine, service, resource, mount_points) for service in services]
     if any(changed):
         machine.systemd.reload(timeout=_time_left(machine, deadline))
     problems = _find_problems(machine, services, resource, deadline)
@@ -76,9 +76,9 @@ def prepare(machine: Machine, services: Sequence[Service], resource: str, *, tim
         problems = _find_problems(machine, services, resource, deadline)
     if problems:
         unit, problem = sorted(problems.items())[0]
-        raise GuardNotInForce(f"the guard {path_of(unit)} is not in effect: {problem}",
-                              remedy="find the drop-in that overrides it with "
-                                     f"'systemctl cat {shlex.quote(unit)}'")
+        raise GuardNotInEffect(f"the guard {path_of(unit)} is not in effect: {problem}",
+                               remedy="find the drop-in that overrides it with "
+                                      f"'systemctl cat {shlex.quote(unit)}'")
 
 
 def _find_problems(machine: Machine, services: Sequence[Service], resource: str, deadline: float
@@ -86,7 +86,7 @@ def _find_problems(machine: Machine, services: Sequence[Service], resource: str,
     """Return the problem of each guard that is not in effect, by unit."""
     units = machine.systemd.units([service.unit for service in services],
                                   timeout=_time_left(machine, deadline))
-    problems = {name: flaw(machine, unit, resource) for name, unit in units.items()}
+    problems = {name: find_problem(machine, unit, resource) for name, unit in units.items()}
     return {name: problem for name, problem in problems.items() if problem}
 
 
@@ -95,8 +95,8 @@ def _time_left(machine: Machine, deadline: float) -> float:
     return max(0.5, deadline - machine.clock.monotonic())
 
 
-def set_up(machine: Machine, service: Service, resource: str, mount_points: Sequence[str] = ()
-           ) -> bool:
+def install(machine: Machine, service: Service, resource: str, mount_points: Sequence[str] = ()
+            ) -> bool:
     """Write the guard of a unit. Return True if it changed, so that systemd must be reloaded.
 
     mount_points: the known mount points of the group's data.
@@ -118,7 +118,7 @@ def write(machine: Machine, unit: str, guard: str) -> None:
     machine.files.write_atomic(path, guard.encode("utf-8"), 0o644)
 
 
-def take_down(machine: Machine, unit: str) -> bool:
+def uninstall(machine: Machine, unit: str) -> bool:
     """Remove the guard of a unit. Return True if it had one, so that systemd must be reloaded.
 
     Raises errors.Failed.
@@ -157,7 +157,8 @@ def path_of(unit: str) -> str:
 def text(resource: str, service: Service, mount_points: Sequence[str] = ()) -> str:
     """Return the guard of a service for a resource. mount_points: see set_up()."""
     # systemd waits 10 s longer than the agent, so that the agent kills first and logs it.
-    stop_timeout = f"{service.time_to_end() + 10:g}" if service.time_to_end() else "infinity"
+    stop_timeout = f"{service.effective_stop_timeout() + 10:g}" \
+        if service.effective_stop_timeout() else "infinity"
     # Only a service that systemd restarts needs the mount conditions. For all other services the
     # agent checks the disks before it starts them.
     return condition(resource, mount_points if service.alone and service.touches_data else ()) + (
@@ -179,7 +180,7 @@ Before=pacemaker.service pacemaker_remote.service
 """
 
 
-def flaw(machine: Machine, unit: Unit, resource: str) -> str:
+def find_problem(machine: Machine, unit: Unit, resource: str) -> str:
     """Return why the guard of a unit is not in effect, or "" if it is."""
     if path_of(unit.name) not in unit.files:
         return "systemd does not see its condition, because it has not read the file"

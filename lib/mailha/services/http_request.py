@@ -63,7 +63,7 @@ def send(machine: Machine, endpoint: Endpoint, request: str, timeout: float, *, 
         except (http.client.HTTPException, ValueError) as error:
             if not stream.at_end:
                 if isinstance(error, http.client.BadStatusLine):
-                    line = errors.plain(str(error).strip()[:60])
+                    line = errors.one_line(str(error).strip()[:60])
                     raise InvalidHttpResponse(f"the response begins with '{line}'") from None
                 raise InvalidHttpResponse() from None
     raise ConnectionFailed(f"{describe(endpoint)} closed the connection before the response was "

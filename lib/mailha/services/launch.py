@@ -15,8 +15,8 @@ from typing import Callable
 from mailha.agent.output import Output
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.services import banners, evidence, records
-from mailha.services.evidence import BROKEN, DOWN, STOPPING, Health
+from mailha.services import banners, health, records
+from mailha.services.health import BROKEN, DOWN, STOPPING, Health
 from mailha.services.managers import CONT, KILL, TERM, Manager
 from mailha.services.service import Group, Service
 
@@ -44,7 +44,7 @@ def _is_empty(machine: Machine, path: str) -> bool:
         return False
 
 
-class Start:
+class Launcher:
     """One start of a group.
 
     manager: launches the services.
@@ -100,7 +100,7 @@ class Start:
         optional_end = begin + (self._deadline - begin) * SHARE_OF_OPTIONAL
         is_logged = False
         while True:
-            records.give_way(self._machine, self._group.resource)
+            records.abort_if_stop_requested(self._machine, self._group.resource)
             waiting = self._step_all(wave)
             if not waiting:
                 return
@@ -118,7 +118,7 @@ class Start:
                 self._log.info("waiting for " + "; ".join(
                     f"{service.name}: {self._last_reason.get(service.name, 'no response')}"
                     for service in waiting))
-            self._machine.clock.sleep(min(evidence.pause(now - begin), self._deadline - now))
+            self._machine.clock.sleep(min(health.poll_interval(now - begin), self._deadline - now))
 
     def _step_all(self, wave: list[Service]) -> list[Service]:
         """Advance each service of the wave by one step. Return those that are not ready yet."""
@@ -173,7 +173,7 @@ class Start:
                 return
             self._handle_exit(state)
             return
-        if not state.serves:
+        if not state.is_ready:
             self._require_pid(state)
             self._last_reason[service.name] = state.reason
             return
@@ -238,11 +238,12 @@ class Start:
         service = state.service
         left = max(0.1, self._deadline - self._machine.clock.monotonic())
         try:
-            if banners.greets(service):
+            if banners.has_banner(service):
                 self._check_ready(service, min(BANNER_TIMEOUT, left))
             elif max((self._machine.processes.age(process) for process in state.processes),
-                     default=0.0) < service.settle:
-                self._last_reason[service.name] = f"it has run for less than {service.settle:g} s"
+                     default=0.0) < service.min_uptime:
+                self._last_reason[
+                    service.name] = f"it has run for less than {service.min_uptime:g} s"
                 return
         except errors.Failed as error:
             self._last_reason[service.name] = error.reason
@@ -258,7 +259,7 @@ class Start:
 
         Raises errors.Failed if the service accesses the data, because the data may be damaged.
         """
-        processes = evidence.find_processes(self._machine, [service])[service.name]
+        processes = health.find_processes(self._machine, [service])[service.name]
         if not processes:
             return False
         where = (f"{processes[0].executable or service.program} is already running outside the "
@@ -290,7 +291,7 @@ class Start:
         """Raise errors.Failed if a required service has died while others were starting."""
         for state in self._read_health([service for service in self._group.services
                                         if service.name not in self._given_up]):
-            if state.serves:
+            if state.is_ready:
                 continue
             text = (self._exit_reason(state) if state.phase == DOWN
                     else f"{state.service.name}: {state.reason}")
@@ -309,10 +310,11 @@ class Start:
                 f"{service.name}: {self._last_reason.get(service.name, 'no response')}"
                 for service in required)
             remedy = "see its log; if it needs longer, raise the timeout of the start operation"
-            if all(service.serves_at_once and service.name in self._active for service in required):
+            if all(service.ready_when_active and service.name in self._active
+                   for service in required):
                 remedy = "it has started, so a longer timeout does not help: see its log"
-            raise errors.BudgetSpent(f"start timed out after {seconds:.0f} s: {details}",
-                                     remedy=remedy)
+            raise errors.ActionTimedOut(f"start timed out after {seconds:.0f} s: {details}",
+                                        remedy=remedy)
 
     def _give_up(self, service: Service, reason: str) -> None:
         """Continue without an optional service."""
@@ -322,7 +324,7 @@ class Start:
     def _read_health(self, services: list[Service]) -> list[Health]:
         """Return the state of the given services of the group."""
         part = self._group._replace(services=services, processes=self._manager.processes())
-        return evidence.look(self._machine, part, timeout=self._systemd_timeout()) \
+        return health.read_states(self._machine, part, timeout=self._systemd_timeout()) \
             if services else []
 
     def _systemd_timeout(self) -> float:

@@ -9,7 +9,7 @@ from mailha.agent.declaration import Call
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.services import banners, restarts
-from mailha.services.evidence import Health
+from mailha.services.health import Health
 from mailha.services.release import VersionCheck
 from mailha.services.service import Group, Service
 
@@ -27,7 +27,7 @@ class MailServer:
     def __init__(self, call: Call, machine: Machine) -> None:
         self.call = call
         self.machine = machine
-        self.deadline = machine.clock.monotonic() + call.left()
+        self.deadline = machine.clock.monotonic() + call.time_left()
         self.begin = 0.0
 
     # Services
@@ -39,7 +39,7 @@ class MailServer:
         """
         raise NotImplementedError
 
-    def examine(self) -> Group:
+    def validate(self) -> Group:
         """Validate this node, and return the group as it would run here. Raises the first error."""
         raise NotImplementedError
 
@@ -64,10 +64,10 @@ class MailServer:
 
     # Start, in the order of the calls
 
-    def make_room(self, group: Group) -> None:
+    def prepare_start(self, group: Group) -> None:
         """Remove stale files and create what the start needs. Raises errors.Failed."""
 
-    def wait(self, group: Group) -> bool:
+    def wait_for_dependencies(self, group: Group) -> bool:
         """Wait for external dependencies. Return True if the node must be validated again.
 
         Raises errors.BudgetSpent, and errors.Failed if a stop is requested in the meantime.
@@ -78,25 +78,25 @@ class MailServer:
         """Return the environment for programs that run without a unit."""
         return {}
 
-    def prepared(self) -> None:
+    def before_launch(self) -> None:
         """Called after the group is recorded and before any service is started."""
 
-    def ask(self, service: Service, timeout: float) -> None:
+    def check_ready(self, service: Service, timeout: float) -> None:
         """Raise errors.Failed if the service is not ready yet."""
         banners.check(self.machine, service, timeout)
 
-    def explain(self, service: Service, release: VersionCheck | None) -> str:
+    def explain_exit(self, service: Service, release: VersionCheck | None) -> str:
         """Return the last log line of a dead service or "", or raise a more specific error.
 
         release: must be retracted if the service has refused the data.
         """
         return ""
 
-    def still_prepares(self, group: Group) -> bool:
+    def is_still_starting(self, group: Group) -> bool:
         """Return True if a late service is still doing work that a restart would have to repeat."""
         return False
 
-    def end(self, group: Group) -> None:
+    def after_start(self, group: Group) -> None:
         """Called after the whole group is ready, for example to log warnings."""
 
     # Monitor
@@ -105,23 +105,24 @@ class MailServer:
         """Return an error if the running group is degraded. Raise errors.Failed if it failed."""
         return None
 
-    def check_answers(self, group: Group, states: list[Health]) -> None:
+    def check_responses(self, group: Group, states: list[Health]) -> None:
         """Connect to every service that passed the other checks, at depth 10 and above.
 
         Raises errors.Degraded and errors.Failed.
         """
         call, machine = self.call, self.machine
-        bad = banners.greet(call, machine, [state.service for state in states if state.serves])
-        bad = banners.ask_again(call, machine, bad)
-        banners.judge(group, restarts.greet_again(call, machine, group, bad))
+        bad = banners.check_all(call, machine,
+                                [state.service for state in states if state.is_ready])
+        bad = banners.retry(call, machine, bad)
+        banners.raise_if_bad(group, restarts.kill_and_retry(call, machine, group, bad))
 
-    def excuse(self, group: Group, states: list[Health]) -> errors.Degraded | None:
+    def tolerate_outage(self, group: Group, states: list[Health]) -> errors.Degraded | None:
         """Return a reason to treat missing services as degraded instead of failed, or None."""
         return None
 
     # Stop
 
-    def must_go_on(self, state: Health) -> bool:
+    def must_not_interrupt(self, state: Health) -> bool:
         """Return True if the service is doing work that must not be interrupted."""
         return False
 
@@ -129,5 +130,5 @@ class MailServer:
         """Return the services that a stop must end in addition to those that start recorded."""
         return self.bare_group()
 
-    def tidy_up(self, group: Group) -> None:
+    def clean_up(self, group: Group) -> None:
         """Remove the files that the services left behind. Any exception is logged as a warning."""

@@ -190,7 +190,7 @@ def output_path(resource: str, service: Service) -> str:
     return f"{OUTPUT_DIRECTORY}/{resource}-{service.name}.log"
 
 
-def lines(machine: Machine, unit: str, since: float, priority: str = "debug") -> list[str]:
+def journal_lines(machine: Machine, unit: str, since: float, priority: str = "debug") -> list[str]:
     """Return the last journal lines of a unit's processes, or [] if the journal is unreadable.
 
     since: seconds since 1970; older lines are skipped. priority: the lowest priority to include.
@@ -209,9 +209,9 @@ def lines(machine: Machine, unit: str, since: float, priority: str = "debug") ->
 
 def last_line(machine: Machine, unit: str, since: float) -> str:
     """Return the last non-empty journal line as printable text, or ""."""
-    return next(filter(None, map(plain, reversed(lines(machine, unit, since)))), "")
+    return next(filter(None, map(plain, reversed(journal_lines(machine, unit, since)))), "")
 
 
 def plain(line: str) -> str:
     """Return a log line as printable text of limited length."""
-    return errors.plain(line)[:_LONGEST_LINE]
+    return errors.one_line(line)[:_LONGEST_LINE]

@@ -15,8 +15,8 @@ from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.node.mounts import Mount
 from mailha.node.sockets import is_local
-from mailha.services import data, disk_hang, evidence, records, restarts, updating
-from mailha.services.evidence import DOWN, Health
+from mailha.services import data, disk_hang, health, records, restarts, updating
+from mailha.services.health import DOWN, Health
 from mailha.services.mailserver import MailServer
 from mailha.services.parameters import optional_services
 from mailha.services.service import SYSTEMD, Group
@@ -42,8 +42,8 @@ def _monitor(server: MailServer) -> None:
         call.log.warning(str(error))
     group = record._replace(optional=optional_services(call)) if record is not None \
         else server.unrecorded_group()
-    states = evidence.look(machine, group, timeout=call.left() * restarts.SYSTEMD_SHARE,
-                           leaders=not call.is_probe)
+    states = health.read_states(machine, group, timeout=call.time_left() * restarts.SYSTEMD_SHARE,
+                                leaders=not call.is_probe)
     if call.is_probe:
         try:
             probe(machine, group, states, active=damaged or record is not None)
@@ -51,24 +51,24 @@ def _monitor(server: MailServer) -> None:
             call.log.warning(str(finding))
             raise
         except errors.Failed:
-            if record is None or server.excuse(group, states) is None:
+            if record is None or server.tolerate_outage(group, states) is None:
                 raise
         return
-    states = restarts.settle(call, machine, group, states)
+    states = restarts.wait_for_restarts(call, machine, group, states)
     degraded = _check_group(server, group, states, is_recorded=record is not None)
     _require_disks_and_addresses(call, machine, group)
     if record is None:
         call.log.warning(f"{call.resource} is running, but {records.path_of(call.resource)} is "
                          "missing: its units cannot restart until the resource is restarted")
     full = None
-    if call.check_level >= 10 or disk_hang.silence(call, machine).is_known():
+    if call.check_level >= 10 or disk_hang.unresponsive_timer(call, machine).is_running():
         # Check the disk first. A service that waits for it does not respond, and a restart would
         # not help.
         full = disk_hang.check(call, machine, data.directories(call, group))
     degraded = server.check_state(group, states) or degraded
     if call.check_level >= 10:
-        restarts.revive(call, machine, group, states)
-        server.check_answers(group, states)
+        restarts.restart_optional(call, machine, group, states)
+        server.check_responses(group, states)
         degraded = full or degraded
     if degraded is not None:
         raise degraded
@@ -78,11 +78,11 @@ def _check_group(server: MailServer, group: Group, states: list[Health], *, is_r
                  ) -> errors.Degraded | None:
     """Return an error if the group is degraded, or None if all is well. Raises anything worse."""
     try:
-        judge_services(server.machine, group, states)
+        check_services(server.machine, group, states)
     except errors.Degraded as error:
         return error
     except (errors.Failed, errors.NotRunning):
-        degraded = server.excuse(group, states) if is_recorded else None
+        degraded = server.tolerate_outage(group, states) if is_recorded else None
         if degraded is None:
             raise
         return degraded
@@ -93,13 +93,13 @@ def _check_group(server: MailServer, group: Group, states: list[Health], *, is_r
     return None
 
 
-def judge_services(machine: Machine, group: Group, states: list[Health]) -> None:
+def check_services(machine: Machine, group: Group, states: list[Health]) -> None:
     """Return if the whole group is ready.
 
     Raises errors.NotRunning if no process runs. Raises errors.Degraded if only optional services
     are down, or if a running service could not be started again. Otherwise raises errors.Failed.
     """
-    bad = [state for state in states if not state.serves]
+    bad = [state for state in states if not state.is_ready]
     if not bad:
         missing = [state for state in states if state.missing]
         if missing:
@@ -109,21 +109,21 @@ def judge_services(machine: Machine, group: Group, states: list[Health]) -> None
                 f"{missing[0].unit.load if missing[0].unit else ''}, so the next start would fail",
                 remedy=_remedy_for_missing(missing[0]))
         return
-    if len(bad) == len(states) and evidence.nothing_lives(machine, group, states):
+    if len(bad) == len(states) and health.is_stopped(machine, group, states):
         missing_units = [state
                          for state in states if state.missing and group.required(state.service)]
         if missing_units:
             raise errors.Failed(f"no service is running, and {missing_units[0].reason}",
                                 remedy=_remedy_for_missing(missing_units[0]))
-        raise errors.NotRunning(f"no service is running ({evidence.complaint(states)})")
+        raise errors.NotRunning(f"no service is running ({health.format_problems(states)})")
     required = [state for state in bad if group.required(state.service)]
     if not required:
-        raise errors.Degraded(f"optional services are not available: {evidence.complaint(bad)}",
+        raise errors.Degraded(f"optional services are not available: {health.format_problems(bad)}",
                               remedy=_remedy_for_optional(group, bad))
-    if all(map(restarts.is_under_way, required)):
-        raise errors.Degraded(f"{evidence.complaint(required)}: it is being restarted",
+    if all(map(restarts.is_restarting, required)):
+        raise errors.Degraded(f"{health.format_problems(required)}: it is being restarted",
                               remedy="the cluster waits until the restart has finished")
-    raise errors.Failed(evidence.complaint(bad))
+    raise errors.Failed(health.format_problems(bad))
 
 
 def _remedy_for_missing(state: Health) -> str:
@@ -176,10 +176,10 @@ def probe(machine: Machine, group: Group, states: list[Health], *, active: bool)
                   if service.touches_data and service.name in outside]
     if duplicated:
         raise errors.Failed(f"{', '.join(duplicated)} runs outside of its unit")
-    required = [state for state in states if not state.serves and group.required(state.service)
-                and not restarts.is_under_way(state)]
+    required = [state for state in states if not state.is_ready and group.required(state.service)
+                and not restarts.is_restarting(state)]
     if required:
-        raise errors.Failed(evidence.complaint(required))
+        raise errors.Failed(health.format_problems(required))
 
 
 def _outside_units(machine: Machine, group: Group, states: list[Health]) -> list[str]:
@@ -187,7 +187,7 @@ def _outside_units(machine: Machine, group: Group, states: list[Health]) -> list
     if group.manager != SYSTEMD:
         return []
     unit_pids = {process.pid for state in states for process in state.processes}
-    processes_by_service = evidence.find_processes(machine, list(group.services))
+    processes_by_service = health.find_processes(machine, list(group.services))
     return [name for name, processes in processes_by_service.items()
             if any(process.pid not in unit_pids for process in processes)]
 
@@ -232,7 +232,7 @@ def _require_addresses(call: Call, machine: Machine, group: Group) -> None:
     """Raise errors.Failed if an address of a required service is missing and stays missing."""
     hosts = {listening.host for service in group.services if group.required(service)
              for listening in service.listens}
-    end = machine.clock.monotonic() + min(ADDRESS_TIMEOUT, call.left() / 4)
+    end = machine.clock.monotonic() + min(ADDRESS_TIMEOUT, call.time_left() / 4)
     while hosts:
         addresses = machine.sockets.local_addresses()
         hosts = {host for host in hosts if not is_local(host, addresses)}

@@ -39,7 +39,7 @@ Set to false only if a fencing-guard earlier in the group makes the same check."
 
 def disk_timeout(call: Call) -> float:
     """Return the timeout for one access to a disk or a package database, in seconds."""
-    return max(1.0, min(LONGEST, call.left() * SHARE))
+    return max(1.0, min(LONGEST, call.time_left() * SHARE))
 
 
 def optional_services(call: Call) -> tuple[str, ...]:

@@ -16,8 +16,8 @@ from typing import Any
 
 from mailha.agent.declaration import Call
 from mailha.common import errors
-from mailha.node.cgroups import usual
-from mailha.node.files import FileLock, of_resource, pack, unpack
+from mailha.node.cgroups import default_path
+from mailha.node.files import FileLock, pack, resource_path, unpack
 from mailha.node.machine import Machine
 from mailha.services.service import Group, Listening, Service
 
@@ -25,7 +25,7 @@ DIRECTORY = "/run/mailha/active"
 
 LOCK_DIRECTORY = "/run/mailha/lock"
 COMMON_DIRECTORY = "/run/mailha/lock-of-all"
-WANTED_DIRECTORY = "/run/mailha/stop-wanted"
+STOP_REQUEST_DIRECTORY = "/run/mailha/stop-wanted"
 PAUSE = 0.1
 
 
@@ -39,7 +39,7 @@ class RecordUnreadable(errors.Failed):
 _TEXTS = {"unit": "unit", "program": "program", "main": "main", "configuration": "configuration",
           "default": "default_configuration", "option": "option", "leader": "leader",
           "pidfile": "pid_file"}
-_LISTS = {"listen": "listens", "ask": "asked", "pipe": "pipes", "needs": "needs",
+_LISTS = {"listen": "listens", "ask": "extra_banners", "pipe": "pipes", "needs": "needs",
           "daemon": "daemon_options", "tool": "tool_options"}
 # Paths of programs are many, so they are grouped: KEYWORD DIRECTORY NAME NAME...
 _PROGRAMS = {"helpers": "helpers", "tools": "tools"}
@@ -47,7 +47,7 @@ _PROGRAMS = {"helpers": "helpers", "tools": "tools"}
 
 def path_of(resource: str) -> str:
     """Return the path of the record. Raises errors.Failed for an invalid resource name."""
-    return of_resource(DIRECTORY, resource)
+    return resource_path(DIRECTORY, resource)
 
 
 def read(machine: Machine, resource: str) -> Group | None:
@@ -188,7 +188,7 @@ def refuse_sharing(machine: Machine, group: Group) -> None:
 
     Two resources never share a service, because stopping one would make the other fail.
     """
-    others = of_others(machine, group)
+    others = units_of_others(machine, group)
     for service in group.services:
         if service.unit in others:
             raise errors.NotAllowedHere(
@@ -203,7 +203,7 @@ def without_others(call: Call, machine: Machine, group: Group) -> Group:
 
     If a service is in two resources by mistake, a probe and the following stop must not stop it.
     """
-    others = of_others(machine, group)
+    others = units_of_others(machine, group)
     taken = [service for service in group.services if service.unit in others]
     if not taken:
         return group
@@ -213,7 +213,7 @@ def without_others(call: Call, machine: Machine, group: Group) -> Group:
     return group._replace(services=[service for service in group.services if service not in taken])
 
 
-def of_others(machine: Machine, group: Group) -> dict[str, str]:
+def units_of_others(machine: Machine, group: Group) -> dict[str, str]:
     """Return the units of the group that another resource runs here, with that resource's name.
 
     Unreadable records and records without a running process are ignored. They may belong to a
@@ -242,7 +242,7 @@ def services_of_others(machine: Machine, resource: str) -> list[tuple[str, Servi
     return services
 
 
-def lives(machine: Machine, service: Service) -> bool:
+def is_running(machine: Machine, service: Service) -> bool:
     """Return True if a process of a recorded service runs on this node.
 
     A node without systemd has no cgroups, so its services are identified by their programs.
@@ -256,7 +256,7 @@ def lives(machine: Machine, service: Service) -> bool:
 
 def _has_process(machine: Machine, service: Service) -> bool:
     """Return True if a process of the service runs, inside or outside its unit."""
-    return machine.cgroups.populated(usual(service.unit)) or bool(service.program) and any(
+    return machine.cgroups.populated(default_path(service.unit)) or bool(service.program) and any(
         service.claims(process) for process in machine.processes.find(service.program))
 
 
@@ -266,7 +266,7 @@ class Busy(errors.Failed):
     """Another start or stop of the resource is still running."""
 
 
-def take(machine: Machine, resource: str, timeout: float) -> FileLock:
+def lock(machine: Machine, resource: str, timeout: float) -> FileLock:
     """Acquire and return the lock of a resource. The caller must release it.
 
     The lock allows one start or stop at a time on this node. Pacemaker never runs two, but an
@@ -276,23 +276,23 @@ def take(machine: Machine, resource: str, timeout: float) -> FileLock:
     timeout: seconds to wait for the lock. Raises Busy after that, and errors.Failed if the lock
     file cannot be created.
     """
-    return _lock_file(machine, of_resource(LOCK_DIRECTORY, resource), timeout,
+    return _lock_file(machine, resource_path(LOCK_DIRECTORY, resource), timeout,
                       f"another start or stop of '{resource}'")
 
 
-def take_common(machine: Machine, software: str, timeout: float) -> FileLock:
+def lock_product(machine: Machine, software: str, timeout: float) -> FileLock:
     """Acquire and return the lock that all resources of one product share.
 
     A start holds it from checking the other resources until its own record is written. The caller
     must release it. Raises as lock().
     """
-    return _lock_file(machine, of_resource(COMMON_DIRECTORY, software), timeout,
+    return _lock_file(machine, resource_path(COMMON_DIRECTORY, software), timeout,
                       f"another start of {software}")
 
 
-def is_held(machine: Machine, resource: str) -> bool:
+def is_locked(machine: Machine, resource: str) -> bool:
     """Return True if a start or stop of the resource is in progress. Raises errors.Failed."""
-    path = of_resource(LOCK_DIRECTORY, resource)
+    path = resource_path(LOCK_DIRECTORY, resource)
     if not machine.files.exists(path):
         return False
     lock = machine.files.lock(path)
@@ -317,32 +317,32 @@ def _lock_file(machine: Machine, path: str, timeout: float, holder: str) -> File
         machine.clock.sleep(PAUSE)
 
 
-def want_stop(machine: Machine, resource: str) -> None:
+def request_stop(machine: Machine, resource: str) -> None:
     """Request that a running start of the resource aborts, because a stop is waiting.
 
     If the request cannot be written, the stop must wait for the start. Never raises
     errors.MailhaError.
     """
     try:
-        machine.files.make_directory(WANTED_DIRECTORY, 0o755)
-        machine.files.write_atomic(of_resource(WANTED_DIRECTORY, resource), b"")
+        machine.files.make_directory(STOP_REQUEST_DIRECTORY, 0o755)
+        machine.files.write_atomic(resource_path(STOP_REQUEST_DIRECTORY, resource), b"")
     except errors.MailhaError:
         pass
 
 
-def forget_stop(machine: Machine, resource: str) -> None:
+def clear_stop_request(machine: Machine, resource: str) -> None:
     """Remove the stop request. Never raises errors.MailhaError."""
     try:
-        machine.files.remove(of_resource(WANTED_DIRECTORY, resource))
+        machine.files.remove(resource_path(STOP_REQUEST_DIRECTORY, resource))
     except errors.MailhaError:
         pass
 
 
-def give_way(machine: Machine, resource: str) -> None:
+def abort_if_stop_requested(machine: Machine, resource: str) -> None:
     """Raise errors.Failed if a stop of the resource was requested during this start.
 
     A manual start may wait minutes for its database. Without this check it could continue after the
     stop has succeeded and the other node has taken over.
     """
-    if machine.files.exists(of_resource(WANTED_DIRECTORY, resource)):
+    if machine.files.exists(resource_path(STOP_REQUEST_DIRECTORY, resource)):
         raise errors.Failed(f"the start of '{resource}' was aborted because a stop was requested")

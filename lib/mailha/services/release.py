@@ -23,7 +23,7 @@ from mailha.agent.declaration import Call
 from mailha.common import errors
 from mailha.node import paths
 from mailha.node.commands import ChildFailed
-from mailha.node.files import of_resource, pack, unpack, write_atomic
+from mailha.node.files import pack, resource_path, unpack, write_atomic
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.services.parameters import disk_timeout
@@ -176,7 +176,7 @@ def read(machine: Machine, directory: str, timeout: float) -> Record | None:
     """Return the record in a data directory; None if there is none.
 
     Raises RecordDamaged, errors.Failed if the directory cannot be read, and
-    mailha.node.paths.DiskSilent if the disk does not respond within timeout seconds.
+    mailha.node.paths.DiskTimedOut if the disk does not respond within timeout seconds.
     """
     path = _path(directory)
 
@@ -197,7 +197,7 @@ def read(machine: Machine, directory: str, timeout: float) -> Record | None:
                 return b"strange it is a symbolic link"
             return b"error " + os.fsencode(error.strerror or "unknown error")
 
-    kind, _, content = paths.touch(machine, path, work, timeout).partition(b" ")
+    kind, _, content = paths.access_in_child(machine, path, work, timeout).partition(b" ")
     if kind == b"absent":
         return None
     if kind == b"content":
@@ -211,7 +211,7 @@ def read(machine: Machine, directory: str, timeout: float) -> Record | None:
 def write(machine: Machine, directory: str, record: Record, timeout: float) -> None:
     """Write the record into a data directory, and sync it to the disk.
 
-    Raises DiskFull, mailha.node.paths.DiskSilent if the disk does not respond within timeout
+    Raises DiskFull, mailha.node.paths.DiskTimedOut if the disk does not respond within timeout
     seconds, and errors.Failed for other errors. The old record stays intact in each case.
     """
     path = _path(directory)
@@ -222,7 +222,7 @@ def write(machine: Machine, directory: str, record: Record, timeout: float) -> N
         return b""
 
     try:
-        paths.touch(machine, path, work, timeout)
+        paths.access_in_child(machine, path, work, timeout)
     except ChildFailed as error:
         is_full = error.errno in (errno.ENOSPC, errno.EDQUOT)
         raise (DiskFull if is_full else errors.Failed)(
@@ -240,7 +240,7 @@ def remove(machine: Machine, directory: str, timeout: float) -> None:
         return b""
 
     try:
-        paths.touch(machine, path, work, timeout)
+        paths.access_in_child(machine, path, work, timeout)
     except ChildFailed as error:
         raise errors.Failed(f"cannot remove '{path}': {_describe_error(error)}",
                             remedy="check whether the data disk is read-only") from None
@@ -358,7 +358,7 @@ def _read_approval(machine: Machine, resource: str) -> tuple[Version, bool] | No
 
 def path_of(resource: str) -> str:
     """Return the path of the approval. Raises errors.Failed for an invalid resource name."""
-    return of_resource(DIRECTORY, resource)
+    return resource_path(DIRECTORY, resource)
 
 
 def _damaged_approval(path: str) -> AcceptanceDamaged:

@@ -14,10 +14,10 @@ from typing import Iterable
 from mailha.agent.declaration import Call
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.services import banners, evidence
-from mailha.services.banners import BadGreetings
-from mailha.services.evidence import DOWN, STARTING, STOPPING, Health
-from mailha.services.grace_period import Lasting
+from mailha.services import banners, health
+from mailha.services.banners import BadBanners
+from mailha.services.grace_period import FaultTimer
+from mailha.services.health import DOWN, STARTING, STOPPING, Health
 from mailha.services.service import SYSTEMD, Group, Service
 
 # The fraction of the timeout for a query to systemd.
@@ -31,20 +31,21 @@ PAUSE = 0.5
 KILLED_DIRECTORY = "/run/mailha/killed-alone"
 # Promise: a hung service is killed individually at most once in this many seconds. The second time
 # the whole group is restarted, because another service may be the cause.
-ONCE_IN = 600.0
+KILL_INTERVAL = 600.0
 
 
-def settle(call: Call, machine: Machine, group: Group, states: list[Health]) -> list[Health]:
+def wait_for_restarts(call: Call, machine: Machine, group: Group,
+                      states: list[Health]) -> list[Health]:
     """Wait for starting and stopping services, and return the new states.
 
     A hung service is killed if systemd restarts it individually.
     """
     states = _wait(call, machine, group, states)
-    hung = [state for state in states if state.processes and not state.serves
+    hung = [state for state in states if state.processes and not state.is_ready
             and state.unit is not None and state.unit.active == "active"]
     if _kill(call, machine, group, [(state.service, state.reason) for state in hung]):
-        states = _wait(call, machine, group, evidence.look(
-            machine, group, timeout=call.left() * SYSTEMD_SHARE, leaders=True))
+        states = _wait(call, machine, group, health.read_states(
+            machine, group, timeout=call.time_left() * SYSTEMD_SHARE, leaders=True))
     return states
 
 
@@ -53,18 +54,19 @@ def _wait(call: Call, machine: Machine, group: Group, states: list[Health]) -> l
 
     Returns at once if a required service is down, and at the latest after RESTART_TIMEOUT.
     """
-    end = machine.clock.monotonic() + min(RESTART_TIMEOUT, call.left() / 3)
+    end = machine.clock.monotonic() + min(RESTART_TIMEOUT, call.time_left() / 3)
     while machine.clock.monotonic() < end:
         # For an optional service, wait only the one second until systemd starts it again.
         phases = {state.phase for state in states if group.required(state.service) or state.empty}
         if DOWN in phases or phases.isdisjoint((STARTING, STOPPING)):
             break
         machine.clock.sleep(PAUSE)
-        states = evidence.look(machine, group, timeout=call.left() * SYSTEMD_SHARE, leaders=True)
+        states = health.read_states(machine, group, timeout=call.time_left() * SYSTEMD_SHARE,
+                                    leaders=True)
     return states
 
 
-def is_under_way(state: Health) -> bool:
+def is_restarting(state: Health) -> bool:
     """Return True if systemd is restarting the service.
 
     A JVM needs a minute for that. systemd itself aborts a start that takes too long
@@ -76,7 +78,7 @@ def is_under_way(state: Health) -> bool:
         or state.unit.active == "deactivating" and state.unit.restart != "no"
 
 
-def revive(call: Call, machine: Machine, group: Group, states: Iterable[Health]) -> None:
+def restart_optional(call: Call, machine: Machine, group: Group, states: Iterable[Health]) -> None:
     """Start the optional services that systemd has stopped restarting.
 
     systemd refuses this for ten minutes (StartLimitIntervalSec), so there is no restart loop. A
@@ -86,13 +88,13 @@ def revive(call: Call, machine: Machine, group: Group, states: Iterable[Health])
         if not group.required(state.service) and state.unit is not None \
                 and state.unit.active == "failed":
             try:
-                machine.systemd.start(state.unit.name, timeout=call.left() / 4)
+                machine.systemd.start(state.unit.name, timeout=call.time_left() / 4)
             except errors.MailhaError as error:
                 call.log.info(f"cannot restart {state.service.name} yet: {error.reason}")
 
 
-def greet_again(call: Call, machine: Machine, group: Group, bad: BadGreetings,
-                without: tuple[str, ...] = ()) -> BadGreetings:
+def kill_and_retry(call: Call, machine: Machine, group: Group, bad: BadBanners,
+                   without: tuple[str, ...] = ()) -> BadBanners:
     """Kill the services whose banner check timed out. Return those that still fail afterwards.
 
     Nothing is killed if one of them sends a wrong reply, refuses connections, or is needed by other
@@ -102,7 +104,7 @@ def greet_again(call: Call, machine: Machine, group: Group, bad: BadGreetings,
     if any(error.cause != "timeout" for _, error in bad) \
             or not _kill(call, machine, group, [(service, error.reason) for service, error in bad]):
         return bad
-    bad = banners.ask_again(call, machine, bad, without)
+    bad = banners.retry(call, machine, bad, without)
     if bad and all(error.cause in ("refused", "missing") for _, error in bad):
         raise errors.Degraded(f"{', '.join(service.name for service, _ in bad)} did not respond, "
                               "was killed, and is restarting")
@@ -118,15 +120,16 @@ def _kill(call: Call, machine: Machine, group: Group, hung: list[tuple[Service, 
     """
     if not hung or group.manager != SYSTEMD:
         return False
-    timeout = call.left() / 4
+    timeout = call.time_left() / 4
     try:
         units = machine.systemd.units([service.unit for service, _ in hung], timeout=timeout)
     except errors.MailhaError:
         return False
     if any(unit.restart == "no" for unit in units.values()):
         return False
-    if any([Lasting(call, machine, KILLED_DIRECTORY, f"{call.resource}-{service.name}", ONCE_IN
-                    ).seconds() for service, _ in hung]):
+    if any([FaultTimer(call, machine, KILLED_DIRECTORY, f"{call.resource}-{service.name}",
+                       KILL_INTERVAL
+                       ).seconds() for service, _ in hung]):
         return False
     for service, reason in hung:
         call.log.warning(f"{service.name} hangs; killing it, so that systemd restarts only this "

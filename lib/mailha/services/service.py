@@ -7,7 +7,7 @@ import posixpath
 from typing import Collection, Iterable, Mapping, NamedTuple, Sequence
 
 from mailha.node.processes import Process, configuration_of
-from mailha.node.sockets import ANYWHERE
+from mailha.node.sockets import ANY_ADDRESS
 from mailha.node.systemd import Unit
 
 # What runs the processes of a group: systemd, or the agent itself.
@@ -39,12 +39,12 @@ class Listening(NamedTuple):
     def __str__(self) -> str:
         if not self.port:
             return self.host
-        if self.host == ANYWHERE:
+        if self.host == ANY_ADDRESS:
             return f"port {self.port}"
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
-class Searched(NamedTuple):
+class ProgramPattern(NamedTuple):
     """A program to search for, to find a service that runs outside its unit.
 
     path: the program.
@@ -58,7 +58,7 @@ class Searched(NamedTuple):
     usual: str = ""
     below: str = ""
 
-    def fits(self, process: Process) -> bool:
+    def matches(self, process: Process) -> bool:
         """Return True if a process of the program uses the service's data."""
         return not self.option or configuration_of(
             process.arguments, self.usual, self.option).startswith(self.below)
@@ -87,7 +87,7 @@ class Service(NamedTuple):
     stop_timeout: float | None = None
     """Seconds from SIGTERM to SIGKILL. 0 means the whole timeout of the stop, for a service that
     upgrades or recovers a database. None means the default; see effective_stop_timeout()."""
-    holds_up: bool = False
+    blocks_others: bool = False
     """True if it blocks the stop of other services while it hangs. Its stop timeout then counts
     from the beginning of the whole stop."""
     optional: bool = False
@@ -134,7 +134,7 @@ class Service(NamedTuple):
     service's configuration file."""
     tools: Sequence[str] = ()
     """The paths of short-lived programs that access the data, started by the service or by hand."""
-    search: Sequence[Searched] = ()
+    search: Sequence[ProgramPattern] = ()
     """The programs that identify it outside its unit if `program` is not set."""
     daemon_options: Sequence[str] = ()
     """The program runs as a daemon only with one of these options. Otherwise it is a tool."""
@@ -147,11 +147,11 @@ class Service(NamedTuple):
     """TCP addresses on which it must listen."""
     pipes: Sequence[str] = ()
     """Paths of unix sockets on which it must listen."""
-    asked: Sequence[Listening] = ()
+    extra_banners: Sequence[Listening] = ()
     """Addresses that get a banner check, but that are open only while the service is ready."""
-    settle: float = 1.0
+    min_uptime: float = 1.0
     """Seconds that it must have run to count as ready, if it has no banner."""
-    serves_at_once: bool = False
+    ready_when_active: bool = False
     """True if it has nothing to load or recover once its unit is active, so waiting cannot help."""
     pid_file: str = ""
     """The pid file that it leaves behind."""
@@ -161,7 +161,7 @@ class Service(NamedTuple):
         # systemd refuses to load a unit with Type=oneshot and Restart=always.
         return self._replace(unit=unit.name, alone=self.alone and unit.kind != "oneshot")
 
-    def time_to_end(self) -> float:
+    def effective_stop_timeout(self) -> float:
         """Return the seconds from SIGTERM to SIGKILL, or 0 for the whole timeout of the stop."""
         if self.stop_timeout is None:
             return STOP_TIMEOUT_WITH_DATA if self.touches_data else STOP_TIMEOUT

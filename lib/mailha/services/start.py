@@ -12,9 +12,9 @@ from mailha.agent.declaration import Call
 from mailha.cluster import stonith
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.services import data, evidence, guards, records
-from mailha.services.evidence import Health
-from mailha.services.launch import Start
+from mailha.services import data, guards, health, records
+from mailha.services.health import Health
+from mailha.services.launch import Launcher
 from mailha.services.mailserver import MailServer
 from mailha.services.managers import Manager, manager_of
 from mailha.services.service import SYSTEMD, Group
@@ -40,16 +40,16 @@ def start(server: MailServer) -> None:
     failed or is not possible yet, and errors.BudgetSpent on timeout.
     """
     call, machine = server.call, server.machine
-    lock = records.take(machine, call.resource, call.left() * SHARE_OF_LOCK)
+    lock = records.lock(machine, call.resource, call.time_left() * SHARE_OF_LOCK)
     try:
         # Remove the request of an earlier stop that was killed before it finished.
-        records.forget_stop(machine, call.resource)
+        records.clear_stop_request(machine, call.resource)
         _require_single_node(server)
         record = _read_record(server)
         if record is not None and _is_running(server, record):
             call.log.info("all services are already running")
             return
-        _start_group(server, server.examine(), record)
+        _start_group(server, server.validate(), record)
     finally:
         lock.release()
 
@@ -73,7 +73,7 @@ def _require_single_node(server: MailServer) -> None:
         return
     warning = stonith.verdict(server.machine, node=call.node, resource=call.resource,
                               manual_node=call.parameters["manual_node"],
-                              timeout=min(CIB_TIMEOUT, call.left() * SHARE_OF_CIB))
+                              timeout=min(CIB_TIMEOUT, call.time_left() * SHARE_OF_CIB))
     if warning is not None:
         call.log.warning(str(warning))
 
@@ -90,7 +90,8 @@ def _is_running(server: MailServer, record: Group) -> bool:
     """Return True if all recorded services are ready, so that the start has nothing to do."""
     if not server.is_complete({service.name for service in record.services}):
         return False
-    return evidence.whole(evidence.look(server.machine, record, timeout=server.call.left() / 4))
+    return health.all_ready(health.read_states(server.machine, record,
+                                               timeout=server.call.time_left() / 4))
 
 
 def _start_group(server: MailServer, group: Group, record: Group | None) -> None:
@@ -102,14 +103,14 @@ def _start_group(server: MailServer, group: Group, record: Group | None) -> None
     release = server.release(group)
     if release is not None:
         release.check()
-    server.make_room(group)
-    if server.wait(group):
+    server.prepare_start(group)
+    if server.wait_for_dependencies(group):
         # Minutes may have passed, so check the cluster, the address and the disk again.
         _require_single_node(server)
-        group = server.examine()
+        group = server.validate()
         if release is not None:
             release.check()
-    records.give_way(machine, call.resource)
+    records.abort_if_stop_requested(machine, call.resource)
     if record is not None:
         group = group._replace(processes=record.processes)
     manager = manager_of(machine, group, server.environment)
@@ -117,11 +118,11 @@ def _start_group(server: MailServer, group: Group, record: Group | None) -> None
     was_active = records.is_active(machine, call.resource)
     guard_times = _read_guard_times(machine, group)
     try:
-        manager.prepare(max(1.0, call.left() / 4))
+        manager.prepare(max(1.0, call.time_left() / 4))
         if release is not None:
             # This comes last, because a recorded version blocks older software on the other node.
             release.record()
-        server.prepared()
+        server.before_launch()
     except errors.MailhaError:
         # Nothing was started. Remove the record, so that the guards block the units again.
         if not was_active:
@@ -130,15 +131,16 @@ def _start_group(server: MailServer, group: Group, record: Group | None) -> None
     if not was_active:
         _stop_unguarded(call, machine, group, manager, guard_times)
     try:
-        Start(machine, group, manager, deadline=server.deadline, log=call.log,
-              explain=lambda service: server.explain(service, release),
-              check_ready=server.ask,
-              full_disk=lambda: data.full_disk(call, machine, data.directories(call, group))).run()
-    except errors.BudgetSpent as error:
-        if not server.still_prepares(group):
+        Launcher(machine, group, manager, deadline=server.deadline, log=call.log,
+                 explain=lambda service: server.explain_exit(service, release),
+                 check_ready=server.check_ready,
+                 full_disk=lambda: data.full_disk(call, machine,
+                                                  data.directories(call, group))).run()
+    except errors.ActionTimedOut as error:
+        if not server.is_still_starting(group):
             raise
         call.log.warning(f"{error.reason}; startup continues in the background")
-    server.end(group)
+    server.after_start(group)
 
 
 def _read_guard_times(machine: Machine, group: Group) -> dict[str, float]:
@@ -172,7 +174,7 @@ def _stop_unguarded(call: Call, machine: Machine, group: Group, manager: Manager
     """
     if group.manager != SYSTEMD:
         return
-    states = evidence.look(machine, group, timeout=call.left() / 8, sockets=False)
+    states = health.read_states(machine, group, timeout=call.time_left() / 8, sockets=False)
     unguarded = [state.service for state in states if state.service.touches_data
                  and _is_older_than_guard(machine, state, guard_times.get(state.service.unit))]
     if not unguarded:
@@ -182,7 +184,7 @@ def _stop_unguarded(call: Call, machine: Machine, group: Group, manager: Manager
         "did not start it: restarting it, because it may use files that the mounts hide; 'mailha "
         "guards on' prevents its start at boot")
     Stop(machine, group._replace(services=unguarded), manager,
-         deadline=machine.clock.monotonic() + call.left() * SHARE_OF_STOP, log=call.log).run()
+         deadline=machine.clock.monotonic() + call.time_left() * SHARE_OF_STOP, log=call.log).run()
 
 
 def _is_older_than_guard(machine: Machine, state: Health, guard_time: float | None) -> bool:

@@ -25,8 +25,8 @@ from mailha.common import errors
 from mailha.node.files import FileLock, pack, unpack
 from mailha.node.machine import Machine
 from mailha.node.processes import Process
-from mailha.services import disk_hang, evidence, records
-from mailha.services.evidence import DOWN, STARTING, STOPPING, Health
+from mailha.services import disk_hang, health, records
+from mailha.services.health import DOWN, STARTING, STOPPING, Health
 from mailha.services.mailserver import MailServer
 from mailha.services.managers import CONT, KILL, TERM, Manager, manager_of
 from mailha.services.service import DIRECT, Group, Service
@@ -41,13 +41,13 @@ SECOND_LOCK_TIMEOUT = 30.0
 
 # Promise: a stop returns within its timeout. This fraction of the timeout is reserved for SIGKILL
 # and verification, with a minimum and a maximum in seconds.
-KILL_SHARE, KILL_LEAST, KILL_MOST = 0.15, 1.0, 15.0
+KILL_SHARE, KILL_MIN, KILL_MAX = 0.15, 1.0, 15.0
 # Seconds for a master (Service.masters) to exit after its last worker. The master of Cyrus up to
 # 3.8.4 can spin for ever at that point, without writing, if clients connected during the stop
 # (github.com/cyrusimap/cyrus-imapd/issues/5309).
 MASTER_TIMEOUT = 5.0
 # Seconds that a service still gets if its timeout expired while others stopped, or a disk is dead.
-LEAST_TIME = 10.0
+MIN_TIME = 10.0
 # Seconds between two checks for a hung disk. A normal stop finishes before the first check.
 DISK_PAUSE = 4.0
 # Seconds that a stop job may stay queued in systemd before the agent sends SIGTERM itself. During a
@@ -55,29 +55,30 @@ DISK_PAUSE = 4.0
 QUEUE_TIMEOUT = 1.0
 # The timeout for a query to systemd in seconds: normally, and after a query has timed out. The
 # group may have twenty units, and the agent can send SIGTERM without systemd.
-SYSTEMD_TIMEOUT, SILENT_TIMEOUT = 5.0, 0.5
+SYSTEMD_TIMEOUT, UNRESPONSIVE_TIMEOUT = 5.0, 0.5
 
 
 def stop(server: MailServer) -> None:
     """Stop every service and verify it. Raises errors.Failed if a process is still running."""
     call, machine = server.call, server.machine
-    records.want_stop(machine, call.resource)
+    records.request_stop(machine, call.resource)
     lock, busy = _lock(call, machine)
     try:
         group = _stop_group(server)
         if busy:
             # A start that has not aborted may have launched more services. Wait until it has
             # finished, then stop again.
-            lock = records.take(machine, call.resource, min(SECOND_LOCK_TIMEOUT, call.left() / 2))
+            lock = records.lock(machine, call.resource,
+                                min(SECOND_LOCK_TIMEOUT, call.time_left() / 2))
             group = _stop_group(server)
         try:
-            disk_hang.silence(call, machine).end()
-            server.tidy_up(group)
+            disk_hang.unresponsive_timer(call, machine).reset()
+            server.clean_up(group)
         except Exception as error:
             # No process runs any more, so no error may fail this stop, not even MemoryError.
             call.log.warning(f"all services have stopped, but the cleanup failed: {error}")
     finally:
-        records.forget_stop(machine, call.resource)
+        records.clear_stop_request(machine, call.resource)
         if lock is not None:
             lock.release()
 
@@ -88,7 +89,7 @@ def _lock(call: Call, machine: Machine) -> tuple[FileLock | None, bool]:
     The stop continues without the lock, because mail must stop when Pacemaker requests it.
     """
     try:
-        return records.take(machine, call.resource, call.left() * SHARE_OF_LOCK), False
+        return records.lock(machine, call.resource, call.time_left() * SHARE_OF_LOCK), False
     except errors.MailhaError as error:
         call.log.warning(f"{error}; stopping anyway")
         return None, isinstance(error, records.Busy)
@@ -107,7 +108,7 @@ def _stop_group(server: MailServer) -> Group:
     records.remove_or_warn(call, machine)
     manager = manager_of(machine, group, dict)
     Stop(machine, group, manager, deadline=server.deadline, log=call.log,
-         must_not_interrupt=server.must_go_on).run()
+         must_not_interrupt=server.must_not_interrupt).run()
     return group
 
 
@@ -126,7 +127,7 @@ def _group_to_stop(server: MailServer, record: Group | None) -> Group:
         # which depend on what is mounted now.
         services[service.name] = recorded._replace(
             search=service.search, stop_timeout=service.stop_timeout, masters=service.masters,
-            after=service.after, holds_up=service.holds_up)
+            after=service.after, blocks_others=service.blocks_others)
     # If systemd is not running now, the recorded manager cannot be used.
     manager = configured.manager if not server.machine.systemd.running() else record.manager
     return record._replace(manager=manager, services=list(services.values()))
@@ -166,7 +167,7 @@ class Stop:
         Raises errors.Failed if a process is still running at the deadline.
         """
         now = self._machine.clock.monotonic()
-        reserve = max(KILL_LEAST, min(KILL_MOST, (self._deadline - now) * KILL_SHARE))
+        reserve = max(KILL_MIN, min(KILL_MAX, (self._deadline - now) * KILL_SHARE))
         kill_deadline = self._deadline - reserve
         waves = list(reversed(self._group.waves()))
         self._resume_and_unqueue()
@@ -215,14 +216,14 @@ class Stop:
                     self._stopping_since.setdefault(state.service.name, now)
                     self._request_stop(state)
             # Do not sleep past the end of the wave, and sleep only briefly after SIGKILL.
-            self._machine.clock.sleep(min(evidence.pause(now - begin),
+            self._machine.clock.sleep(min(health.poll_interval(now - begin),
                                           max(0.05, end - now) if now < end else 0.25))
             has_waited = True
 
     def _kill_hung(self) -> None:
         """Kill services that hang on a dead disk. Raises errors.Failed if that has not helped."""
         running = self._running(list(self._group.services))
-        killed, self._hanging = self._hanging, self._disks.hanging(running)
+        killed, self._hanging = self._hanging, self._disks.hung_services(running)
         self._next_disk_check = self._machine.clock.monotonic() + DISK_PAUSE
         stuck = [state for state in running if state.service.name in self._hanging]
         if any(state.service.name in killed for state in stuck):
@@ -239,12 +240,13 @@ class Stop:
         spooler. During a database upgrade the server is killed after 525 s.
         """
         service = state.service
-        limit = service.time_to_end()
-        if self._disks.is_given_up:
-            limit = min(limit, LEAST_TIME)
+        limit = service.effective_stop_timeout()
+        if self._disks.timed_out:
+            limit = min(limit, MIN_TIME)
         if limit and not self._must_not_interrupt(state):
             signalled_at = self._stopping_since[service.name]
-            end = min(end, max(self._begin + limit, signalled_at + LEAST_TIME) if service.holds_up
+            end = min(end, max(self._begin + limit, signalled_at + MIN_TIME)
+                      if service.blocks_others
                       else signalled_at + limit)
         programs = [process.executable.rpartition("/")[2] for process in state.processes]
         if len(programs) == 1 and programs[0] in service.masters:
@@ -358,7 +360,7 @@ class Stop:
     def _read_health_with_strays(self, services: list[Service]) -> list[Health]:
         """Return the states of the services, including their processes outside their units."""
         states = self._read_health(services)
-        outside = evidence.find_processes(self._machine, services, tools=True)
+        outside = health.find_processes(self._machine, services, tools=True)
         for number, state in enumerate(states):
             unit_pids = {process.pid for process in state.processes}
             states[number] = state._replace(processes=[*state.processes, *(
@@ -369,14 +371,15 @@ class Stop:
     def _read_health(self, services: list[Service]) -> list[Health]:
         """Return the states of the services, without processes outside their units."""
         part = self._group._replace(services=services, processes=self._manager.processes())
-        states = evidence.look(self._machine, part, timeout=self._systemd_timeout(), sockets=False)
+        states = health.read_states(self._machine, part, timeout=self._systemd_timeout(),
+                                    sockets=False)
         self._systemd_unresponsive = all(state.unit is None for state in states)
         return states
 
     def _systemd_timeout(self) -> float:
         """Return the timeout for one query to systemd, in seconds."""
         left = self._deadline - self._machine.clock.monotonic()
-        longest = SILENT_TIMEOUT if self._systemd_unresponsive else SYSTEMD_TIMEOUT
+        longest = UNRESPONSIVE_TIMEOUT if self._systemd_unresponsive else SYSTEMD_TIMEOUT
         return max(0.5, min(longest, left / 5))
 
 

@@ -19,7 +19,7 @@ from mailha.node.machine import Machine
 _INHERITING_FILE_SYSTEMS = ("ext2", "ext3", "ext4", "xfs")
 
 
-def write_at_once(machine: Machine, path: str, levels: int, timeout: float) -> bool:
+def enable(machine: Machine, path: str, levels: int, timeout: float) -> bool:
     """Make new files below a directory synchronous. Return False if it does not exist yet.
 
     levels: the depth of the subdirectories that hold the files. timeout: seconds for the disk.
@@ -47,7 +47,7 @@ def write_at_once(machine: Machine, path: str, levels: int, timeout: float) -> b
     return True
 
 
-def are_written_at_once(machine: Machine, path: str, timeout: float) -> bool:
+def is_enabled(machine: Machine, path: str, timeout: float) -> bool:
     """Return True if new files are written synchronously, or if that is unknown."""
     if _is_synchronous_mount(mounts.mount_of(machine, path)):
         return True

@@ -16,7 +16,7 @@ from typing import Callable, Sequence
 from mailha.agent.declaration import Call
 from mailha.common import errors
 from mailha.node.commands import ChildFailed
-from mailha.node.files import of_resource, pack, unpack
+from mailha.node.files import pack, resource_path, unpack
 from mailha.node.machine import Machine
 from mailha.services import records
 
@@ -28,7 +28,7 @@ LOCKS = ("/var/lib/dpkg/lock", "/var/lib/dpkg/lock-frontend", "/var/lib/rpm/.rpm
 ANNOUNCEMENT = "/run/mailha/update/in-place"
 """Written by `mailha update` on the active node. The announcement expires at the file's mtime."""
 
-FORGOTTEN_AFTER = 600.0
+EXPIRES_AFTER = 600.0
 """Seconds without an update after which the next one counts as new."""
 
 _COMPLETE = ("installed", "config-files", "not-installed")
@@ -60,8 +60,9 @@ def _is_announced(call: Call, machine: Machine) -> bool:
         return False
 
 
-def excuse(machine: Machine, resource: str, packages: Sequence[str], *, longest: float,
-           timeout: float) -> str:
+def describe_running_update(machine: Machine, resource: str, packages: Sequence[str], *,
+                            longest: float,
+                            timeout: float) -> str:
     """Describe the running package update, or return "" if there is none or it takes too long.
 
     packages: patterns of the packages that the resource runs.
@@ -73,7 +74,7 @@ def excuse(machine: Machine, resource: str, packages: Sequence[str], *, longest:
     try:
         if not any(map(machine.files.is_locked, LOCKS)):
             return ""
-        names = half_done(machine, packages, timeout)
+        names = incomplete_packages(machine, packages, timeout)
         if not names:
             return ""
         since = _update_start_time(machine, resource)
@@ -86,7 +87,7 @@ def excuse(machine: Machine, resource: str, packages: Sequence[str], *, longest:
             f"{'...' if len(names) > 4 else ''} (for {elapsed:.0f} s, limit {longest:.0f} s)")
 
 
-def half_done(machine: Machine, packages: Sequence[str], timeout: float) -> list[str]:
+def incomplete_packages(machine: Machine, packages: Sequence[str], timeout: float) -> list[str]:
     """Return the packages that are neither fully installed nor fully removed.
 
     rpm has no such state, but it lists both versions of a package during an update.
@@ -112,12 +113,12 @@ def _lines(machine: Machine, command: tuple[str, ...], timeout: float) -> list[s
 
 def _update_start_time(machine: Machine, resource: str) -> float:
     """Return when this update was first seen, and record that it is still running."""
-    path = of_resource(DIRECTORY, resource)
+    path = resource_path(DIRECTORY, resource)
     now = machine.clock.wall()
     begin = now
     try:
         first, last = map(float, unpack(machine.files.read(path), end=False))
-        if first <= last <= now and now - last <= FORGOTTEN_AFTER:
+        if first <= last <= now and now - last <= EXPIRES_AFTER:
             begin = first
     except (OSError, ValueError):
         pass

@@ -23,7 +23,7 @@ from mailha.services.parameters import disk_timeout, optional_services
 from mailha.services.service import SYSTEMD, Group, Listening, Service
 
 
-class Examination:
+class Validation:
     """One validation of this node. Each product has a subclass.
 
     names: the services of the group. Optional services that cannot run here are removed with a
@@ -83,11 +83,12 @@ class Examination:
 
     def group(self) -> Group:
         """Return the group of the services that can run here."""
-        return Group(self._call.resource, self.manager, [self.found(name) for name in self.names],
+        return Group(self._call.resource, self.manager,
+                     [self.resolved_service(name) for name in self.names],
                      optional_services(self._call), self.mount_points,
                      [name for name in self._all if name not in self.names])
 
-    def examine(self) -> Group:
+    def validate(self) -> Group:
         """Return the group as this node would run it.
 
         Raises the first finding: errors.NotAllowedHere for software, units and configuration,
@@ -139,7 +140,7 @@ class Examination:
         """
         addresses = self._machine.sockets.local_addresses()
         for name in list(self.names):
-            for listening in self.found(name).listens:
+            for listening in self.resolved_service(name).listens:
                 if not is_local(listening.host, addresses):
                     yield from self.unless_optional(name, self._missing_address(name, listening))
                     break
@@ -156,7 +157,7 @@ class Examination:
                 self.mount_points += [mount_point for mount_point in self.mounts_of(required)
                                       if mount_point not in self.mount_points]
             for path, source in self.data_paths():
-                self._refuse_own_disk(source, path, directory)
+                self._refuse_root_disk(source, path, directory)
         except errors.MailhaError as error:
             yield error
 
@@ -175,7 +176,7 @@ class Examination:
         else:
             yield finding
 
-    def found(self, name: str) -> Service:
+    def resolved_service(self, name: str) -> Service:
         """Return a service as profile, configuration and its unit describe it."""
         service = self.service(name)
         if name in self.units:
@@ -230,7 +231,7 @@ class Examination:
 
     def _check_program(self, name: str) -> errors.MailhaError | None:
         """Return an error if the program of a service does not exist."""
-        path = self.found(name).program
+        path = self.resolved_service(name).program
         if self._machine.files.exists(path):
             return None
         return errors.NotInstalled(f"{path} of service {name} does not exist on this node",
@@ -244,7 +245,7 @@ class Examination:
             remedy="let the cluster add the address first (ocf:heartbeat:IPaddr2, earlier in "
                    "the group), or correct the file")
 
-    def _refuse_own_disk(self, source: str, path: str, directory: str) -> None:
+    def _refuse_root_disk(self, source: str, path: str, directory: str) -> None:
         """Raise NotMounted if a path outside data_dir is on the node's root file system."""
         if mounts.is_at_or_below(path, directory):
             return

@@ -15,7 +15,7 @@ from typing import Callable
 
 from mailha.alerts import delivery
 from mailha.common import errors
-from mailha.console.questions import NO, YES, NobodyAnswers, Questions, neither_yes_nor_no
+from mailha.console.questions import NO, YES, EndOfInput, Questions, validate_yes_no
 from mailha.console.terminal import Terminal
 from mailha.site import model
 from mailha.site.model import Pair
@@ -61,7 +61,7 @@ class WatchQuestions:
             self._ask_mailbox()
         for node in self._pair.nodes if self.answers else ():
             watch_timer.read([node], strict=True)
-        if self._email and not alerts.trouble(self._pair.active, self._email):
+        if self._email and not alerts.recipient_error(self._pair.active, self._email):
             self.recipient = self._email
 
     @property
@@ -102,7 +102,7 @@ class WatchQuestions:
             "email address for alerts, not on this mail server; or the URL of a webhook; or "
             f"'{NONE}'", self._pair.site.recipient or self._email or NONE,
             lambda text: _first_problem(WatchSettings(alert_webhook=text)) if _is_url(text)
-            else _address(text) and alerts.trouble_with_address(text))
+            else _address(text) and alerts.address_error(text))
         self._email = _address(answer)
         self._questions.remember(RECIPIENT, self._email or NONE)
         if not self._email:
@@ -152,13 +152,14 @@ class WatchQuestions:
             self._questions.forget("test-mailbox")
 
     def _validate_email(self) -> str:
-        problem = alerts.trouble(self._pair.active, self._email)
+        problem = alerts.recipient_error(self._pair.active, self._email)
         return problem and f"{self._questions.name_in_file(RECIPIENT)}: {problem}"
 
     def _validate_alerts(self, settings: WatchSettings) -> str:
         if problem := _first_problem(settings) or _validate_storable(settings):
             return problem
-        if settings.alert_relay and alerts.is_own_host(self._pair, delivery.relay_host(settings)):
+        if settings.alert_relay and alerts.is_cluster_host(self._pair,
+                                                           delivery.relay_host(settings)):
             return f"the relay {settings.alert_relay} is part of this cluster, and would fail " \
                 "together with it; alert-relay must be a mail server outside the cluster"
         return ""
@@ -244,7 +245,7 @@ def _is_url(answer: str) -> bool:
 
 def is_none(answer: str) -> bool:
     """Return True if the answer for RECIPIENT asks for no alerts."""
-    return answer.lower() == NONE or answer == alerts.NOBODY      # the word up to 0.2
+    return answer.lower() == NONE or answer == alerts.NO_RECIPIENT      # the word up to 0.2
 
 
 def _address(answer: str) -> str:
@@ -279,8 +280,8 @@ def settings_after(questions: Questions, node: SiteNode, recipient: str) -> Watc
     return replace(current, **_settings_in_file(questions, current, recipient))
 
 
-def is_wanted(terminal: Terminal, questions: Questions, node: SiteNode,
-              can_log_in: Callable[[], bool]) -> bool:
+def needs_update(terminal: Terminal, questions: Questions, node: SiteNode,
+                 can_log_in: Callable[[], bool]) -> bool:
     """Return True if setup must log in to the other node of a running pair just to run update().
 
     An answers file requires that login only if it changes a setting.
@@ -305,9 +306,9 @@ def is_wanted(terminal: Terminal, questions: Questions, node: SiteNode,
         try:
             if offers and questions.ask_once(
                     f"setup can {', and '.join(offers)}. Do that now? Answer yes or no", NO[0],
-                    neither_yes_nor_no).lower() in YES:
+                    validate_yes_no).lower() in YES:
                 return True
-        except NobodyAnswers:
+        except EndOfInput:
             terminal.line("")
     if site.recipient and not current.has_alerts:
         terminal.say(WITHOUT_RELAY)
@@ -352,11 +353,11 @@ def test_alerts(terminal: Terminal, pair: Pair) -> None:
     """Send a test alert from each node. If both pass, remove Pacemaker's alert."""
     settings = watch_timer.read(pair.nodes)
     if not settings.has_alerts:
-        terminal.say(alerts.test(pair.active, pair.site.recipient))
+        terminal.say(alerts.send_test(pair.active, pair.site.recipient))
         if pair.site.recipient:
             terminal.say(WITHOUT_RELAY)
         return
-    failures = {node.name: alerts.test_path(node) for node in pair.nodes}
+    failures = {node.name: alerts.test_delivery(node) for node in pair.nodes}
     for name, failure in failures.items():
         if failure:
             terminal.warn(f"the test alert of {name} failed: {failure}")

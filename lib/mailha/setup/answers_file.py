@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import re
 
-from mailha.console.questions import Questions, neither_yes_nor_no
+from mailha.console.questions import Questions, validate_yes_no
 from mailha.setup import (change_questions, inventory_screen, running_pair, timeout_question,
                           watchdog_questions)
 from mailha.steps import node_timeout
@@ -78,12 +78,14 @@ def validate(questions: Questions) -> None:
     """Raise errors.Failed for a mistake in the file that does not depend on the machines."""
     questions.require_known(QUESTIONS)
     for name in YES_OR_NO:
-        questions.require_right(name, lambda _, text: neither_yes_nor_no(text))
-    questions.require_right(f"{inventory_screen.EARLIER}NAME", inventory_screen.earlier_trouble)
-    questions.require_right(watchdog_questions.ANSWER,
-                            lambda _, text: text and watchdog_questions.kind_trouble(text))
-    questions.require_right(timeout_question.ANSWER,
-                            lambda _, text: text and node_timeout.trouble(text))
-    questions.require_right("address", lambda _, text: text and change_questions.trouble(text, 4))
-    questions.require_right("address6", lambda _, text: "" if text in ("", change_questions.NONE)
-                            else change_questions.trouble(text, 6))
+        questions.require_valid(name, lambda _, text: validate_yes_no(text))
+    questions.require_valid(f"{inventory_screen.SERVICE_PREFIX}NAME",
+                            inventory_screen.validate_service_answer)
+    questions.require_valid(watchdog_questions.ANSWER,
+                            lambda _, text: text and watchdog_questions.validate_kind(text))
+    questions.require_valid(timeout_question.ANSWER,
+                            lambda _, text: text and node_timeout.timeout_error(text))
+    questions.require_valid("address", lambda _, text: text
+                            and change_questions.validate_address(text, 4))
+    questions.require_valid("address6", lambda _, text: "" if text in ("", change_questions.NONE)
+                            else change_questions.validate_address(text, 6))

@@ -12,12 +12,12 @@ from mailha.console.terminal import Terminal
 from mailha.node import documents
 from mailha.node.machine import Machine
 from mailha.operations import change, task, unit, watchdog
-from mailha.operations.change import Change
-from mailha.operations.watchdog import Watchdog
+from mailha.operations.change import PairChange
+from mailha.operations.watchdog import WatchdogConfig
 from mailha.setup import timeout_question, watchdog_questions
 from mailha.site.devices import BMC_PASSWORD, PASSWORD
 from mailha.site.model import Pair, Site
-from mailha.site.node import SiteNode, introduce
+from mailha.site.node import SiteNode, authorize_peer
 from mailha.steps import addresses, node_timeout, runner
 
 NONE = "none"
@@ -39,7 +39,7 @@ LISTEN = "Postfix needs 'inet_protocols = all', Dovecot 'listen = *, ::', and Ex
     "local interfaces"
 
 
-def trouble(text: str, version: int) -> str:
+def validate_address(text: str, version: int) -> str:
     """Return the problem with a floating address, "" if there is none."""
     try:
         address = ipaddress.ip_address(text)
@@ -56,14 +56,14 @@ class ChangeQuestions:
         self._machine = machine
         self._terminal = terminal
         self._questions = questions
-        self._change = change.read(machine) or Change()
+        self._change = change.read(machine) or PairChange()
         self._passwords: dict[str, str] = {}
         self._asks_watchdog = False
 
     @property
     def is_wanted(self) -> bool:
         """True if an answer differs from the pair, or a change is not finished."""
-        return self._change != Change() or bool(self._passwords) or self._asks_watchdog
+        return self._change != PairChange() or bool(self._passwords) or self._asks_watchdog
 
     def collect(self, site: Site, node: SiteNode, *, ask: bool) -> None:
         """Compare the answers with the pair. ask: use the terminal. Raises errors.Failed."""
@@ -99,7 +99,7 @@ class ChangeQuestions:
         self._passwords = {
             program: answers[name] for name, program in PASSWORDS.items()
             if answers.get(name) and program in used
-            and (program in unfinished.passwords or node.ask(program) != answers[name].strip())}
+            and (program in unfinished.passwords or node.query(program) != answers[name].strip())}
 
     def _ask_at_terminal(self, site: Site, node: SiteNode) -> dict[str, str]:
         """Ask at the terminal. Return the answers by the names that they have in a file."""
@@ -114,10 +114,10 @@ class ChangeQuestions:
         self._asks_watchdog = "watchdog" in chosen
         if "address" in chosen:
             answers["address"] = self._questions.ask_once("the floating address", site.ip,
-                                                          lambda text: trouble(text, 4))
+                                                          lambda text: validate_address(text, 4))
         if "address6" in chosen:
             answers["address6"] = self._questions.ask_once("the floating IPv6 address", site.ip6,
-                                                           lambda text: trouble(text, 6))
+                                                           lambda text: validate_address(text, 6))
         if "bmc" in chosen:
             for name, device in sorted(bmcs.items()):
                 answers[f"bmc.{name}"] = self._questions.ask_once(f"address of the BMC of {name}",
@@ -128,9 +128,10 @@ class ChangeQuestions:
                 answers["bmc-password"] = self._questions.password("bmc-password",
                                                                    "password of that user")
         if timeout_question.ANSWER in chosen:
-            self._terminal.say(timeout_question.PRICE)
+            self._terminal.say(timeout_question.EXPLANATION)
             answers[timeout_question.ANSWER] = self._questions.ask_once(
-                timeout_question.QUESTION, str(node_timeout.present(node)), node_timeout.trouble)
+                timeout_question.QUESTION, str(node_timeout.configured(node)),
+                node_timeout.timeout_error)
         return answers
 
     def apply(self, pair: Pair, *, dry_run: bool) -> bool:
@@ -150,10 +151,10 @@ class ChangeQuestions:
                 self._terminal.say("Nothing was changed.")
                 return False
             here, other = sorted(pair.nodes, key=lambda node: bool(node.address))
-            ports = addresses.deaf_ports(pair.active) if planned.address6 else []
-            introduce(here, other)
+            ports = addresses.ipv4_only_ports(pair.active) if planned.address6 else []
+            authorize_peer(here, other)
             if planned.watchdog:
-                introduce(other, here)
+                authorize_peer(other, here)
             documents.write(self._machine, change.RECORD,
                             replace(planned, is_last=not self._questions.is_unattended))
         finally:
@@ -163,7 +164,7 @@ class ChangeQuestions:
         self._show_next_steps(pair, planned, ports)
         return True
 
-    def _plan(self, pair: Pair) -> Change:
+    def _plan(self, pair: Pair) -> PairChange:
         try:
             return change.plan(pair, replace(self._change, watchdog=self._choose_watchdog(pair)),
                                self._passwords, self._confirm_bmc)
@@ -174,7 +175,7 @@ class ChangeQuestions:
             raise errors.Failed(f"nothing was changed: {error.reason}",
                                 remedy=error.remedy) from None
 
-    def _choose_watchdog(self, pair: Pair) -> Watchdog | None:
+    def _choose_watchdog(self, pair: Pair) -> WatchdogConfig | None:
         """Return the new watchdog of the pair, or None for no change. Raises errors.Failed."""
         unfinished = self._change.watchdog
         if not unfinished and not self._asks_watchdog:
@@ -187,7 +188,7 @@ class ChangeQuestions:
             self._machine, self._terminal, self._questions, nodes, pair.site, is_new=False)
         planned = dialog.choose(unfinished, ask=self._asks_watchdog)
         if not unfinished and planned.kind == NONE and not pair.site.watchdog \
-                and all(watchdog.present(node).kind == NONE for node in nodes):
+                and all(watchdog.read_config(node).kind == NONE for node in nodes):
             self._terminal.say("The pair has no watchdog.")
             return None
         watchdog.require_possible(self._machine, pair, planned.kind)
@@ -207,7 +208,7 @@ class ChangeQuestions:
                 remedy=f"install ipmitool on {node}, so that setup can read the BMC's address; or "
                        f"confirm it ('{CONFIRM}: {address}' in the answers file)")
 
-    def _warn(self, pair: Pair, planned: Change) -> None:
+    def _warn(self, pair: Pair, planned: PairChange) -> None:
         """Print what users will notice, and what setup cannot change."""
         if planned.address not in ("", pair.site.ip):
             self._terminal.say(f"The floating address changes from {pair.site.ip} to "
@@ -220,12 +221,12 @@ class ChangeQuestions:
         ip, ip6 = planned.address or pair.site.ip, planned.address6 or pair.site.ip6
         managed = {path for node in pair.nodes
                    for path in addresses.WriteAddresses(node, ip, ip6, planned.old).files()}
-        if unmanaged := [path for path in addresses.other_files(pair, planned.old)
+        if unmanaged := [path for path in addresses.files_with_address(pair, planned.old)
                          if path not in managed]:
             self._terminal.warn(f"setup does not change {' '.join(planned.old)} in "
                                 f"{', '.join(unmanaged)}; change it by hand")
 
-    def _show_next_steps(self, pair: Pair, planned: Change, ports: list[int]) -> None:
+    def _show_next_steps(self, pair: Pair, planned: PairChange, ports: list[int]) -> None:
         """Print the remaining manual work. ports: the ports that have no IPv6 listener."""
         for address in filter(None, (planned.address, planned.address6)):
             self._terminal.say(f"DNS: point the names of the mail server to {address}. Outgoing "

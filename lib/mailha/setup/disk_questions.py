@@ -6,7 +6,7 @@ from __future__ import annotations
 from typing import Mapping, Sequence
 
 from mailha.common import errors
-from mailha.console.questions import Hopeless, Questions
+from mailha.console.questions import FatalError, Questions
 from mailha.console.terminal import Terminal
 from mailha.products.product import Volume
 from mailha.site.node import SiteNode
@@ -19,11 +19,11 @@ MIRRORED = "drbd"
 NONE = "none"
 """The answer for machines without any free disk."""
 
-PLACE = "/var/lib/mailha-disk"
+MOUNT_POINT = "/var/lib/mailha-disk"
 """The mount point of the first mail disk. It is not below /srv, because /srv moves as a whole."""
 
 
-class Disks:
+class DiskQuestions:
     """Asks for the mail disks of both machines.
 
     links: their common networks. mark: identifies this setup, since a disk may hold the mail of an
@@ -53,8 +53,8 @@ class Disks:
         """
         self._original = original
         reuse = reuse and self._questions.is_given("disk")
-        shared = disk.shared(self._hosts)
-        free = {host.name: disk.free(host, shared) for host in self._hosts}
+        shared = disk.shared_disks(self._hosts)
+        free = {host.name: disk.free_disks(host, shared) for host in self._hosts}
         listed = {name: f"{size}, shared by both machines" for name, size in shared.items()}
         if all(free.values()):
             listed[MIRRORED] = "a local disk or partition on each machine, mirrored by DRBD"
@@ -68,10 +68,10 @@ class Disks:
             default, lambda text: self._validate(self._hosts, text, len(directories)),
             reuse=reuse, listed=[*listed]).split()
         if names == [NONE]:
-            raise Hopeless("there is no disk for the mail, and nothing was changed",
-                           remedy="connect a SAN disk to both machines, or give each machine a "
-                                  "disk, a partition or free space in a volume group for DRBD; "
-                                  "then run 'mailha setup' again")
+            raise FatalError("there is no disk for the mail, and nothing was changed",
+                             remedy="connect a SAN disk to both machines, or give each machine a "
+                                    "disk, a partition or free space in a volume group for DRBD; "
+                                    "then run 'mailha setup' again")
         self.mirrored = names == [MIRRORED]
         if self.mirrored:
             drbd.require(self._hosts)
@@ -86,7 +86,7 @@ class Disks:
             self.named = {host.name: names for host in self._hosts}
         # Each disk gets one directory, and the last disk gets all remaining ones.
         last = len(names) - 1
-        volumes = [Volume(name, f"{PLACE}{f'-{number + 1}' if number else ''}",
+        volumes = [Volume(name, f"{MOUNT_POINT}{f'-{number + 1}' if number else ''}",
                           list(directories[number:] if number == last else [directories[number]]),
                           f"{group}{f'_{number + 1}' if number else ''}_disk")
                    for number, name in enumerate(names)]
@@ -94,17 +94,18 @@ class Disks:
         self.confirm(0)
         return volumes
 
-    def confirm(self, seconds: float = disk.LOOK) -> None:
+    def confirm(self, seconds: float = disk.SCAN_SECONDS) -> None:
         """Ask for confirmation before a disk that may hold data is erased. Raises errors.Failed.
 
         seconds: how long to scan a disk that has no signature; 0 reads only a few samples.
         """
-        if self.mirrored and all(drbd.is_made(host, list(map(disk.device, self.named[host.name])))
+        if self.mirrored \
+                and all(drbd.has_metadata(host, list(map(disk.device, self.named[host.name])))
                                  for host in self._hosts):
             return
         if seconds and self._questions.is_unattended:
             # No administrator is waiting, so there is time for a longer scan.
-            seconds = data.COPY
+            seconds = data.COPY_TIMEOUT
         for host in self._hosts if self.mirrored else [self._original]:
             for name in map(disk.device, self.named[host.name]):
                 if not disk.exists(host, name):
@@ -112,7 +113,7 @@ class Disks:
                 disk.require_free([host] if self.mirrored else self._hosts, name)
                 if seconds:
                     self._terminal.say(f"Looking for data on {name} of {host.name}.")
-                content = disk.content(host, name, self._mark, seconds)
+                content = disk.describe_contents(host, name, self._mark, seconds)
                 if content == disk.LABEL:
                     # An earlier run of this setup has formatted it.
                     content = "the mail" if self.mirrored else ""
@@ -177,7 +178,7 @@ class Disks:
             return "the same disk is named twice"
         for host in hosts:
             for name in names:
-                disk.room(host, name)
+                disk.capacity(host, name)
                 if name.startswith("/"):
                     disk.require_free([host], name)
         return "" if len(names) <= limit else f"name at most {limit} disks"
@@ -186,12 +187,12 @@ class Disks:
 
     def _sizes(self) -> list[int]:
         """Return the size of each volume in bytes: the smaller size of the two machines."""
-        return [min(sizes) for sizes in zip(*([disk.room(host, name)
+        return [min(sizes) for sizes in zip(*([disk.capacity(host, name)
                                                for name in self.named[host.name]]
                                               for host in self._hosts))]
 
     def resource(self) -> str:
         """Return the DRBD resource definition for the chosen disks."""
-        return drbd.describe(self._hosts, self._link, {
+        return drbd.resource_text(self._hosts, self._link, {
             name: [disk.device(answer) for answer in answers]
             for name, answers in self.named.items()})

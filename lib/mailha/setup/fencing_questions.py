@@ -9,12 +9,12 @@ from typing import Sequence
 from mailha.cluster.fence_agents import (BMC, KEY, MANAGER, POWER, SETUP_OFFERS, SetupOffer,
                                          method_of, setup_offer)
 from mailha.common import errors
-from mailha.console.questions import Hopeless, Questions
+from mailha.console.questions import FatalError, Questions
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.site import devices
-from mailha.site.devices import BMC_PASSWORD, PASSWORD, AgentNeeds, FencingDevice
-from mailha.site.node import SiteNode, Unreachable
+from mailha.site.devices import BMC_PASSWORD, PASSWORD, AgentParameters, FencingDevice
+from mailha.site.node import NodeUnreachable, SiteNode
 from mailha.steps import bmc, fencing
 
 NONE = "none"
@@ -23,16 +23,16 @@ NONE = "none"
 WATCHDOG = "watchdog"
 """The word in the answer 'fencing' that asks for a watchdog, alone or after a device."""
 
-NOTHING = """\
+NO_FENCING_REASON = """\
 a cluster needs a fencing device: without one, both machines would write to the mail when they \
 lose contact. Nothing was changed"""
 
-GET_ONE = """\
+NO_FENCING_REMEDY = """\
 on physical servers, enable the BMC (iDRAC, iLO, XClarity...) and connect its network port, or buy \
 a switched PDU (APC, Raritan). For virtual machines, get a Proxmox or vCenter user that may power \
 them off and on. Then run 'mailha setup' again. If none of this is possible, answer 'watchdog'"""
 
-LOCKED = """\
+PROXMOX_LOCK_NOTE = """\
 Proxmox refuses to stop a virtual machine that is locked, for example during a backup or a \
 snapshot. If the active node fails at that time, the failover waits until the lock is released."""
 
@@ -66,7 +66,7 @@ class FencingQuestions:
 
         This powers nothing off. It only writes the password file on both machines.
         """
-        fences = self._questions.until_right(self._ask_devices)
+        fences = self._questions.retry(self._ask_devices)
         if fences:
             self._terminal.say("Each machine can reach the fencing device of the other machine, "
                                "and the device reports the power as on.")
@@ -80,16 +80,16 @@ class FencingQuestions:
         program = BMC_PASSWORD if kind == BMC else PASSWORD
         try:
             fencing.finish(self._machine, self._by_name)
-            tested = all(fencing.is_tried(self._machine, name) for name in self._by_name)
+            tested = all(fencing.is_tested(self._machine, name) for name in self._by_name)
             offer = setup_offer(kind)
             if kind == BMC or offer is None:
                 return self._ask_bmcs(tested)
             return self._ask_agent_devices(offer, tested)
-        except fencing.Swapped:
+        except fencing.SwappedDevices:
             for prefix in _PER_NODE:
                 self._questions.exchange(*(f"{prefix}.{name}" for name in self._by_name))
             raise
-        except Unreachable:
+        except NodeUnreachable:
             raise
         except errors.Failed:
             hint = self._questions.password_hint(
@@ -104,7 +104,7 @@ class FencingQuestions:
     def _ask_kind(self) -> str:
         """Ask for the kind of device. Raises FatalError if the pair would have no fencing."""
         is_new = not self._questions.is_given("fencing")
-        default = _DEFAULT_KINDS.get(self._hosts[0].ask("systemd-detect-virt --vm"), BMC)
+        default = _DEFAULT_KINDS.get(self._hosts[0].query("systemd-detect-virt --vm"), BMC)
         if self._questions.is_given("bmc-user"):
             default = BMC       # answers from a release that supported only BMCs
         elif is_new:
@@ -126,7 +126,7 @@ class FencingQuestions:
             or self._questions.given("").get(WATCHDOG, "") not in ("", NONE)
         if kind == NONE and not self.wants_watchdog:
             self._questions.forget("fencing")
-            raise Hopeless(NOTHING, remedy=GET_ONE)
+            raise FatalError(NO_FENCING_REASON, remedy=NO_FENCING_REMEDY)
         offer = setup_offer(kind)
         if is_new and offer and offer.needs:
             self._terminal.say(f"You need {offer.needs}.")
@@ -159,14 +159,14 @@ class FencingQuestions:
                                     remedy="enter the BMC of each node; 'ipmitool lan print' shows "
                                            "its address")
             bmcs[host.name] = device
-        fencing.compare(self._by_name, bmcs)
+        fencing.compare_guids(self._by_name, bmcs)
         return {node: [device] for node, device in bmcs.items()}
 
     def _connect_bmc(self, peer: SiteNode, node: str, address: str, user: str, tested: bool
                      ) -> FencingDevice:
         """Return the device for a node's BMC. If the BMC has several machines, ask which one."""
         try:
-            return bmc.reach(peer, node, address, user)
+            return bmc.probe(peer, node, address, user)
         except bmc.SeveralSystems as error:
             systems = error.systems
         self._terminal.say(f"The BMC at {address} manages several machines:")
@@ -174,34 +174,34 @@ class FencingQuestions:
         system = self._questions.ask(f"bmc-system.{node}", f"which of them is {node}", reuse=tested,
                                      check=lambda text: "" if text.startswith("/") else
                                      "answer with a number or a name", listed=systems)
-        return bmc.reach(peer, node, address, user, system)
+        return bmc.probe(peer, node, address, user, system)
 
     def _guess_bmc_address(self, host: SiteNode) -> str:
         """Return the likely address of a machine's BMC, "" if it is unknown."""
-        return bmc.own_address(host) \
-            or self._hosts[0].ask(f"getent hosts {host.name}-bmc | cut -d ' ' -f 1")
+        return bmc.local_bmc_address(host) \
+            or self._hosts[0].query(f"getent hosts {host.name}-bmc | cut -d ' ' -f 1")
 
     # Other fencing devices
 
     def _ask_agent_devices(self, offer: SetupOffer, tested: bool) -> Fences:
         """Ask for the parameters of a fence agent, as its meta-data lists them."""
-        needs = devices.needs(self._hosts, offer)
+        needs = devices.read_parameters(self._hosts, offer)
         method = method_of(offer.agent)
         if method.kind == MANAGER and not tested:
             self._warn_of_host_failure()
         if offer.agent == "fence_pve" and not tested:
-            self._terminal.say(LOCKED)
+            self._terminal.say(PROXMOX_LOCK_NOTE)
         limit = 2 if method.kind == POWER else 1
         shared_address = ""
-        if "ip" in needs.asked and not offer.apart:
+        if "ip" in needs.prompted and not offer.address_per_node:
             hint = ", or two for servers with two power supplies" if limit > 1 else ""
             shared_address = self._questions.ask(
-                "fence-ip", f"{needs.asked['ip'].text}{hint}", reuse=tested,
+                "fence-ip", f"{needs.prompted['ip'].text}{hint}", reuse=tested,
                 check=lambda text: _validate_addresses(self._hosts[0], text, limit))
         common = self._ask_parameters(offer.agent, needs, tested)
-        if "password_script" in needs.given:
+        if "password_script" in needs.preset:
             self._ask_password("fence-password", PASSWORD)
-        if needs.given.get("identity_file") == KEY and not tested:
+        if needs.preset.get("identity_file") == KEY and not tested:
             self._terminal.say("Add this key to /root/.ssh/authorized_keys on the hosts of the "
                                "virtual machines:")
             self._terminal.line(devices.share_key(self._hosts))
@@ -212,7 +212,8 @@ class FencingQuestions:
             node_address = self._questions.ask(
                 f"fence-ip.{host.name}", f"address of {subject}",
                 self._questions.proposed("fence-ip"), reuse=tested,
-                check=lambda text: _validate_addresses(peer, text, 1)) if offer.apart else ""
+                check=lambda text: _validate_addresses(peer, text, 1)) if offer.address_per_node \
+                else ""
             # The agent of a cloud provider needs no address.
             addresses = (node_address or shared_address).split() or [""]
             plugs = self._questions.ask(
@@ -220,7 +221,7 @@ class FencingQuestions:
                 check=lambda text: "" if len(text.split()) in (1, len(addresses)) else
                 "name one for each address, without spaces in a name"
             ).split() if offer.plug else [""]
-            parameters = {**common, **needs.given,
+            parameters = {**common, **needs.preset,
                           **({"node": host.name} if method.one_node else {})}
             fences[host.name] = [
                 FencingDevice(offer.agent, host.name,
@@ -236,15 +237,15 @@ class FencingQuestions:
                                 "power")
         places = {node_devices[0].parameters.get("ip") for node_devices in fences.values()}
         runs_on = {self._questions.known(f"host.{name}") for name in fences}
-        if offer.apart and method.kind == MANAGER and len(places) < len(runs_on):
+        if offer.address_per_node and method.kind == MANAGER and len(places) < len(runs_on):
             self._terminal.warn("both machines are fenced through one host, so fencing fails while "
                                 "that host is down; set fence-ip.NODE to the host of each machine")
         return fences
 
-    def _ask_parameters(self, agent: str, needs: AgentNeeds, tested: bool) -> dict[str, str]:
+    def _ask_parameters(self, agent: str, needs: AgentParameters, tested: bool) -> dict[str, str]:
         """Ask for the parameters that both machines share, except for the address."""
         parameters = {}
-        for name, parameter in needs.asked.items():
+        for name, parameter in needs.prompted.items():
             if name == "ip":
                 continue
             if parameter.is_required:
@@ -255,15 +256,15 @@ class FencingQuestions:
                                          parameter.default or NONE, reuse=tested)
             if answer not in (NONE, parameter.default):
                 parameters[name] = answer
-        further = {name.lower(): name for name in needs.further}
-        used = {"ip", "plug", "password", *map(str.lower, needs.asked)}
+        further = {name.lower(): name for name in needs.optional}
+        used = {"ip", "plug", "password", *map(str.lower, needs.prompted)}
         for name, answer in self._questions.given("fence-").items():
             if name in further:
                 parameters.update({further[name]: answer} if answer else {})
-            elif name.partition(".")[0] not in used and needs.given.get(name) != answer:
+            elif name.partition(".")[0] not in used and needs.preset.get(name) != answer:
                 reason = "a secret must not be in the cluster's configuration" \
                     if name in map(str.lower, needs.secrets) else "setup sets this parameter" \
-                    if name in needs.given else f"{agent} has no such parameter"
+                    if name in needs.preset else f"{agent} has no such parameter"
                 self._terminal.warn(f"the answer fence-{name} is ignored: {reason}")
         return parameters
 
@@ -291,6 +292,6 @@ def _validate_addresses(node: SiteNode, text: str, limit: int) -> str:
     """Return the problem with addresses that a node must resolve. limit: how many are allowed."""
     if len(text.split()) > limit:
         return "that is more than one address" if limit == 1 else f"name at most {limit} addresses"
-    return "" if all(node.ask(f"getent ahosts {shlex.quote(address)}")
+    return "" if all(node.query(f"getent ahosts {shlex.quote(address)}")
                      for address in text.split()) \
         else "that is not a valid address or host name"

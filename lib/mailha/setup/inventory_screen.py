@@ -9,7 +9,7 @@ import shlex
 from typing import Iterable, NamedTuple, Sequence
 
 from mailha.common import errors
-from mailha.console.questions import Hopeless, Questions
+from mailha.console.questions import FatalError, Questions
 from mailha.console.terminal import Terminal
 from mailha.products import programs
 from mailha.services.contents import JOBS, MAILSERVER, SERVICES_AGENT, Contents, SiteUnit
@@ -22,18 +22,18 @@ from mailha.site.units import ports_of
 MACHINE, MOVE, NOTHING = "machine", "move", "nothing"
 """The names of two answers, and the default of MACHINE."""
 
-EARLIER = "service."
+SERVICE_PREFIX = "service."
 """The prefix of the answers for single services, such as "service.rspamd.service: both"."""
 MAIL, BOTH, STAYS = "mail", "both", "stays"
 
-GENERAL = """\
+NO_AGENT_NOTE = """\
 mailha has no agent for {}, so it gets the generic protection: fencing, its data on the mail disk, \
 and a restart or failover when its processes die. mailha does not check its banners and logins, so \
 it does not notice a server that hangs. It does not repair mailboxes after a power cut, and does \
 not prevent an older release from opening newer data."""
 
 
-class Exceptions(NamedTuple):
+class MoveOverrides(NamedTuple):
     """The administrator's exceptions to the rule that everything moves. See inventory.take()."""
 
     stays: Sequence[str] = ()
@@ -66,11 +66,12 @@ def show(terminal: Terminal, node: SiteNode, inventory: Inventory, listed: Conte
                  "configuration of its network, firewall, disks and sudo.")
     if inventory.strays:
         terminal.warn(f"no systemd unit starts the program that listens on "
-                      f"{errors.listed(inventory.strays)}, so it will not run after a failover")
+                      f"{errors.join_names(inventory.strays)}, so it will not run after a failover")
     return True
 
 
-def ask(questions: Questions, node: SiteNode, inventory: Inventory, *, reuse: bool) -> Exceptions:
+def ask(questions: Questions, node: SiteNode, inventory: Inventory, *,
+        reuse: bool) -> MoveOverrides:
     """Ask for the exceptions, and return them. Raises errors.Failed."""
     units = [*inventory.units, *inventory.staying]
     names = {name for unit in units
@@ -90,7 +91,7 @@ def ask(questions: Questions, node: SiteNode, inventory: Inventory, *, reuse: bo
              *(word.rstrip("/") for word in _split(questions.given(MOVE).get("", "")))]
     # The names in an answers file are case-insensitive.
     spelling = {name.lower(): name for name in names}
-    for name, answer in questions.as_written(EARLIER).items():
+    for name, answer in questions.as_written(SERVICE_PREFIX).items():
         word, _, directory = answer.partition(" ")
         stays += [spelling.get(name.lower(), name)] if word == STAYS else []
         both += [spelling[name.lower()]] if word == BOTH and name.lower() in spelling else []
@@ -100,7 +101,7 @@ def ask(questions: Questions, node: SiteNode, inventory: Inventory, *, reuse: bo
         if not may_move(path) or not node.test(f"[ -d {quoted} ] && [ ! -L {quoted} ]"):
             raise errors.Failed(f"{MOVE}: {path} is not a directory of a service on {node.name}",
                                 remedy="correct the answer")
-    return Exceptions(stays, both, moves)
+    return MoveOverrides(stays, both, moves)
 
 
 def show_own_files(terminal: Terminal, paths: list[str]) -> None:
@@ -110,7 +111,7 @@ def show_own_files(terminal: Terminal, paths: list[str]) -> None:
                      "configured there.")
 
 
-def earlier_trouble(name: str, answer: str) -> str:
+def validate_service_answer(name: str, answer: str) -> str:
     """Return the problem with the answer for a single service, "" if there is none."""
     word, _, directory = answer.partition(" ")
     if answer and word not in (MAIL, BOTH, STAYS):
@@ -129,21 +130,21 @@ def confirm_limits(terminal: Terminal, questions: Questions, node: SiteNode, inv
             f"SELinux is enforcing on {node.name}. mailha is not tested with it, and sets no "
             "labels on the mail disk"),
         "containers": inventory.containers and (
-            f"containers run on {node.name} ({errors.listed(inventory.containers)}). They and "
+            f"containers run on {node.name} ({errors.join_names(inventory.containers)}). They and "
             "their data do not move with the mail")}
     for name, limit in limits.items():
         if limit:
             terminal.warn(str(limit))
             if not questions.agree(name, "continue anyway", given="no"):
-                raise Hopeless(f"{limit}; nothing was changed", remedy="to continue anyway, "
-                               f"answer yes, or write '{name}: yes' in the answers file")
+                raise FatalError(f"{limit}; nothing was changed", remedy="to continue anyway, "
+                                 f"answer yes, or write '{name}: yes' in the answers file")
 
 
 def show_notes(terminal: Terminal, site: Site) -> None:
     """Print the limits of the protection for this site."""
     if site.server[-1].agent == SERVICES_AGENT and site.contents.of_part(MAILSERVER):
-        terminal.say(GENERAL.format(site.title))
-    for row in programs.of_site(site.contents):
+        terminal.say(NO_AGENT_NOTE.format(site.title))
+    for row in programs.rows_for_site(site.contents):
         if row.note:
             terminal.say(row.note)
 

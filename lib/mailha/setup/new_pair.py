@@ -18,13 +18,13 @@ from mailha.setup.watchdog_questions import WatchdogQuestions
 from mailha.site import render
 from mailha.site.devices import BMC_PASSWORD, PASSWORD
 from mailha.site.model import Pair
-from mailha.site.node import BEFORE, SiteNode, introduce, leave, public_key
+from mailha.site.node import BEFORE, SiteNode, authorize_peer, public_key, remove_keys
 from mailha.steps import addresses, corosync, node_timeout, runner, watch_timer
 from mailha.steps.corosync import CommonNetwork
-from mailha.steps.fencing import TryFencing
+from mailha.steps.fencing import VerifyFencing
 from mailha.steps.state import COMMITTED
 from mailha.steps.step import Step
-from mailha.steps.watchdog import TryWatchdog, require_armed
+from mailha.steps.watchdog import VerifyWatchdog, require_armed
 
 THIS_MACHINE = "(this machine: run 'mailha setup' again when it is back)"
 
@@ -56,8 +56,8 @@ class NewPairSetup:
                        *cluster_steps]
         fencing_tests = setup.fencing_steps(self._machine, pair.site, nodes)
         disk_steps = setup.disk_steps(pair, nodes, mark, answers.disks.resource)
-        plan = move.Plan(pair.site, *_addresses(pair, nodes, links), mark,
-                         answers.inventory.network)
+        plan = move.MigrationPlan(pair.site, *_addresses(pair, nodes, links), mark,
+                                  answers.inventory.network)
         if dry_run:
             self._terminal.items(changes)
             runner.show([
@@ -74,7 +74,7 @@ class NewPairSetup:
         self._configure_watchdog(pair, nodes, answers.watchdog)
         self._confirm_migration(pair, nodes[0], answers)
         for guest, host in (nodes, nodes[::-1]):
-            introduce(guest, host)
+            authorize_peer(guest, host)
         try:
             runner.run(disk_steps, self._terminal.line)
         except errors.Failed:
@@ -86,7 +86,7 @@ class NewPairSetup:
 
     def _check_machines(self, nodes: Sequence[SiteNode]) -> Sequence[CommonNetwork]:
         """Check that the machines can form a new cluster, and return their common networks."""
-        links = corosync.common(nodes)
+        links = corosync.common_networks(nodes)
         if not links:
             raise errors.Failed(f"{nodes[0].name} and {nodes[1].name} have no common network",
                                 remedy="give both machines an address in the same network")
@@ -95,7 +95,7 @@ class NewPairSetup:
         address6 = self._questions.given("").get("address6", "")
         if address6 not in ("", change_questions.NONE):
             addresses.require_free(nodes, address6)
-            addresses.place(nodes, address6)
+            addresses.find_network(nodes, address6)
         return links
 
     def _prepare(self, pair: Pair, links: Sequence[CommonNetwork], changes: list[tuple[str, str]],
@@ -104,7 +104,7 @@ class NewPairSetup:
         active, standby = pair.active.name, pair.standby.name
         if changes or not all(step.done() for step in steps
                               if isinstance(step, corosync.ConfigureCorosync)):
-            networks = " and ".join(str(link.network) for link in links[:corosync.MOST_LINKS])
+            networks = " and ".join(str(link.network) for link in links[:corosync.MAX_LINKS])
             self._terminal.say(f"The mail keeps running on {active} while setup prepares "
                                f"{standby}:")
             self._terminal.items([*changes, ("  Cluster", f"Corosync uses {networks}")])
@@ -114,7 +114,7 @@ class NewPairSetup:
                                     remedy="run 'mailha setup' again")
         runner.run(steps, self._terminal.line)
 
-    def _test_fencing(self, step: TryFencing, *, is_local: bool) -> None:
+    def _test_fencing(self, step: VerifyFencing, *, is_local: bool) -> None:
         """Ask for confirmation, then restart a node through its fencing device."""
         name = step.node.name
         remark = THIS_MACHINE if is_local else \
@@ -130,14 +130,14 @@ class NewPairSetup:
                                 f"failover will not work when {name} dies")
 
     def _configure_watchdog(self, pair: Pair, nodes: Sequence[SiteNode],
-                            planned: watchdog.Watchdog) -> None:
+                            planned: watchdog.WatchdogConfig) -> None:
         """Test the watchdogs and start sbd, or remove a watchdog that an earlier run has set up."""
         WatchdogQuestions(self._machine, self._terminal, self._questions, nodes, pair.site,
                           is_new=True).reach_witness(planned)
         for step in watchdog.new_pair_steps(self._machine, pair.site, nodes, planned):
             name = step.node.name
             remark = f" {THIS_MACHINE}" if step.node is nodes[0] else ""
-            if isinstance(step, TryWatchdog) and not step.done() and not self._questions.agree(
+            if isinstance(step, VerifyWatchdog) and not step.done() and not self._questions.agree(
                     f"reset.{name}", f"reset {name} now through its watchdog, to test the watchdog"
                     f"{remark}"):
                 raise errors.Failed(f"the watchdog of {name} cannot be used until it is tested",
@@ -185,7 +185,7 @@ class NewPairSetup:
             changes = ChangeQuestions(self._machine, self._terminal, self._questions)
             changes.collect(pair.site, nodes[0], ask=False)
             changes.apply(pair, dry_run=False)
-        leave(nodes)
+        remove_keys(nodes)
 
 
 def _ask(answers: SiteQuestions, nodes: Sequence[SiteNode], *, dry_run: bool) -> Pair:

@@ -46,7 +46,7 @@ class OtherNodeLogin:
         """
         address = self._questions.proposed("other") or peer_address(self._machine, names)
         public_key(self._machine)
-        self.logins.enter_context(access.granted(self._machine, address))
+        self.logins.enter_context(access.temporary_key(self._machine, address))
         if problem := self._validate(address):
             raise errors.Failed(f"nothing was changed, because the other node ({address}) is "
                                 f"needed: {problem}", remedy="power it on; if its address has "
@@ -57,9 +57,9 @@ class OtherNodeLogin:
         """Return True if root can already log in to the other node, and it has this release."""
         address = self._questions.proposed("other") or next(
             (peer.address for peer in peers.peers(self._machine)), "")
-        with access.granted(self._machine, address):
+        with access.temporary_key(self._machine, address):
             return bool(address) and not self._login_error(address) and SiteNode(
-                self._machine, address, address).ask("mailha --version").endswith(
+                self._machine, address, address).query("mailha --version").endswith(
                     f" {mailha.__version__}")
 
     def _log_in(self, address: str) -> SiteNode:

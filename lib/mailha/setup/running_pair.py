@@ -8,7 +8,7 @@ from typing import Iterator, Sequence
 
 from mailha.check import node as facts
 from mailha.check import postfix as postfix_check
-from mailha.check.companions import STAYS
+from mailha.check.companions import ONE_NODE_FILE
 from mailha.cluster.cib import Cib
 from mailha.cluster.fence_agents import BMC, SETUP_OFFERS, setup_offer
 from mailha.common import errors, text_files
@@ -66,7 +66,7 @@ def compare_answers(terminal: Terminal, questions: Questions, node: SiteNode, *,
     step = alerts.SetRecipient(node, site, recipient)
     if is_none(recipient) or step.done():
         return
-    questions.require_right(RECIPIENT, lambda _, text: alerts.trouble(node, text))
+    questions.require_valid(RECIPIENT, lambda _, text: alerts.recipient_error(node, text))
     if dry_run or not questions.agree("load", step.title):
         runner.show([step], terminal.line)
     else:
@@ -86,7 +86,7 @@ def _inapplicable(answers: dict[str, str], site: Site, node: SiteNode) -> Iterat
     for name, program in change_questions.PASSWORDS.items():
         # A first setup does not ask for the password of a kind of device that it does not use.
         if answers.get(name) and not programs & set(change_questions.PASSWORDS.values()) \
-                and node.ask(program) not in ("", answers[name]):
+                and node.query(program) not in ("", answers[name]):
             yield name, f"no fencing device takes its password from {program}"
     if answers.get("address6") == NONE and site.address6:
         yield "address6", "setup cannot remove an address; delete the resource " \
@@ -98,13 +98,13 @@ def _inapplicable(answers: dict[str, str], site: Site, node: SiteNode) -> Iterat
             f"{model.ALERT} with crm or pcs"
     if site.contents.group or answers.get(CONVERT, "").lower() in YES:
         return
-    staying = text_files.names(node.ask(f"cat {STAYS}").lower())
+    staying = text_files.parse_list(node.query(f"cat {ONE_NODE_FILE}").lower())
     for name, answer in answers.items():
         is_exception = name in (inventory_screen.MACHINE, inventory_screen.MOVE) \
             and answer not in ("", inventory_screen.NOTHING)
         if is_exception or answer == inventory_screen.STAYS \
-                and name.removeprefix(inventory_screen.EARLIER) not in (name, *staying):
-            yield name, f"it needs '{CONVERT}: yes'; {STAYS} lists what stays in this pair"
+                and name.removeprefix(inventory_screen.SERVICE_PREFIX) not in (name, *staying):
+            yield name, f"it needs '{CONVERT}: yes'; {ONE_NODE_FILE} lists what stays in this pair"
 
 
 def _fixed_fencing(answers: dict[str, str], site: Site, node: SiteNode) -> dict[str, set[str]]:
@@ -131,10 +131,10 @@ def _fixed_fencing(answers: dict[str, str], site: Site, node: SiteNode) -> dict[
              and name != "fence-password" and "." not in name]
     offer = setup_offer(answers.get("fencing", ""))
     if unset and offer and offer.agent:
-        needs = devices.needs([node], offer)
-        defaults = {**dict.fromkeys(needs.further, ""),
+        needs = devices.read_parameters([node], offer)
+        defaults = {**dict.fromkeys(needs.optional, ""),
                     **{name: parameter.default
-                       for name, parameter in needs.asked.items() if name != "ip"}}
+                       for name, parameter in needs.prompted.items() if name != "ip"}}
         current.update({f"fence-{name.lower()}": {default, NONE}
                         for name, default in defaults.items() if f"fence-{name.lower()}" in unset})
     return current
@@ -144,9 +144,9 @@ def _is_mail_disk(answer: str, site: Site, node: SiteNode) -> bool:
     """Return True if the mail is on the disks of an answer. Unknown devices are ignored."""
     if site.mirror or answer == "drbd":
         return bool(site.mirror) and answer == "drbd"
-    used = node.ask("lsblk --noheadings --list --inverse --output KNAME "
-                    + shlex.join(volume.device for volume in site.volumes)).split()
-    named = [node.ask(f"lsblk --noheadings --nodeps --output KNAME {shlex.quote(word)}")
+    used = node.query("lsblk --noheadings --list --inverse --output KNAME "
+                      + shlex.join(volume.device for volume in site.volumes)).split()
+    named = [node.query(f"lsblk --noheadings --nodeps --output KNAME {shlex.quote(word)}")
              for word in answer.split()]
     return not used or all(name in ("", *used) for name in named)
 
@@ -168,7 +168,7 @@ def offer_conversion(terminal: Terminal, questions: Questions, site: Site) -> bo
     return True
 
 
-def is_answered(questions: Questions, site: Site) -> bool:
+def has_new_overrides(questions: Questions, site: Site) -> bool:
     """Return True if the answers file names an exception that the pair does not have yet."""
     named = {word for name in (inventory_screen.MACHINE, inventory_screen.MOVE)
              for word in questions.given(name).get("", "").replace(",", " ").split()}
@@ -186,7 +186,7 @@ def standby_changes(pair: Pair, inventory: Inventory, conflicts: Sequence[str] =
     software = packages.plan(pair.active, pair.standby, inventory.packages, inventory.reassigned)
     installs = [name.partition("=")[0] for name in software.install]
     main = [name for name in installs if name in inventory.packages][:12]
-    rows = [("New users", errors.listed(accounts.create) if len(accounts.create) > 12
+    rows = [("New users", errors.join_names(accounts.create) if len(accounts.create) > 12
              else " ".join(accounts.create)),
             ("New ids", ", ".join(accounts.renumber)),
             ("Installs", installs and f"{len(installs)} packages in the versions of "
@@ -198,7 +198,7 @@ def standby_changes(pair: Pair, inventory: Inventory, conflicts: Sequence[str] =
 
 def update(terminal: Terminal, questions: Questions, pair: Pair, *, dry_run: bool) -> None:
     """Ask what to do with new services and data, and apply the answers. Raises errors.Failed."""
-    is_whole = extend.is_whole(model.configuration(pair.active), pair.site)
+    is_whole = extend.moves_whole_site(model.configuration(pair.active), pair.site)
     if is_whole or offer_conversion(terminal, questions, pair.site):
         try:
             _extend(terminal, questions, pair, dry_run)
@@ -219,7 +219,7 @@ def _extend(terminal: Terminal, questions: Questions, pair: Pair, dry_run: bool)
         if any(answers):
             extension = extend.plan(pair, *answers)
     planned, inventory = extension.pair, extension.survey.inventory
-    inventory_screen.show_own_files(terminal, configuration.keep_own_files(planned))
+    inventory_screen.show_own_files(terminal, configuration.exclude_node_specific_files(planned))
     preflight.require_unbound(planned, inventory)
     changes = standby_changes(planned, inventory)
     if changes:
@@ -242,7 +242,7 @@ def _extend(terminal: Terminal, questions: Questions, pair: Pair, dry_run: bool)
 def _has_postfix_outside(pair: Pair) -> bool:
     """Return True if `mailha check` would report that Postfix does not move with the mail."""
     reports = [facts.parse(node.run("mailha check --facts")) for node in pair.nodes]
-    return any(postfix_check.examine(
+    return any(postfix_check.find_problems(
         model.configuration(pair.active), {node.node: node.neighbours or {} for node in reports},
         {name for node in reports for name in node.one_node}, [reports[0].node]))
 
@@ -260,4 +260,4 @@ def _offer_postfix(terminal: Terminal, questions: Questions, pair: Pair, dry_run
         runner.run([step], terminal.line)
     else:
         terminal.say("Postfix stays as it is. To silence the warning of 'mailha check', add "
-                     f"postfix.service to {STAYS} on both nodes.")
+                     f"postfix.service to {ONE_NODE_FILE} on both nodes.")

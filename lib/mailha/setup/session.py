@@ -27,8 +27,8 @@ from mailha.setup import alert_questions, answers_file, change_questions, runnin
 from mailha.setup.new_pair import NewPairSetup
 from mailha.setup.other_node import OtherNodeLogin, peer_address, read_pair
 from mailha.site import model
-from mailha.site.node import DIRECTORY, KEY, CommandFailed, SiteNode, leave, local
-from mailha.steps.configuration import AddressOwnMail
+from mailha.site.node import DIRECTORY, KEY, CommandFailed, SiteNode, local, remove_keys
+from mailha.steps.configuration import SetRelayOrigin
 from mailha.steps.interruptions import SIGNALS
 from mailha.steps.state import COMMITTED
 from mailha.steps.step import Step
@@ -79,11 +79,11 @@ def unit_steps(machine: Machine, *, undo: bool) -> list[Step]:
     other.name = other.run("hostname -s")
     if undo and (single := dissolve.read(machine)):
         return dissolve.steps([here, other], single)
-    planned = change.read(machine) or change.Change()
+    planned = change.read(machine) or change.PairChange()
     if planned.watchdog:
         unit.wait_for_predecessor(other)
     return [*change.steps(machine, read_pair([here, other]), planned),
-            change.Finish(here, other, planned)]
+            change.FinishChange(here, other, planned)]
 
 
 class Setup:
@@ -119,7 +119,7 @@ class Setup:
         is_only_change = changes.is_wanted and not self._questions.is_unattended
         has_work = not is_only_change and (
             not is_running or self._machine.files.exists(KEY) or self._has_work())
-        if not has_work and not changes.is_wanted and not alert_questions.is_wanted(
+        if not has_work and not changes.is_wanted and not alert_questions.needs_update(
                 self._terminal, self._questions, self._here, self.login.is_possible):
             return
         knows_peer = changes.is_wanted or is_running and peers.peers(self._machine)
@@ -127,7 +127,7 @@ class Setup:
         self._questions.require_known(answers_file.QUESTIONS, [node.name for node in nodes])
         preflight.require_tools(nodes)
         original = next((node for node in nodes
-                         if move.is_under_way(node) or node.exists(COMMITTED)), None)
+                         if move.is_in_progress(node) or node.exists(COMMITTED)), None)
         if original and self._dry_run:
             self._say(f"The site of {original.name} is being migrated; 'mailha setup' shows the "
                       "progress.")
@@ -180,7 +180,7 @@ class Setup:
             dissolve.require_possible(model.configuration(self._here))
         nodes = [self._here, self.login.peer(record.nodes if record else ())]
         preflight.require_tools(nodes)
-        if any(move.is_under_way(node) or node.exists(change.RECORD) for node in nodes):
+        if any(move.is_in_progress(node) or node.exists(change.RECORD) for node in nodes):
             raise errors.Failed("a setup of this pair is not finished",
                                 remedy="run 'mailha setup' first")
         self._is_undoing = True
@@ -191,7 +191,7 @@ class Setup:
         """Undo a setup that has not yet migrated the site."""
         other = self.login.ask()
         undo([self._here, other])
-        leave([self._here, other])
+        remove_keys([self._here, other])
         self._here.run(f"rm -r {DIRECTORY}")
         self._say(f"{self._here.name} and {other.name} are as before the setup. A disk that setup "
                   "has formatted keeps its contents, which may be a copy of the mail. The second "
@@ -232,9 +232,9 @@ class Setup:
                 alert_questions.update(self._terminal, self._questions, read_pair(nodes),
                                        dry_run=self._dry_run)
             if not self._dry_run and not change.read(self._machine):
-                leave(nodes)
+                remove_keys(nodes)
         if is_changed:
-            task.conclude(self._machine, self._terminal)
+            task.show_final_status(self._machine, self._terminal)
 
     def _has_work(self) -> bool:
         """Return True if a running pair needs anything, as far as can be seen without a login."""
@@ -248,13 +248,14 @@ class Setup:
             return False
         if not self._questions.is_unattended:
             self._say(change_questions.HINT)
-        if not extend.is_whole(running, site) and running_pair.offer_conversion(
+        if not extend.moves_whole_site(running, site) and running_pair.offer_conversion(
                 self._terminal, self._questions, site):
             return True
         # If the whole site moves, both nodes have the same /etc/postfix, so checking one is enough.
-        if extend.is_whole(running, site) and not AddressOwnMail(self._here, self._here).done():
+        if extend.moves_whole_site(running, site) and not SetRelayOrigin(self._here,
+                                                                         self._here).done():
             return True
         # NOT_COMPARED means that the other node does not allow a login yet.
         return any(finding.remedy == BY_SETUP or finding.check == node_checks.NOT_COMPARED
-                   for finding in safety.examine(self._machine, [], login=True).findings) \
-            or running_pair.is_answered(self._questions, site)
+                   for finding in safety.run_checks(self._machine, [], login=True).findings) \
+            or running_pair.has_new_overrides(self._questions, site)

@@ -8,17 +8,17 @@ import shlex
 from typing import Sequence
 
 from mailha.common import errors
-from mailha.console.questions import Hopeless, Questions
+from mailha.console.questions import FatalError, Questions
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.operations import move, preflight
-from mailha.operations.watchdog import Watchdog, with_watchdog
+from mailha.operations.watchdog import WatchdogConfig, with_watchdog
 from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.products.product import Primitive, Volume
 from mailha.services.contents import MAILSERVER, MTA, Contents
 from mailha.setup import alert_questions, inventory_screen, timeout_question
-from mailha.setup.disk_questions import Disks
+from mailha.setup.disk_questions import DiskQuestions
 from mailha.setup.fencing_questions import FencingQuestions
 from mailha.setup.watchdog_questions import WatchdogQuestions
 from mailha.site import render, survey
@@ -26,7 +26,7 @@ from mailha.site.inventory import Inventory
 from mailha.site.model import Pair, Site
 from mailha.site.node import CommandFailed, SiteNode
 from mailha.site.places import is_within
-from mailha.site.survey import Survey
+from mailha.site.survey import SiteSurvey
 from mailha.steps import (cluster, configuration, corosync, drbd, node_timeout, postfix, rehearsal,
                           units)
 from mailha.steps.corosync import CommonNetwork
@@ -34,7 +34,7 @@ from mailha.steps.corosync import CommonNetwork
 GENERAL_GROUP = "mail"
 """The name of the resource group if mailha has no agent for the mail server."""
 
-BOOT = 300.0
+BOOT_TIMEOUT = 300.0
 """Seconds for a machine to start its services after the fencing test."""
 
 
@@ -59,11 +59,11 @@ class SiteQuestions:
         self._links = links
         self._reuse = reuse
         self._stays: Sequence[str] = ()
-        self.disks = Disks(terminal, questions, nodes, links, mark)
+        self.disks = DiskQuestions(terminal, questions, nodes, links, mark)
         self.inventory = Inventory()
         self.conflicts: list[str] = []
         self.watch_answers: dict[str, str] = {}
-        self.watchdog = Watchdog()
+        self.watchdog = WatchdogConfig()
         self.node_timeout = 0
 
     @property
@@ -74,7 +74,8 @@ class SiteQuestions:
     def ask(self) -> Pair:
         """Return the planned pair. Raises errors.Failed if setup refuses the site."""
         for node in self._nodes:
-            node.ask(f"timeout {BOOT:.0f} systemctl is-system-running --wait", timeout=BOOT + 30)
+            node.query(f"timeout {BOOT_TIMEOUT:.0f} systemctl is-system-running --wait",
+                       timeout=BOOT_TIMEOUT + 30)
             units.resume(node)
         surveys = {node.name: survey.of_node(node) for node in self._nodes}
         active = self._ask_original(surveys)
@@ -82,7 +83,7 @@ class SiteQuestions:
         site_survey, listed = self._ask_contents(active, surveys[active.name])
         self.inventory = site_survey.inventory
         listed = self._with_standby(listed, standby, surveys[standby.name].inventory)
-        volumes = self._questions.until_right(
+        volumes = self._questions.retry(
             lambda: self.disks.choose(active, listed.group, _sort_for_disks(site_survey),
                                       listed.machine, reuse=self._reuse), *self.disk_answers)
         address = self._ask_address(listed.group, site_survey)
@@ -92,7 +93,8 @@ class SiteQuestions:
         pair = Pair(self._build_site(active, site_survey, listed, address, volumes), active,
                     standby)
         inventory_screen.show_notes(self._terminal, pair.site)
-        inventory_screen.show_own_files(self._terminal, configuration.keep_own_files(pair))
+        inventory_screen.show_own_files(self._terminal,
+                                        configuration.exclude_node_specific_files(pair))
         preflight.require_unbound(pair, site_survey.inventory)
         preflight.require_network_mounts(pair, site_survey.inventory, self._stays)
         if POSTFIX.agent.name in site_survey.products:
@@ -112,10 +114,11 @@ class SiteQuestions:
         self.node_timeout = timeout_question.choose(
             self._terminal, self._questions, node_timeout.default(self._nodes), reuse=self._reuse)
         cluster.require_agents(self._nodes,
-                               render.new_pair(pair.site, old=cluster.is_old(active)).agents())
+                               render.new_pair(pair.site,
+                                               old=cluster.is_old_pacemaker(active)).agents())
         return pair
 
-    def _ask_watchdog(self, site: Site) -> Watchdog:
+    def _ask_watchdog(self, site: Site) -> WatchdogConfig:
         try:
             return WatchdogQuestions(self._machine, self._terminal, self._questions, self._nodes,
                                      site, is_new=True).choose()
@@ -123,16 +126,16 @@ class SiteQuestions:
             self._questions.forget("fencing")     # the next run may choose a device instead
             raise
 
-    def _ask_original(self, surveys: dict[str, Survey]) -> SiteNode:
+    def _ask_original(self, surveys: dict[str, SiteSurvey]) -> SiteNode:
         """Return the machine that runs the mail server now. Ask if both have one."""
         candidates = {node.name: node for node in self._nodes if surveys[node.name].title}
         if not candidates:
-            raise Hopeless("neither machine runs a mail server: nothing listens for IMAP or POP3, "
-                           "except perhaps in a container",
-                           remedy="start the mail server, and run 'mailha setup' again")
+            raise FatalError("neither machine runs a mail server: nothing listens for IMAP or POP3, "
+                             "except perhaps in a container",
+                             remedy="start the mail server, and run 'mailha setup' again")
         default = next(iter(candidates))
         if len(candidates) > 1 and not (self._reuse and self._questions.known("mail")):
-            amounts = {name: node.call(survey.amount, timeout=survey.LONGEST,
+            amounts = {name: node.call(survey.count_files, timeout=survey.INVENTORY_TIMEOUT,
                                        directories=surveys[name].inventory.directories)
                        for name, node in candidates.items()}
             default = max(candidates, key=lambda name: (
@@ -151,7 +154,7 @@ class SiteQuestions:
             lambda text: "" if text in candidates else "that machine runs no mail server"
             if text in surveys else "that is not one of the two machines", reuse=self._reuse)]
 
-    def _ask_contents(self, active: SiteNode, initial: Survey) -> tuple[Survey, Contents]:
+    def _ask_contents(self, active: SiteNode, initial: SiteSurvey) -> tuple[SiteSurvey, Contents]:
         """Show what moves, and ask what stays. Return the survey, and the list without units."""
         server = initial.products[0]
         listed = Contents(server or GENERAL_GROUP, server,
@@ -166,13 +169,13 @@ class SiteQuestions:
         try:
             site_survey = survey.of_node(active, strict=True, **answers._asdict())
         except CommandFailed as error:
-            raise Hopeless(str(error)) from None
+            raise FatalError(str(error)) from None
         product = survey.product(server)
         if not any(product.runs_unit(unit.name) if product else unit.ports & survey.MAILBOX_PORTS
                    for unit in site_survey.inventory.units):
             self._questions.forget(inventory_screen.MACHINE)
-            raise Hopeless(f"{site_survey.title} must move, because it is the mail server",
-                           remedy="run 'mailha setup' again")
+            raise FatalError(f"{site_survey.title} must move, because it is the mail server",
+                             remedy="run 'mailha setup' again")
         inventory_screen.confirm_limits(self._terminal, self._questions, active,
                                         site_survey.inventory)
         staying = sorted({*answers.stays, *site_survey.inventory.kept})
@@ -182,13 +185,13 @@ class SiteQuestions:
                       standby_inventory: Inventory) -> Contents:
         """Add what only the standby has. It stays there, unless it uses a port of the site."""
         site = self.inventory
-        extra = survey.only_there(site, standby_inventory)
+        extra = survey.standby_only_units(site, standby_inventory)
         self.conflicts = survey.conflicts(site, standby_inventory)
         paths = [path for path in standby_inventory.directories if path != "/home"
-                 and not is_within(path, [*site.directories, *survey.OF_POSTFIX])]
+                 and not is_within(path, [*site.directories, *survey.POSTFIX_DIRECTORIES])]
         return listed._replace(local={standby.name: [*(unit.name for unit in extra), *paths]})
 
-    def _build_site(self, active: SiteNode, site_survey: Survey, listed: Contents,
+    def _build_site(self, active: SiteNode, site_survey: SiteSurvey, listed: Contents,
                     address: Primitive, volumes: list[Volume]) -> Site:
         """Return the site, without fencing and alerts."""
         def resources_of(agent: str) -> list[Primitive]:
@@ -206,7 +209,7 @@ class SiteQuestions:
             backing=self.disks.named if self.disks.mirrored else {},
             gateway=corosync.gateway(active), contents=listed)
 
-    def _ask_address(self, group: str, site_survey: Survey) -> Primitive:
+    def _ask_address(self, group: str, site_survey: SiteSurvey) -> Primitive:
         """Return the resource of the floating address."""
         link, ip = self._links[0], site_survey.address
         if ip and (problem := _validate_address(link, ip)):
@@ -229,7 +232,7 @@ class SiteQuestions:
             if self._nodes[0].test(f"ping -c 1 -W 1 {shlex.quote(address)}") else ""
 
 
-def _sort_for_disks(site_survey: Survey) -> list[str]:
+def _sort_for_disks(site_survey: SiteSurvey) -> list[str]:
     """Return the directories in the order in which they are assigned to several disks.
 
     The databases come first, then the directories of the mail server.

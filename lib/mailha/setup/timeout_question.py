@@ -5,13 +5,13 @@ from __future__ import annotations
 
 from mailha.console.questions import Questions
 from mailha.console.terminal import Terminal
-from mailha.steps.node_timeout import LONGEST, PHYSICAL, VIRTUAL, trouble
+from mailha.steps.node_timeout import MAXIMUM, PHYSICAL, VIRTUAL, timeout_error
 
 ANSWER = "node-timeout"
 
-QUESTION = f"node timeout in seconds, 1 to {LONGEST}"
+QUESTION = f"node timeout in seconds, 1 to {MAXIMUM}"
 
-PRICE = "A node that does not respond within the node timeout is fenced. A failover takes the " \
+EXPLANATION = "A node that does not respond within the node timeout is fenced. A failover takes the " \
     "node timeout plus about 4 s, or plus 32 s with a watchdog, plus the start of databases and " \
     "filters. With a short timeout, a node that only stalls is also fenced. Physical machines " \
     f"need {PHYSICAL} s. Virtual machines need {VIRTUAL} s, because a busy host can pause them " \
@@ -21,8 +21,8 @@ PRICE = "A node that does not respond within the node timeout is fenced. A failo
 def choose(terminal: Terminal, questions: Questions, default: int, *, reuse: bool) -> int:
     """Ask for the timeout of a new pair. reuse: an earlier run has created the cluster."""
     if not (reuse and questions.known(ANSWER)):
-        terminal.say(PRICE)
-    seconds = int(questions.ask(ANSWER, QUESTION, str(default), trouble, reuse=reuse))
+        terminal.say(EXPLANATION)
+    seconds = int(questions.ask(ANSWER, QUESTION, str(default), timeout_error, reuse=reuse))
     if questions.is_unattended:
         terminal.say(f"The node timeout is {seconds} s; the answer '{ANSWER}' changes it.")
     return seconds

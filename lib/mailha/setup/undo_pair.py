@@ -12,7 +12,7 @@ from mailha.operations import dissolve, task, unit
 from mailha.products import programs
 from mailha.services.contents import SINGLE_UNIT
 from mailha.site.model import Pair
-from mailha.site.node import SiteNode, introduce
+from mailha.site.node import SiteNode, authorize_peer
 from mailha.steps import runner, single
 
 ARGUMENTS = ["setup", "--undo"]
@@ -33,13 +33,13 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace,
         f"{single_machine.address}, and runs {single_machine.title} alone, without failover and "
         f"without alerts. {standby} no longer runs mail services. Users are disconnected for a "
         "moment.")
-    if not task.is_agreed(terminal, options, introduction,
-                          [*guard_steps, *dissolve.steps(nodes, single_machine)]):
+    if not task.confirm_plan(terminal, options, introduction,
+                             [*guard_steps, *dissolve.steps(nodes, single_machine)]):
         return
     runner.run(guard_steps, terminal.line)
     # Either node may resume the undo. Exchange the SSH keys now, while the cluster exists.
-    introduce(*nodes)
-    introduce(*nodes[::-1])
+    authorize_peer(*nodes)
+    authorize_peer(*nodes[::-1])
     dissolve.record(nodes, single_machine)
     unit.start(machine, ARGUMENTS)
     follow(machine, terminal)
@@ -62,5 +62,5 @@ def follow(machine: Machine, terminal: Terminal) -> None:
                   f"{single.SCRIPT}. It does not need mailha."),
         ("The other machine:", f"its guards keep the site's services stopped. {disk} It still "
                                f"relays its local mail through {single_machine.address}. When you "
-                               f"retire it, delete its addresses from {programs.TRUSTED}, if that "
+                               f"retire it, delete its addresses from {programs.TRUSTED_TABLE}, if that "
                                "file exists.")])

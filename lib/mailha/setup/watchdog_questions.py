@@ -7,11 +7,11 @@ import shlex
 from typing import Sequence
 
 from mailha.common import errors
-from mailha.console.questions import Check, Hopeless, Questions
+from mailha.console.questions import Check, FatalError, Questions
 from mailha.console.terminal import Terminal
 from mailha.node.machine import Machine
 from mailha.operations import watchdog
-from mailha.operations.watchdog import KINDS, NONE, Watchdog
+from mailha.operations.watchdog import KINDS, NONE, WatchdogConfig
 from mailha.site import access
 from mailha.site.model import DISK, SBD, WITNESS, Site
 from mailha.site.node import SiteNode, public_key
@@ -21,14 +21,14 @@ from mailha.sync import peers
 
 ANSWER, SBD_DISK, SOFTDOG = "watchdog", "sbd-disk", "softdog"
 
-PRICE = {WITNESS: "the witness", DISK: "the sbd disk"}
+TIE_BREAKERS = {WITNESS: "the witness", DISK: "the sbd disk"}
 
-PAUSE = "{} is a virtual machine, and its watchdog stops while it is paused. If the hypervisor " \
+PAUSE_WARNING = "{} is a virtual machine, and its watchdog stops while it is paused. If the hypervisor " \
     "is unreachable at that time, the other node takes over, and the paused node {} when it " \
     "resumes. Never resume a paused node: power it off"
 
 
-def kind_trouble(text: str) -> str:
+def validate_kind(text: str) -> str:
     """Return the problem with a kind of watchdog, "" if there is none."""
     return "" if text in KINDS else f"'{text}' is not one of {', '.join(KINDS)}"
 
@@ -41,7 +41,7 @@ def differs(given: dict[str, str], site: Site, node: SiteNode) -> bool:
     kind = given.get(ANSWER, "")
     if not kind and not given.get(WITNESS) and not given.get(SBD_DISK):
         return False
-    current = watchdog.present(node)
+    current = watchdog.read_config(node)
     kind = kind or current.kind
     if kind != current.kind or kind != (site.watchdog or NONE):
         return True
@@ -70,18 +70,18 @@ class WatchdogQuestions:
             self._questions.forget(name)      # the default comes from the running pair
         return self._questions.ask(name, text, default, check)
 
-    def choose(self, begun: Watchdog | None = None, *, ask: bool = True) -> Watchdog:
+    def choose(self, begun: WatchdogConfig | None = None, *, ask: bool = True) -> WatchdogConfig:
         """Return the chosen watchdog, still without the CA of a witness. Raises errors.Failed.
 
         begun: the watchdog of an unfinished change. ask: ask even if there is one.
         """
-        current = watchdog.present(self._nodes[0])
+        current = watchdog.read_config(self._nodes[0])
         if begun and not ask:
             return begun
         previous = begun or current
         disks = [] if self._site.mirror else [
-            name for name in disk.shared(self._nodes)
-            if not watchdog.disk_trouble(self._site, self._nodes, name)]
+            name for name in disk.shared_disks(self._nodes)
+            if not watchdog.validate_disk(self._site, self._nodes, name)]
         default = DISK if disks else WITNESS
         if not self._questions.is_unattended:
             self._terminal.items([
@@ -92,15 +92,15 @@ class WatchdogQuestions:
         kind = self._answer(
             ANSWER, "tie-breaker that decides which node resets itself",
             default if self._is_new and previous.kind == NONE else previous.kind,
-            lambda text: kind_trouble(text) or (
+            lambda text: validate_kind(text) or (
                 "this pair has no shared disk" if text == DISK and self._site.mirror else
                 "nothing else fences these machines" if text == NONE and self._is_new
                 and not self._site.fencing else ""))
-        watchdog.require_own(self._nodes, kind)
+        watchdog.require_compatible_sbd(self._nodes, kind)
         if kind == NONE:
-            return Watchdog()
+            return WatchdogConfig()
         self._explain(kind)
-        planned = Watchdog(kind, softdog=self._ask_softdog(previous))
+        planned = WatchdogConfig(kind, softdog=self._ask_softdog(previous))
         if kind == DISK:
             planned.disk = self._ask_disk(current.disk, previous.disk, disks)
         else:
@@ -114,14 +114,14 @@ class WatchdogQuestions:
         watchdog.require_not_paused(self._site, self._nodes)
         for node in self._nodes:
             require_usable(node)
-        self._terminal.say(f"Note: a node that loses both the other node and {PRICE[kind]} resets "
+        self._terminal.say(f"Note: a node that loses both the other node and {TIE_BREAKERS[kind]} resets "
                            "itself, even if its mail services are healthy. A failover takes about "
                            "30 s longer with the watchdog than with a BMC.")
         if virtual := next(filter(corosync.is_virtual, self._nodes), None):
-            self._terminal.warn(PAUSE.format(virtual.name, "causes a DRBD split brain"
-                                             if self._site.mirror else "destroys mail"))
+            self._terminal.warn(PAUSE_WARNING.format(virtual.name, "causes a DRBD split brain"
+                                                     if self._site.mirror else "destroys mail"))
 
-    def _ask_softdog(self, previous: Watchdog) -> list[str]:
+    def _ask_softdog(self, previous: WatchdogConfig) -> list[str]:
         """Return the nodes that get softdog. Raises errors.Failed unless that is accepted."""
         lacking = [node for node in self._nodes if needs_softdog(node)]
         new = [node.name for node in lacking
@@ -130,10 +130,10 @@ class WatchdogQuestions:
                 SOFTDOG, f"{' and '.join(new)}: there is no hardware watchdog. softdog is a kernel "
                 "timer, and cannot reset a machine whose kernel hangs. Use softdog",
                 given="no"):
-            raise Hopeless(f"there is no hardware watchdog on {' and '.join(new)}",
-                           remedy="enable it in the firmware, or add one to the virtual machine; "
-                                  f"'{SOFTDOG}: yes' accepts softdog, which fails if the kernel "
-                                  "hangs")
+            raise FatalError(f"there is no hardware watchdog on {' and '.join(new)}",
+                             remedy="enable it in the firmware, or add one to the virtual machine; "
+                                    f"'{SOFTDOG}: yes' accepts softdog, which fails if the kernel "
+                                    "hangs")
         return [node.name for node in lacking]
 
     def _ask_disk(self, current: str, previous: str, free: Sequence[str]) -> str:
@@ -144,9 +144,9 @@ class WatchdogQuestions:
         device = self._answer(
             SBD_DISK, "disk for sbd; it is erased", default,
             lambda text: f"sbd already uses {current}; turn the watchdog off first"
-            if current not in ("", text) else watchdog.disk_trouble(self._site, self._nodes, text))
+            if current not in ("", text) else watchdog.validate_disk(self._site, self._nodes, text))
         for node in self._nodes if device != current else ():
-            if content := disk.content(node, device, "", disk.LOOK):
+            if content := disk.describe_contents(node, device, "", disk.SCAN_SECONDS):
                 content = "a mail disk of mailha" if content == disk.LABEL else content
                 self._terminal.warn(f"{device} on {node.name} holds {content}; all of it would be "
                                     "lost")
@@ -161,7 +161,8 @@ class WatchdogQuestions:
         node_addresses = {str(card.interface.ip) for node in self._nodes
                           for card in corosync.cards(node)}
         for node in self._nodes:
-            addresses = node.ask(f"getent ahosts -- {shlex.quote(text)} | cut -d ' ' -f 1").split()
+            addresses = node.query(
+                f"getent ahosts -- {shlex.quote(text)} | cut -d ' ' -f 1").split()
             if not addresses:
                 return f"{node.name} cannot resolve '{text}'"
             if any(address in (*node_addresses, self._site.ip, "::1") or address.startswith("127.")
@@ -169,7 +170,7 @@ class WatchdogQuestions:
                 return "that address belongs to the pair; the witness must be a third machine"
         return ""
 
-    def reach_witness(self, planned: Watchdog) -> None:
+    def reach_witness(self, planned: WatchdogConfig) -> None:
         """Wait until the administrator has prepared the witness, and fetch its CA.
 
         This needs corosync.conf. Raises errors.Failed.
@@ -186,7 +187,7 @@ class WatchdogQuestions:
         access.trust(machine, host, keys)
         planned.authority = self._fetch_ca(host, peers.fingerprint(keys[0]))
         for node in self._nodes:
-            if problem := node.call(witness.port_trouble, host=host):
+            if problem := node.call(witness.port_error, host=host):
                 raise errors.Failed(
                     f"{node.name} cannot connect to the witness {host}: {problem}",
                     remedy=f"start corosync-qnetd on the witness, and open TCP port {witness.PORT}")

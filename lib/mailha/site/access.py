@@ -19,7 +19,7 @@ from typing import Iterator, Sequence
 from mailha.cluster import pacemaker
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.site.node import (AUTHORIZED, DIRECTORY, KNOWN_HOSTS, SiteNode, Unreachable, local,
+from mailha.site.node import (AUTHORIZED, DIRECTORY, KNOWN_HOSTS, NodeUnreachable, SiteNode, local,
                               make_key, public_key, task_key)
 from mailha.sync import peers, ssh
 
@@ -46,14 +46,14 @@ def other_node(machine: Machine, name: str) -> Iterator[SiteNode]:
     with contextlib.suppress(errors.Failed):
         address = peers.find(machine, name).address
     node = SiteNode(machine, name.partition(".")[0], address)
-    with granted(machine, address):
+    with temporary_key(machine, address):
         try:
             node.run(":")
-        except Unreachable as error:
+        except NodeUnreachable as error:
             if REFUSED not in error.reason:
-                raise Unreachable(error.reason, remedy="this command needs both nodes; if "
-                                  f"{node.name} is a new machine, run 'mailha replace {name}' "
-                                  "first") from None
+                raise NodeUnreachable(error.reason, remedy="this command needs both nodes; if "
+                                      f"{node.name} is a new machine, run 'mailha replace {name}' "
+                                      "first") from None
             raise errors.Failed(f"root cannot log in to {node.name}", remedy=(
                 "its sshd needs 'PermitRootLogin prohibit-password'; if that is set, run this "
                 f"there and try again: mailha setup --join '{public_key(machine)}'")) from None
@@ -61,7 +61,7 @@ def other_node(machine: Machine, name: str) -> Iterator[SiteNode]:
 
 
 @contextlib.contextmanager
-def granted(machine: Machine, address: str) -> Iterator[None]:
+def temporary_key(machine: Machine, address: str) -> Iterator[None]:
     """Provide a temporary key that the paired node accepts, if possible. address: of that node."""
     machine.files.make_directory(DIRECTORY, 0o700)
     key, accepted = task_key(), ""
@@ -95,7 +95,7 @@ def trust(machine: Machine, address: str, keys: Sequence[str]) -> None:
 
 def scan(machine: Machine, address: str) -> list[str]:
     """Return the host keys that a machine presents. The key that ssh prefers comes first."""
-    lines = local(machine).ask(f"ssh-keyscan -T 20 -- {shlex.quote(address)}").splitlines()
+    lines = local(machine).query(f"ssh-keyscan -T 20 -- {shlex.quote(address)}").splitlines()
     return sorted((line.partition(" ")[2] for line in lines if not line.startswith("#")),
                   key=lambda key: (not key.startswith("ssh-ed25519"), key))
 
@@ -110,7 +110,7 @@ def _offer(machine: Machine, node: str, key: str) -> None:
     pacemaker.set_attribute(machine, ATTRIBUTE,
                             f"{_digest(key)}:{machine.clock.wall() + OFFER:.0f}", TIMEOUT)
     try:
-        next(ssh.ask(machine, node, ssh.JOIN, TIMEOUT, key.encode()), None)
+        next(ssh.run_remote(machine, node, ssh.JOIN, TIMEOUT, key.encode()), None)
     finally:
         pacemaker.set_attribute(machine, ATTRIBUTE, "", TIMEOUT)
 

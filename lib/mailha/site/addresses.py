@@ -20,7 +20,7 @@ from mailha.services import contents
 _EXIM = re.compile(r"^(REMOTE_SMTP_INTERFACE *= *)(?:<; *)?([\d.]+)(?: *; *([\da-fA-F:]+))? *$",
                    re.MULTILINE)
 
-_GENERATED = {programs.TRUSTED: re.compile(r"\A(#.*\n)([\d.]+)(?= OK)"),
+_GENERATED = {programs.TRUSTED_TABLE: re.compile(r"\A(#.*\n)([\d.]+)(?= OK)"),
               f"{programs.STANDBY_POSTFIX}/main.cf": postfix.RELAY_HOST,
               programs.STANDBY_EXIM: re.compile(r"^( *route_list = \* )([\d.]+)", re.MULTILINE),
               contents.FILE: re.compile(r'^( "address": ")([\d.]+)', re.MULTILINE)}

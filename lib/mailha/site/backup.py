@@ -9,7 +9,7 @@ from fnmatch import fnmatch
 from typing import Collection, Iterator, NamedTuple, Sequence
 
 from mailha.cluster import constraints
-from mailha.cluster.cib import Cib, Resource, every
+from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.cluster.disks import FILESYSTEM, filesystems
 from mailha.cluster.guard import AGENT as FENCING_GUARD
 from mailha.cluster.pacemaker import Status
@@ -32,14 +32,14 @@ DIRECTORY = "/var/backups/mailha/dumps"
 
 CONFIGURATION = ("/etc", "/usr/local")
 
-QUESTION = 30.0
+QUERY_TIMEOUT = 30.0
 
 _NO_SERVICE = (FILESYSTEM, MOUNTS_AGENT, STORAGE, ADDRESS, SYNC, "ocf:heartbeat:IPaddr")
 
 _TIME = "%Y-%m-%d %H:%M:%SZ"
 
 
-class Resources(NamedTuple):
+class BackupResources(NamedTuple):
     """The resources that matter for a backup.
 
     members: the mail server, its dependencies, and the resources colocated with them. disks: the
@@ -53,7 +53,7 @@ class Resources(NamedTuple):
     jobs: list[str]
 
 
-class Database(NamedTuple):
+class DatabaseDump(NamedTuple):
     """A database to dump. name: the name of its unit or resource. script: writes the file."""
 
     name: str
@@ -61,10 +61,10 @@ class Database(NamedTuple):
     script: str
 
 
-def resources(cib: Cib, server: str) -> Resources:
+def resources(cib: Cib, server: str) -> BackupResources:
     """Return the resources of a mail server. Raises errors.Failed if a backup cannot cover it."""
     needs = constraints.reverse([*constraints.orders(cib), *constraints.colocations(cib)])
-    single = [resource for resource in every(cib) if not resource.is_cloned]
+    single = [resource for resource in all_resources(cib) if not resource.is_cloned]
     needed = constraints.closure({server}, needs)
     # A database may have a group of its own, which is only ordered before the mail server.
     colocated = {name for resource in single if resource.identifier in needed
@@ -86,7 +86,7 @@ def resources(cib: Cib, server: str) -> Resources:
     services = [resource.identifier for resource in members
                 if resource.identifier not in (*kept, *jobs) and resource.agent not in _NO_SERVICE
                 and resource.type != FENCING_GUARD.name and resource.standard != "stonith"]
-    return Resources(members, disks, services, jobs)
+    return BackupResources(members, disks, services, jobs)
 
 
 def node_with_disks(status: Status, disks: Sequence[Resource]) -> str:
@@ -106,7 +106,7 @@ def node_with_disks(status: Status, disks: Sequence[Resource]) -> str:
     return nodes.pop()
 
 
-def listed(machine: Machine) -> Contents:
+def read_site_list(machine: Machine) -> Contents:
     """Return the site list, or an empty list if the cluster has none. Raises errors.Failed."""
     try:
         return contents.read(machine)
@@ -164,11 +164,12 @@ def paths(machine: Machine, members: Sequence[Resource], site: Contents, points:
                        if not is_within(path, moving)), DIRECTORY]
 
 
-def databases(machine: Machine, members: Sequence[Resource], site: Contents) -> list[Database]:
+def databases(machine: Machine, members: Sequence[Resource], site: Contents) -> list[DatabaseDump]:
     """Return the databases that run here, and the site's databases that should be running."""
     running = machine.children.run(
         ["systemctl", "list-units", "--plain", "--no-legend", "--full", "--state=running", "--",
-         *(pattern for dump in DUMPS for pattern in dump.units)], timeout=QUESTION).stdout.decode()
+         *(pattern for dump in DUMPS for pattern in dump.units)],
+         timeout=QUERY_TIMEOUT).stdout.decode()
     units = {*(line.split()[0] for line in running.splitlines() if line.strip()),
              *(unit.name for unit in site.units if unit.daemon)}
     if site.group:      # the others belong to the machine
@@ -179,7 +180,7 @@ def databases(machine: Machine, members: Sequence[Resource], site: Contents) -> 
                  if any(fnmatch(unit, pattern) for pattern in dump.units)]
         if not names and any(resource.type in dump.agents for resource in members):
             names = [dump.name]
-        result += [Database(name, f"{DIRECTORY}/{name}.{dump.ending}", dump.script)
+        result += [DatabaseDump(name, f"{DIRECTORY}/{name}.{dump.suffix}", dump.script)
                    for name in names]
     return result
 

@@ -19,7 +19,7 @@ PASSWORD = "/etc/mailha/fencing-password"
 """The scripts that print the password of the BMCs, and of any other device. They keep the password
 out of the CIB."""
 
-LONGEST = 90.0
+TIMEOUT = 90.0
 """Seconds for one action of an agent."""
 
 _SECRET = re.compile(r"(?!.*_(file|path)$)(?!tlskey$).*(passw|secret|token|community|key$|_kg$)",
@@ -37,7 +37,7 @@ _ENCRYPTED = (("ssl_secure", "1"), ("ssh", "1"))
 """Without these parameters some agents send the password in clear text."""
 
 
-class SaysOff(errors.Failed):
+class ReportsOff(errors.Failed):
     """A device reports a running machine as off, so it belongs to another machine."""
 
 
@@ -85,21 +85,21 @@ esac
 """
 
 
-def switch_off_and_on(peer: SiteNode, devices: Sequence[FencingDevice]) -> None:
+def power_off_and_on(peer: SiteNode, devices: Sequence[FencingDevice]) -> None:
     """Make the peer power off a machine, and power it on when all its devices are off.
 
     This is one script without output, because the local machine may be off meanwhile, and then no
     process reads the output. Raises errors.Failed.
     """
     peer.run("".join(_call(device, action) for action in ("off", "on") for device in devices),
-             timeout=2 * LONGEST * len(devices))
+             timeout=2 * TIMEOUT * len(devices))
 
 
 def require_on(peer: SiteNode, device: FencingDevice) -> None:
     """Raise ReportsOff unless a device reports its running machine as on. Raises errors.Failed."""
-    if peer.run(_call(device, "status"), timeout=LONGEST) != "on":
-        raise SaysOff(f"{device.place} reports {device.node} as off, but the node is running",
-                      remedy="the device belongs to another machine: correct the answers")
+    if peer.run(_call(device, "status"), timeout=TIMEOUT) != "on":
+        raise ReportsOff(f"{device.place} reports {device.node} as off, but the node is running",
+                         remedy="the device belongs to another machine: correct the answers")
 
 
 def write_password(host: SiteNode, program: str, password: str) -> None:
@@ -129,27 +129,27 @@ class AgentParameter(NamedTuple):
     is_required: bool
 
 
-class AgentNeeds(NamedTuple):
+class AgentParameters(NamedTuple):
     """The parameters of an agent.
 
     prompted: setup asks for these. preset: setup sets these without a question. optional: an
     answers file may also set these. secrets: these must not be in the cluster's configuration.
     """
 
-    asked: dict[str, AgentParameter]
-    given: dict[str, str]
-    further: list[str]
+    prompted: dict[str, AgentParameter]
+    preset: dict[str, str]
+    optional: list[str]
     secrets: list[str]
 
 
-def needs(hosts: Sequence[SiteNode], offer: SetupOffer) -> AgentNeeds:
+def read_parameters(hosts: Sequence[SiteNode], offer: SetupOffer) -> AgentParameters:
     """Return the parameters of an agent, according to its metadata.
 
     Raises errors.Failed if the agent is not installed, or would expose a secret.
     """
     agent = offer.agent
     for host in hosts:
-        if not host.ask(f"[ -x /usr/sbin/{agent} ] && echo yes"):
+        if not host.query(f"[ -x /usr/sbin/{agent} ] && echo yes"):
             package = agent.replace("fence_", "fence-agents-").replace("_", "-")
             raise errors.Failed(f"{agent} is not installed on {host.name}",
                                 remedy=f"install the package {package} there, or fence-agents "
@@ -157,7 +157,7 @@ def needs(hosts: Sequence[SiteNode], offer: SetupOffer) -> AgentNeeds:
     return parse(hosts[0].run(f"/usr/sbin/{agent} -o metadata 2>/dev/null"), offer)
 
 
-def parse(metadata: str, offer: SetupOffer) -> AgentNeeds:
+def parse(metadata: str, offer: SetupOffer) -> AgentParameters:
     """Return the parameters of an agent. Raises errors.Failed if it would expose a secret."""
     try:
         declared = {element.get("name", ""): element
@@ -170,7 +170,8 @@ def parse(metadata: str, offer: SetupOffer) -> AgentNeeds:
         raise errors.Failed(f"{offer.agent} shows its password to every user of the machine, in "
                             "the command line of snmpget",
                             remedy="name an agent for SSH or HTTPS, if the device has one")
-    preset = {name: value for name, value in (*_ENCRYPTED, *offer.given) if name in declared}
+    preset = {name: value
+              for name, value in (*_ENCRYPTED, *offer.fixed_parameters) if name in declared}
     if offer.agent == "fence_pve":
         # Pacemaker passes the node in "nodename", which the agent otherwise treats as the host.
         if "pve_node_auto" not in declared:
@@ -180,7 +181,7 @@ def parse(metadata: str, offer: SetupOffer) -> AgentNeeds:
         preset["pve_node_auto"] = "1"
     if "password_script" in declared and "identity_file" not in preset:
         preset["password_script"] = PASSWORD
-    result = AgentNeeds({}, preset, [], [])
+    result = AgentParameters({}, preset, [], [])
     for name, parameter in declared.items():
         if name in (*_BY_PACEMAKER, *preset):
             continue
@@ -192,9 +193,9 @@ def parse(metadata: str, offer: SetupOffer) -> AgentNeeds:
                                     "configuration", remedy="name another fence agent")
             result.secrets.append(name)
         elif is_required or name in _USUAL:
-            result.asked[name] = AgentParameter(
+            result.prompted[name] = AgentParameter(
                 (parameter.findtext("shortdesc") or name).strip().rstrip("."),
                 "" if content is None else content.get("default", ""), is_required)
         else:
-            result.further.append(name)
+            result.optional.append(name)
     return result

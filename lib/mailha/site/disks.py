@@ -14,7 +14,7 @@ from mailha.site.node import SiteNode
 LVM = "--noheadings --nosuffix --units b"
 
 
-class Device(NamedTuple):
+class BlockDevice(NamedTuple):
     """A block device. kind: its type in lsblk. size: in bytes. parents: the devices below it."""
 
     name: str
@@ -32,7 +32,7 @@ class Device(NamedTuple):
 class PhysicalVolume(NamedTuple):
     """A disk of a volume group. unused: the bytes that pvresize would add to the group."""
 
-    device: Device
+    device: BlockDevice
     unused: int
 
 
@@ -74,7 +74,7 @@ def path_of(device: str) -> str:
     return f"/dev/disk/by-{tag[1].lower()}/{tag[2]}" if tag else device
 
 
-def device(node: SiteNode, path: str, *, rescan: bool = False) -> Device:
+def device(node: SiteNode, path: str, *, rescan: bool = False) -> BlockDevice:
     """Return a block device. Raises errors.Failed.
 
     rescan: first make the kernel read the size of each SCSI disk below it again.
@@ -87,9 +87,9 @@ done
 """ if rescan else ""
     output = node.run(f"{script}{lsblk} --json --bytes --paths --output NAME,TYPE,SIZE")
 
-    def to_device(row: dict[str, Any]) -> Device:
-        return Device(row["name"], row["type"], int(row["size"] or 0),
-                      [to_device(parent) for parent in row.get("children", [])])
+    def to_device(row: dict[str, Any]) -> BlockDevice:
+        return BlockDevice(row["name"], row["type"], int(row["size"] or 0),
+                           [to_device(parent) for parent in row.get("children", [])])
 
     rows = json.loads(output or "{}").get("blockdevices")
     if not rows:
@@ -98,7 +98,7 @@ done
     return to_device(rows[0])._replace(name=path)
 
 
-def volume_group(node: SiteNode, volume: Device) -> VolumeGroup | None:
+def volume_group(node: SiteNode, volume: BlockDevice) -> VolumeGroup | None:
     """Return the volume group of a linear logical volume, or None for any other device.
 
     The free space of a group does not show how far a thin, striped or mirrored volume can grow.
@@ -134,8 +134,8 @@ done""").splitlines()
 
 def file_system(node: SiteNode, place: str) -> FileSystem | None:
     """Return the file system that is mounted at a directory, if any. Raises errors.Failed."""
-    mounted = node.ask("findmnt --noheadings --first-only --nofsroot --output SOURCE,FSTYPE "
-                       f"--mountpoint {shlex.quote(place)}").split()
+    mounted = node.query("findmnt --noheadings --first-only --nofsroot --output SOURCE,FSTYPE "
+                         f"--mountpoint {shlex.quote(place)}").split()
     if not mounted:
         return None
     source, kind = mounted

@@ -19,8 +19,8 @@ from mailha.node import mounts
 from mailha.node.machine import Machine
 from mailha.site import units
 from mailha.site.packages import BASE, MACHINE, SITE, PackageDatabase
-from mailha.site.places import PARENTS, WHOLE, Places, has_users, is_volume, is_within, topmost
-from mailha.site.units import FoundUnit
+from mailha.site.places import PARENTS, WHOLE, SitePaths, has_users, is_volume, is_within, topmost
+from mailha.site.units import InventoryUnit
 from mailha.sync import accounts
 
 _NO_DATA = ("/dev", "/proc", "/sys", "/run", "/tmp", "/etc", "/root", "/var/tmp", "/var/log",
@@ -51,8 +51,8 @@ class Inventory:
     True if SELinux is enforcing.
     """
 
-    units: list[FoundUnit] = field(default_factory=list)
-    staying: list[FoundUnit] = field(default_factory=list)
+    units: list[InventoryUnit] = field(default_factory=list)
+    staying: list[InventoryUnit] = field(default_factory=list)
     related: list[str] = field(default_factory=list)
     directories: list[str] = field(default_factory=list)
     files: list[str] = field(default_factory=list)
@@ -70,13 +70,13 @@ class Inventory:
     @classmethod
     def of(cls, members: dict[str, Any]) -> Inventory:
         """Return the inventory for the result of dataclasses.asdict()."""
-        return cls(**{**members, **{name: [FoundUnit(**unit) for unit in members[name]]
+        return cls(**{**members, **{name: [InventoryUnit(**unit) for unit in members[name]]
                                     for name in ("units", "staying")}})
 
 
-def take(machine: Machine, database: PackageDatabase, all_units: Sequence[FoundUnit], *,
-         stays: Sequence[str] = (), both: Sequence[str] = (), moves: Sequence[str] = (),
-         taken: Sequence[str] = (), system_users: bool = False) -> Inventory:
+def collect(machine: Machine, database: PackageDatabase, all_units: Sequence[InventoryUnit], *,
+            stays: Sequence[str] = (), both: Sequence[str] = (), moves: Sequence[str] = (),
+            taken: Sequence[str] = (), system_users: bool = False) -> Inventory:
     """Return the inventory of this machine. Raises errors.Failed.
 
     all_units: the units of the machine. stays: units, packages and paths that belong to the
@@ -95,7 +95,7 @@ def take(machine: Machine, database: PackageDatabase, all_units: Sequence[FoundU
     result.kept = sorted({*(name.rstrip("/") for name in stays if name.startswith("/")),
                           *result.network, *_repositories(machine)})
     try:
-        places = Places(machine, database, taken=taken, kept=result.kept, programs=programs)
+        places = SitePaths(machine, database, taken=taken, kept=result.kept, programs=programs)
     except OSError as error:
         raise errors.Failed(f"cannot read {error.filename}: {error.strerror}") from None
     if not system_users and not has_users(machine, accounts.administrators(machine)):
@@ -120,7 +120,7 @@ def take(machine: Machine, database: PackageDatabase, all_units: Sequence[FoundU
     return result
 
 
-def _sort_units(machine: Machine, database: PackageDatabase, all_units: Sequence[FoundUnit],
+def _sort_units(machine: Machine, database: PackageDatabase, all_units: Sequence[InventoryUnit],
                 result: Inventory, stays: Sequence[str], both: Sequence[str]) -> None:
     """Assign each unit and its package to the site or to the machine."""
     resolvers = {f"{address}:53" for address in re.findall(
@@ -150,7 +150,7 @@ def _sort_units(machine: Machine, database: PackageDatabase, all_units: Sequence
                        if unit.package and unit.family in moving | shared]
 
 
-def is_named(unit: FoundUnit, names: Sequence[str]) -> bool:
+def is_named(unit: InventoryUnit, names: Sequence[str]) -> bool:
     """Return True if the administrator has named a unit, by its own name or its package."""
     return any(name in (unit.name, unit.name.removesuffix(".service"), unit.package)
                for name in names)
@@ -186,7 +186,7 @@ def _find_outsiders(machine: Machine, result: Inventory) -> None:
         if unit and unit not in managed for port in units.ports_of(sockets)})
 
 
-def _written(machine: Machine, site: Iterable[FoundUnit]) -> set[str]:
+def _written(machine: Machine, site: Iterable[InventoryUnit]) -> set[str]:
     """Return the directories in which these units have a file open for writing."""
     names = {unit.name for unit in site}
     return {os.path.dirname(path) for pid, unit in units.processes(machine) if unit in names

@@ -19,7 +19,7 @@ from mailha.node.machine import Machine
 from mailha.products.cyrus import users as cyrus
 from mailha.products.dovecot import doveadm
 from mailha.products.postfix import settings as postfix
-from mailha.site.node import in_time, remote
+from mailha.site.node import remote, wait_until
 
 SUBJECT = "mailha-rehearsal"
 """The prefix of the subject of each test message."""
@@ -43,7 +43,7 @@ def walk(machine: Machine, directories: Sequence[str]) -> Iterator[tuple[str, li
             yield directory[len(machine.root):], names
 
 
-def among(directory: str, names: Sequence[str]) -> Sequence[str]:
+def message_files(directory: str, names: Sequence[str]) -> Sequence[str]:
     """Return the files of a directory that hold messages: Maildir, dbox, Cyrus and mbox."""
     if directory.endswith(("/cur", "/new")) or directory in ("/var/mail", "/var/spool/mail"):
         return names
@@ -55,8 +55,9 @@ def count(machine: Machine, server: str, directories: Sequence[str]) -> dict[str
     """Return the number of messages per user, or per folder if the users cannot be listed."""
     users = doveadm.list_users(machine) if server == "dovecot" else []
     if not users:
-        return {directory: len(among(directory, names))
-                for directory, names in walk(machine, directories) if among(directory, names)}
+        return {directory: len(message_files(directory, names))
+                for directory, names in walk(machine, directories)
+                if message_files(directory, names)}
     return doveadm.count_messages(machine, users)
 
 
@@ -131,12 +132,12 @@ def send_test(machine: Machine, server: str, address: str, recipient: str,
         return any(_contains(path, subject) for path in _queue_files(machine, queues))
 
     # Search twice, because one search can miss a message that moves within the queue.
-    if not in_time(ARRIVAL, lambda: not is_queued() and not is_queued()):
+    if not wait_until(ARRIVAL, lambda: not is_queued() and not is_queued()):
         return {"result": QUEUED, "code": 450, "headers": []}
     names = [recipient, recipient.partition("@")[0]] if server == "dovecot" else []
     stored = [header for name in names for header in _headers(machine, name, subject)] or [
         header for directory, files in walk(machine, directories)
-        if among(directory, files) and os.stat(directory).st_mtime >= since
+        if message_files(directory, files) and os.stat(directory).st_mtime >= since
         for header in _headers(machine, directory, subject, since)]
     return {"result": STORED if stored else LEFT, "code": 250, "headers": sorted(
         set(re.findall(r"^([A-Za-z][\w-]*):", stored[0] if stored else "", re.MULTILINE)))}
@@ -161,7 +162,7 @@ def _headers(machine: Machine, mailbox: str, subject: str, since: float = 0.0) -
     """Return the header of each message with a subject, for a user or a folder."""
     if not mailbox.startswith("/"):
         return doveadm.fetch_headers(machine, mailbox, subject)
-    paths = [f"{mailbox}/{name}" for name in among(mailbox, os.listdir(mailbox))]
+    paths = [f"{mailbox}/{name}" for name in message_files(mailbox, os.listdir(mailbox))]
     return [re.split(r"\r?\n\r?\n", _head(path))[0] for path in paths
             if os.lstat(path).st_ctime >= since and _contains(path, subject)]
 

@@ -9,7 +9,7 @@ from dataclasses import asdict, dataclass, field
 from typing import Any, NamedTuple
 
 from mailha.cluster import cib, mirrors
-from mailha.cluster.cib import Cib, Resource, every
+from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.cluster.constraints import on_same_node
 from mailha.cluster.devices import uses_watchdog
 from mailha.cluster.disks import filesystems
@@ -140,18 +140,18 @@ def configuration(node: SiteNode) -> Cib:
 
 def locate(node: SiteNode, resource: str) -> str:
     """Return the node on which a resource runs, "" if it runs on none or on several."""
-    places = node.ask(f"crm_resource --quiet --locate --resource {resource} 2>/dev/null").split()
+    places = node.query(f"crm_resource --quiet --locate --resource {resource} 2>/dev/null").split()
     return places[0] if len(places) == 1 else ""
 
 
 def read(node: SiteNode) -> Site:
     """Return the site that the cluster of a node runs. Raises errors.Failed."""
     running = configuration(node)
-    listed = node.ask(f"cat {contents.FILE}")
+    listed = node.query(f"cat {contents.FILE}")
     site = of_configuration(running, contents.parse(listed) if listed else Contents())
     site.active = locate(node, site.server[-1].name)
     if site.mirror:
-        site.backing = backing_disks(node.ask(f"cat /etc/drbd.d/{site.mirror}.res"))
+        site.backing = backing_disks(node.query(f"cat /etc/drbd.d/{site.mirror}.res"))
     return site
 
 
@@ -166,7 +166,8 @@ def of_configuration(running: Cib, listed: Contents) -> Site:
         raise errors.Failed("this cluster runs no mail server", remedy="run 'mailha setup'")
     server, colocated = servers[-1], on_same_node(running, servers[-1].identifier)
     # A database may have a disk and an address of its own on the same node.
-    members = sorted((resource for resource in every(running) if resource.identifier in colocated),
+    members = sorted((resource
+                      for resource in all_resources(running) if resource.identifier in colocated),
                      key=lambda resource: resource.containers != server.containers)
     addresses = sorted((resource for resource in members if resource.agent == ADDRESS),
                        key=lambda resource: ":" in resource.value("ip"))
@@ -177,7 +178,7 @@ def of_configuration(running: Cib, listed: Contents) -> Site:
                             "and its address", remedy="change it with crm or pcs")
     product, names = of_resource(server), [resource.identifier for resource in members]
     database = next(filter(MARIADB.runs, members), None)
-    mta = next(filter(is_mta, every(running)), None)
+    mta = next(filter(is_mta, all_resources(running)), None)
     watchdog, sbd_disk = watchdog_of(running)
     return Site(
         product.name if product else "the mail server", nodes, "", _primitive(addresses[0]),
@@ -187,7 +188,8 @@ def of_configuration(running: Cib, listed: Contents) -> Site:
         database=_primitive(database) if database else None,
         needs_database=database is not None and database.containers == server.containers,
         mta=_primitive(mta) if mta else None,
-        sync=next((resource.identifier for resource in every(running) if resource.agent == SYNC),
+        sync=next((resource.identifier
+                   for resource in all_resources(running) if resource.agent == SYNC),
                   ""),
         mirror=_parameter(running, mirrors.AGENT, "drbd_resource"), fencing=_fencing(running),
         gateway=_parameter(running, PING, "host_list"),
@@ -237,13 +239,14 @@ def _primitive(resource: Resource) -> Primitive:
         for value in [operation.get(name, "0s")] if not cib.is_zero(value)), *(
         f"{pair.get('name')}={pair.get('value')}" for pair in operation.iter("nvpair"))])
         for operation in resource.operations()]
-    priority = cib.certain(resource.meta("priority"))
+    priority = cib.only_value(resource.meta("priority"))
     return Primitive(resource.identifier, resource.agent, operations, resource.parameters(),
                      {"priority": priority} if priority else {})
 
 
 def _parameter(running: Cib, agent: str, name: str) -> str:
-    return next((resource.value(name) for resource in every(running) if resource.agent == agent),
+    return next((resource.value(name)
+                 for resource in all_resources(running) if resource.agent == agent),
                 "")
 
 
@@ -255,7 +258,7 @@ def fence_target(resource: Resource) -> str:
 def _fencing(running: Cib) -> dict[str, list[FencingDevice]]:
     """Return the fencing devices that have exactly one target, by node."""
     devices: dict[str, list[FencingDevice]] = {}
-    for resource in every(running):
+    for resource in all_resources(running):
         parameters = resource.parameters()
         target = fence_target(resource)
         if resource.standard == "stonith" and resource.type != SBD and target \

@@ -15,9 +15,9 @@ from mailha.agent.declaration import Action, Agent, Call
 from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.commands import ChildFailed
-from mailha.node.files import of_resource, pack, unpack
+from mailha.node.files import pack, resource_path, unpack
 from mailha.node.machine import Machine
-from mailha.node.mounts import Table, is_at_or_below
+from mailha.node.mounts import MountTable, is_at_or_below
 from mailha.services import contents
 
 DIRECTORY = "/run/mailha/site-mounts"
@@ -42,7 +42,7 @@ def start(call: Call, machine: Machine) -> None:
                                 remedy="start the Filesystem resource of the mail disk first")
     # The record comes first, so that a stop finds all mounts of a failed start.
     machine.files.make_directory(DIRECTORY)
-    machine.files.write_atomic(of_resource(DIRECTORY, call.resource), pack(
+    machine.files.write_atomic(resource_path(DIRECTORY, call.resource), pack(
         path for pair in {**_recorded(call, machine), **site.mounts}.items() for path in pair))
     for directory, source in site.mounts.items():
         if not _is_mounted(table, directory, source):
@@ -52,7 +52,7 @@ def start(call: Call, machine: Machine) -> None:
 def _mount(call: Call, machine: Machine, directory: str, source: str, kept: Sequence[str]) -> None:
     """Mount one directory. The machine's paths below it stay visible."""
     def run(*argv: str) -> None:
-        machine.children.run(argv, timeout=call.left())
+        machine.children.run(argv, timeout=call.time_left())
 
     if os.path.islink(machine.root + directory):
         raise errors.NotAllowedHere(f"{directory} is a symbolic link on this node",
@@ -83,14 +83,14 @@ def stop(call: Call, machine: Machine) -> None:
     Raises errors.MailhaError.
     """
     sources = _possible_mounts(call, machine)
-    kill_at = machine.clock.monotonic() + min(KILL_AFTER, call.left() / 3)
+    kill_at = machine.clock.monotonic() + min(KILL_AFTER, call.time_left() / 3)
     while points := _to_unmount(mounts.mounts(machine), sources):
         try:
             machine.children.run(["umount", "--no-canonicalize", *points],
-                                 timeout=max(1.0, call.left()))
+                                 timeout=max(1.0, call.time_left()))
         except ChildFailed as error:
             busy = _to_unmount(mounts.mounts(machine), sources)
-            if busy and call.left() < 2 * PAUSE:
+            if busy and call.time_left() < 2 * PAUSE:
                 raise errors.Failed(f"cannot unmount {busy[0]}: {error.reason}",
                                     remedy=f"see what uses it: fuser -vm {shlex.quote(busy[0])}"
                                     ) from None
@@ -98,8 +98,8 @@ def stop(call: Call, machine: Machine) -> None:
             _signal_users(call, machine, busy, signal.SIGKILL if is_late else signal.SIGTERM)
             machine.clock.sleep(PAUSE if busy else 0)
     try:
-        if machine.files.exists(of_resource(DIRECTORY, call.resource)):
-            machine.files.remove(of_resource(DIRECTORY, call.resource))
+        if machine.files.exists(resource_path(DIRECTORY, call.resource)):
+            machine.files.remove(resource_path(DIRECTORY, call.resource))
     except errors.MailhaError as error:
         call.log.warning(str(error))
 
@@ -107,14 +107,14 @@ def stop(call: Call, machine: Machine) -> None:
 def monitor(call: Call, machine: Machine) -> None:
     """Check that all directories that the start has mounted are still mounted."""
     table = mounts.mounts(machine)
-    is_started = machine.files.exists(of_resource(DIRECTORY, call.resource))
+    is_started = machine.files.exists(resource_path(DIRECTORY, call.resource))
     sources = _recorded(call, machine) if is_started else _possible_mounts(call, machine)
     missing = [directory for directory, source in sources.items()
                if not _is_mounted(table, directory, source)]
     if len(missing) == len(sources) and (sources or not is_started):
         raise errors.NotRunning("no directory of the site is mounted")
     if missing:
-        raise errors.Failed(f"{errors.listed(missing)} is not mounted from the mail disk",
+        raise errors.Failed(f"{errors.join_names(missing)} is not mounted from the mail disk",
                             remedy="Pacemaker mounts it again")
 
 
@@ -129,7 +129,7 @@ def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
 def _recorded(call: Call, machine: Machine) -> dict[str, str]:
     """Return the source of each directory that a start has mounted since the boot."""
     try:
-        paths = unpack(machine.files.read(of_resource(DIRECTORY, call.resource)))
+        paths = unpack(machine.files.read(resource_path(DIRECTORY, call.resource)))
     except (OSError, ValueError):
         return {}
     return dict(zip(paths[::2], paths[1::2]))
@@ -144,19 +144,19 @@ def _possible_mounts(call: Call, machine: Machine) -> dict[str, str]:
     return {**listed, **_recorded(call, machine)}
 
 
-def _is_on_separate_disk(table: Table, source: str) -> bool:
+def _is_on_separate_disk(table: MountTable, source: str) -> bool:
     """Return True if a source is on another disk than the operating system."""
     return table.find(source).mount_point not in ("/", "/var", "/var/lib", "/srv")
 
 
-def _is_mounted(table: Table, directory: str, source: str) -> bool:
+def _is_mounted(table: MountTable, directory: str, source: str) -> bool:
     """Return True if the source is mounted at the directory."""
     disk = table.find(source)
     root = os.path.normpath(f"{disk.root}/{source[len(disk.mount_point):]}").replace("//", "/")
     return any((mount.device, mount.root) == (disk.device, root) for mount in table.at(directory))
 
 
-def _to_unmount(table: Table, sources: Mapping[str, str]) -> list[str]:
+def _to_unmount(table: MountTable, sources: Mapping[str, str]) -> list[str]:
     """Return the mount points of these directories and all below them, the deepest first."""
     tops = [directory for directory, source in sources.items()
             if _is_mounted(table, directory, source)]

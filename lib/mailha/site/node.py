@@ -53,7 +53,7 @@ PACKAGES = {
 """By package manager, the packages that have another name than on Debian."""
 
 
-class Unreachable(errors.Failed):
+class NodeUnreachable(errors.Failed):
     """A node did not respond. Its state is unknown, so this is never treated as "no"."""
 
 
@@ -97,11 +97,11 @@ class SiteNode:
             reason = lines[-1].removeprefix("mailha: ") if lines and error.exit_code is not None \
                 else error.reason
             if error.exit_code is None or self.address and error.exit_code == SSH_FAILED:
-                raise Unreachable(f"{self.name} does not answer: {reason}",
-                                  remedy=error.remedy) from None
+                raise NodeUnreachable(f"{self.name} does not answer: {reason}",
+                                      remedy=error.remedy) from None
             raise CommandFailed(f"on {self.name}: {reason}", remedy=error.remedy) from None
 
-    def ask(self, script: str, *, timeout: float = TIMEOUT) -> str:
+    def query(self, script: str, *, timeout: float = TIMEOUT) -> str:
         """Return the output of a shell script, or "" if the script fails. Raises Unreachable."""
         try:
             return self.run(script, timeout=timeout)
@@ -138,7 +138,7 @@ class SiteNode:
                  f"cat >{quoted}.new; chmod {mode:o} {quoted}.new; sync {quoted}.new\n"
                  f"mv {quoted}.new {quoted}; sync {directory}", stdin=text)
 
-    def keep(self, path: str) -> None:
+    def back_up(self, path: str) -> None:
         """Back up a file before its first change, for a rollback."""
         quoted = shlex.quote(path)
         self.run(f"[ -e {quoted}{BEFORE} ] || [ ! -e {quoted} ] || cp -a {quoted} {quoted}{BEFORE}")
@@ -153,7 +153,7 @@ def remote(function: Function) -> Function:
     return function
 
 
-def answer(machine: Machine, request: str) -> str:
+def serve_request(machine: Machine, request: str) -> str:
     """Run the function that a request of SiteNode.call() names. Raises errors.MailhaError."""
     try:
         members = json.loads(request)
@@ -189,14 +189,14 @@ def rsync(source: SiteNode, target: SiteNode, options: Sequence[str], path: str,
     target.run("sync", timeout=timeout)
 
 
-def how_to_install(host: SiteNode, *packages: str) -> str:
+def install_hint(host: SiteNode, *packages: str) -> str:
     """Return the remedy for missing packages. packages: their names on Debian."""
-    tool = next((name for name in ("apt", *PACKAGES) if host.ask(f"command -v {name}")), "apt")
+    tool = next((name for name in ("apt", *PACKAGES) if host.query(f"command -v {name}")), "apt")
     names = [PACKAGES.get(tool, {}).get(name, name) for name in packages]
     return f"on {host.name}: {tool} install {' '.join(names)}"
 
 
-def in_time(seconds: float, condition: Callable[[], object]) -> bool:
+def wait_until(seconds: float, condition: Callable[[], object]) -> bool:
     """Wait until a condition is true. Return False if the time runs out first."""
     deadline = time.monotonic() + seconds
     while not condition():
@@ -246,13 +246,13 @@ def public_key(machine: Machine) -> str:
 
 def fingerprint(machine: Machine, address: str) -> str:
     """Return the fingerprint of the recorded host key of an address, or "" if there is none."""
-    output = SiteNode(machine, "this machine").ask(
+    output = SiteNode(machine, "this machine").query(
         f"ssh-keygen -l -F {shlex.quote(address.lower())} -f {KNOWN_HOSTS}")
     match = re.search(r"SHA256:\S+", output)
     return match[0] if match else ""
 
 
-def admit(machine: Machine, key: str) -> str:
+def authorize_key(machine: Machine, key: str) -> str:
     """Authorize a key for root on this machine, and return the fingerprints of the host keys.
 
     Raises errors.Failed unless the key comes from 'mailha setup' on another machine.
@@ -277,7 +277,7 @@ def host_fingerprints(machine: Machine) -> str:
         "for key in /etc/ssh/ssh_host_*_key.pub; do ssh-keygen -lf $key; done")
 
 
-def introduce(guest: SiteNode, host: SiteNode) -> None:
+def authorize_peer(guest: SiteNode, host: SiteNode) -> None:
     """Authorize setup's key of one machine on the other one. Raises errors.Failed.
 
     The administrator's keys may be in an SSH agent, which a service cannot reach.
@@ -285,7 +285,7 @@ def introduce(guest: SiteNode, host: SiteNode) -> None:
     host.run(f"mailha setup --join {shlex.quote(_key_of(guest))}")
 
 
-def leave(hosts: Sequence[SiteNode]) -> None:
+def remove_keys(hosts: Sequence[SiteNode]) -> None:
     """Remove setup's keys from both machines, in reverse order. No login is needed any more."""
     for host in hosts[::-1]:
         host.run(f"[ ! -e {AUTHORIZED} ] || sed -i '/ {COMMENT}$/d' {AUTHORIZED}\n"

@@ -32,7 +32,7 @@ _START_TLS = {SMTP: ("EHLO localhost.localdomain", "STARTTLS"), IMAP: ("a STARTT
 _CHANGING = re.compile(r"<[^<>]*>|\w{3}, +\d+ \w{3} \d{4} [\d:]+( [-+]\d+)?")
 """The challenge of APOP, and the date."""
 
-CONNECT, ANSWER = 3.0, 30.0
+CONNECT_TIMEOUT, REPLY_TIMEOUT = 3.0, 30.0
 """Timeouts in seconds. postscreen sends its banner after 6 s."""
 
 
@@ -47,7 +47,7 @@ def reachable(machine: Machine, address: str, ports: Sequence[int]) -> list[int]
     """Return the ports at an address that accept a connection from this node."""
     def accepts(port: int) -> bool:
         try:
-            socket.create_connection((address, port), CONNECT).close()
+            socket.create_connection((address, port), CONNECT_TIMEOUT).close()
         except OSError:
             return False
         return True
@@ -74,7 +74,7 @@ def _probe(address: str, port: int, nodes: Sequence[str]) -> tuple[str, str]:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     try:
-        with socket.create_connection((address, port), ANSWER) as plain:
+        with socket.create_connection((address, port), REPLY_TIMEOUT) as plain:
             if port not in TLS_FIRST:
                 with plain.makefile("rb") as stream:
                     banner = reply = _reply(stream, protocol)

@@ -62,7 +62,7 @@ _BASE = """
 
 DPKG = "/var/lib/dpkg"
 TIMEOUT = 60.0
-LARGEST = 64 << 20
+MAX_SIZE = 64 << 20
 
 _MERGED = re.compile(r"/(s?bin|lib(32|64|x32)?)(/|$)")
 _DPKG_FORMAT = ("${db:Status-Status}\\t${binary:Package}\\t${source:Package}\\t${Version}\\t"
@@ -205,6 +205,6 @@ class PackageDatabase:
 
     def _text(self, path: str) -> str:
         try:
-            return os.fsdecode(self._machine.files.read(path, LARGEST))
+            return os.fsdecode(self._machine.files.read(path, MAX_SIZE))
         except FileNotFoundError:
             return ""

@@ -46,7 +46,7 @@ MAILBOXES = ("Maildir", ".maildir", "mail", "Mail", "mbox", "mdbox", "sdbox")
 """The usual names of a mailbox in a home directory."""
 
 
-class Places:
+class SitePaths:
     """The result of one search. Raises OSError.
 
     taken: directories that the cluster already mounts. kept: paths that belong to the machine.

@@ -12,7 +12,7 @@ from typing import Any, Mapping, Sequence
 
 from mailha.agent.loading import FENCE_AGENTS
 from mailha.cluster import watchdog
-from mailha.cluster.cib import Cib, Node, Resource, every
+from mailha.cluster.cib import Cib, Node, Resource, all_resources
 from mailha.cluster.devices import configured_devices, devices, levels
 from mailha.cluster.guard import AGENT as FENCING_GUARD
 from mailha.common import errors
@@ -32,7 +32,7 @@ SCHEMAS = "/usr/share/pacemaker"
 GUARD = "ocf:mailha:fencing-guard"
 
 PROPERTIES = {"stonith-enabled": "true", "stonith-timeout": "120s"}
-PACEMAKER_WAITS = {"priority-fencing-delay": "8s"}
+PRIORITY_DELAY = {"priority-fencing-delay": "8s"}
 """Decides which node wins if both run but have lost contact. The fence agents of mailha use
 race_delay instead, and do not wait for a node without power."""
 DEFAULTS = {"resource-stickiness": "200", "migration-threshold": "3", "failure-timeout": "10min",
@@ -195,7 +195,7 @@ def new_pair(site: Site, *, old: bool) -> Patch:
     has_race_delay = all(device.agent in FENCE_AGENTS for node_devices in site.fencing.values()
                          for device in node_devices)
     patch.pairs("crm_config", "cluster_property_set",
-                {**PROPERTIES, **({} if has_race_delay else PACEMAKER_WAITS),
+                {**PROPERTIES, **({} if has_race_delay else PRIORITY_DELAY),
                  **_watchdog_properties(site, is_alone=not site.fencing)}, "cib-bootstrap-options")
     for node in (site.active, site.standby):
         delay = {"race_delay": "8s"} if has_race_delay else \
@@ -253,7 +253,7 @@ def conversion(site: Site, *, old: bool) -> Patch:
     return patch
 
 
-def dependence(site: Site, *, old: bool) -> Patch:
+def mount_constraints(site: Site, *, old: bool) -> Patch:
     """Return the constraints that start the mail services of a converted pair after the mounts.
 
     They are applied after conversion(). Before the mounts have started, they would restart the mail
@@ -276,7 +276,7 @@ def with_watchdog(site: Site, running: Cib, *, old: bool) -> Patch:
         _watchdog(patch, site, node.name, names, is_alone=not power_devices(running, node))
     for name in sorted({name for names in first.values() for name in names}):
         set_parameters(patch, running, name, {RETRIES: "1"})
-    for resource in every(running):
+    for resource in all_resources(running):
         if resource.agent == GUARD:
             _lengthen_start(patch, running, resource)
     return patch
@@ -291,7 +291,7 @@ def power_devices(running: Cib, node: Node) -> list[str]:
 def _watchdog_properties(site: Site, *, is_alone: bool) -> dict[str, str]:
     if site.watchdog == DISK:
         return {"fence-reaction": watchdog.PROPERTIES["fence-reaction"],
-                **(PACEMAKER_WAITS if is_alone else {})}
+                **(PRIORITY_DELAY if is_alone else {})}
     return watchdog.PROPERTIES if site.watchdog == WITNESS else {}
 
 
@@ -354,7 +354,7 @@ def tie_address6(patch: Patch, site: Site, name: str) -> None:
 
 def set_parameters(patch: Patch, running: Cib, name: str, values: Mapping[str, str]) -> None:
     """Change parameters of a resource. Raises errors.Failed if they use rules or references."""
-    resource = next(resource for resource in every(running) if resource.identifier == name)
+    resource = next(resource for resource in all_resources(running) if resource.identifier == name)
     parent, element = _enclosed(patch, running, resource), running.by_id(name)
     sets = element.findall("instance_attributes") if element is not None else []
     if len(sets) != 1 or any(child.tag != "nvpair" or child.get("id-ref") for child in sets[0]) \

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from mailha.cluster.cib import Cib, Resource, every
+from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.cluster.constraints import on_same_node
 from mailha.cluster.disks import filesystems
 from mailha.cluster.pacemaker import DEGRADED, Failure, Status
@@ -58,7 +58,7 @@ def find(cib: Cib) -> MailService | None:
     server, colocated = servers[-1], on_same_node(cib, servers[-1].identifier)
     product = of_resource(server)
     # A database may have an address of its own on the same node.
-    members = sorted((resource for resource in every(cib)
+    members = sorted((resource for resource in all_resources(cib)
                       if resource.identifier in colocated and not resource.is_cloned),
                      key=lambda resource: resource.containers != server.containers)
     return MailService(

@@ -16,13 +16,13 @@ from typing import Iterator, Mapping, Sequence
 from mailha.agent.declaration import Action, Agent, Call, Parameter
 from mailha.agent.values import Choice
 from mailha.common import errors
-from mailha.node.cgroups import usual
+from mailha.node.cgroups import default_path
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 from mailha.node.systemd import Unit
-from mailha.services import contents, evidence, records, updating
+from mailha.services import contents, health, records, updating
 from mailha.services.contents import MAILSERVER, MTA, PARTS, SERVICES, Contents, SiteUnit
-from mailha.services.grace_period import Lasting
+from mailha.services.grace_period import FaultTimer
 from mailha.services.service import SYSTEMD, Group, Service
 from mailha.site import mounts_agent, unit_guards
 from mailha.sync import accounts
@@ -63,14 +63,14 @@ def start(call: Call, machine: Machine) -> None:
     units = _units_to_run(machine, site, part)
     # Generators, such as that of PostgreSQL, read files that config-sync may have changed.
     if unit_guards.install(machine, site) or part == SERVICES and units:
-        machine.systemd.reload(timeout=call.left() / 4)
+        machine.systemd.reload(timeout=call.time_left() / 4)
     records.write(machine, Group(call.resource, SYSTEMD, [
         Service(name, name) for name in [unit.name for unit in units] or [f"{part}.none"]]))
     _systemctl(call, machine, "reset-failed", [unit.name for unit in units])
     _systemctl(call, machine, "start", [unit.name for unit in units])
     is_essential = part in (MAILSERVER, MTA)
-    late = _wait(call, machine, units, call.left() - 2 if is_essential
-                 else min(READY, call.left() - 2))
+    late = _wait(call, machine, units, call.time_left() - 2 if is_essential
+                 else min(READY, call.time_left() - 2))
     if late and is_essential and any(unit.listens for unit in units if unit.name in late):
         raise errors.Failed(_describe(late), remedy=_journal(late))
     if late:
@@ -85,7 +85,7 @@ def _wait(call: Call, machine: Machine, units: Sequence[SiteUnit], seconds: floa
     waiting = list(units)
     while waiting:
         states = machine.systemd.units([unit.name for unit in waiting],
-                                       timeout=max(1.0, call.left() / 4))
+                                       timeout=max(1.0, call.time_left() / 4))
         sockets = _sockets(machine)
         late = {}
         for unit in waiting:
@@ -101,7 +101,7 @@ def _wait(call: Call, machine: Machine, units: Sequence[SiteUnit], seconds: floa
         if waited >= seconds:
             return {**given_up, **late}
         waiting = [unit for unit in waiting if unit.name in late]
-        machine.clock.sleep(evidence.pause(waited) if waiting else 0)
+        machine.clock.sleep(health.poll_interval(waited) if waiting else 0)
     return given_up
 
 
@@ -110,14 +110,14 @@ def stop(call: Call, machine: Machine) -> None:
     patterns = _to_stop(call, machine)
     records.remove_or_warn(call, machine)
     begin = machine.clock.monotonic()
-    kill_at = begin + min(KILL_AFTER, call.left() * 0.75)
+    kill_at = begin + min(KILL_AFTER, call.time_left() * 0.75)
     is_requested = False
     while running := _running(call, machine, patterns):
-        if call.left() < 1:
-            raise errors.Failed(f"{errors.listed(running)} does not stop, even after SIGKILL",
+        if call.time_left() < 1:
+            raise errors.Failed(f"{errors.join_names(running)} does not stop, even after SIGKILL",
                                 remedy=f"see 'systemctl status {shlex.quote(running[0])}'")
         if machine.clock.monotonic() >= kill_at:
-            call.log.warning(f"{errors.listed(running)} does not stop, and is killed")
+            call.log.warning(f"{errors.join_names(running)} does not stop, and is killed")
             _systemctl(call, machine, "kill", running, "--signal=SIGKILL")
             _systemctl(call, machine, "stop", running, "--job-mode=ignore-dependencies")
             machine.clock.sleep(1)
@@ -127,16 +127,17 @@ def stop(call: Call, machine: Machine) -> None:
             _systemctl(call, machine, "stop", running,
                        *(["--job-mode=ignore-dependencies"] if is_blocked else []))
             is_requested = True
-        machine.clock.sleep(evidence.pause(machine.clock.monotonic() - begin))
+        machine.clock.sleep(health.poll_interval(machine.clock.monotonic() - begin))
     for name in patterns:
-        _down(call, machine, name).end()
+        _down(call, machine, name).reset()
 
 
 def _is_cluster_stopping(call: Call, machine: Machine) -> bool:
     """Return True if systemd is stopping the machine or Pacemaker."""
     unit = "pacemaker.service"
-    return machine.systemd.state(timeout=call.left() / 4) == "stopping" \
-        or machine.systemd.units([unit], timeout=call.left() / 4)[unit].active == "deactivating"
+    return machine.systemd.state(timeout=call.time_left() / 4) == "stopping" \
+        or machine.systemd.units([unit],
+                                 timeout=call.time_left() / 4)[unit].active == "deactivating"
 
 
 def _to_stop(call: Call, machine: Machine) -> list[str]:
@@ -161,11 +162,11 @@ def _running(call: Call, machine: Machine, patterns: Sequence[str]) -> list[str]
         return []
     output = machine.children.run(
         ["systemctl", "list-units", "--all", "--plain", "--no-legend", "--full", "--", *patterns],
-        timeout=max(1.0, call.left())).stdout.decode("utf-8", "replace")
+        timeout=max(1.0, call.time_left())).stdout.decode("utf-8", "replace")
     states = {row[0]: row[2] for row in map(str.split, output.splitlines()) if len(row) > 2}
     return [name for name in dict.fromkeys([*states, *patterns])
             if states.get(name, "inactive") not in ("inactive", "failed")
-            or machine.cgroups.populated(usual(name))]
+            or machine.cgroups.populated(default_path(name))]
 
 
 def monitor(call: Call, machine: Machine) -> None:
@@ -179,8 +180,8 @@ def _monitor(call: Call, machine: Machine) -> None:
         # would restart the mail on the active node.
         if call.is_probe and machine.files.names(mounts_agent.DIRECTORY) and (
                 running := [name for name in _to_stop(call, machine)
-                            if machine.cgroups.populated(usual(name))]):
-            raise errors.Failed(f"{errors.listed(running)} runs outside of the cluster")
+                            if machine.cgroups.populated(default_path(name))]):
+            raise errors.Failed(f"{errors.join_names(running)} runs outside of the cluster")
         raise errors.NotRunning("it is stopped")
     if call.is_probe:
         return
@@ -201,16 +202,17 @@ def _monitor(call: Call, machine: Machine) -> None:
 
 def _restart(call: Call, machine: Machine, units: Sequence[SiteUnit]) -> dict[str, str]:
     """Restart the units that are down, and return the state of those that stay down."""
-    suspects = [unit for unit in units if not machine.cgroups.populated(usual(unit.name))]
-    active = machine.systemd.active([unit.name for unit in suspects], timeout=call.left() / 4) \
+    suspects = [unit for unit in units if not machine.cgroups.populated(default_path(unit.name))]
+    active = machine.systemd.active([unit.name for unit in suspects],
+                                    timeout=call.time_left() / 4) \
         if suspects else {}
     suspects = [unit for unit in suspects if unit.daemon or unit.name not in active]
-    states = machine.systemd.units([unit.name for unit in suspects], timeout=call.left() / 4)
+    states = machine.systemd.units([unit.name for unit in suspects], timeout=call.time_left() / 4)
     dead = [unit for unit in suspects
             if not (unit.daemon and _has_process(machine, states[unit.name]))]
     for unit in units:
         if unit not in dead:
-            _down(call, machine, unit.name).end()
+            _down(call, machine, unit.name).reset()
     down = {unit.name: _state(states[unit.name]) for unit in dead}
     if not dead or _is_updating(machine):
         return {name: f"{state} during a package installation" for name, state in down.items()}
@@ -226,7 +228,7 @@ def _restart(call: Call, machine: Machine, units: Sequence[SiteUnit]) -> dict[st
         call.log.warning(f"{_describe({name: down.pop(name) for name in names})}; restarting")
         _systemctl(call, machine, "reset-failed", names)
         _systemctl(call, machine, "restart", names)
-        down.update(_wait(call, machine, to_restart, min(RESTART, call.left() / 2)))
+        down.update(_wait(call, machine, to_restart, min(RESTART, call.time_left() / 2)))
     return down
 
 
@@ -253,7 +255,7 @@ def _systemctl(call: Call, machine: Machine, verb: str, names: Sequence[str],
     if names:
         try:
             machine.children.run(["systemctl", verb, "--no-block", *options, "--", *names],
-                                 timeout=max(1.0, call.left() / 2))
+                                 timeout=max(1.0, call.time_left() / 2))
         except ChildFailed as error:
             call.log.debug(error.reason)
 
@@ -276,8 +278,8 @@ def _socket(listener: str) -> str:
     return listener if listener.startswith("/") else listener.rpartition(":")[2]
 
 
-def _down(call: Call, machine: Machine, unit: str) -> Lasting:
-    return Lasting(call, machine, DOWN_DIRECTORY, f"{call.resource}-{unit}")
+def _down(call: Call, machine: Machine, unit: str) -> FaultTimer:
+    return FaultTimer(call, machine, DOWN_DIRECTORY, f"{call.resource}-{unit}")
 
 
 def _state(unit: Unit) -> str:

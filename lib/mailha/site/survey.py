@@ -15,7 +15,7 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.products.catalog import MAIL_SERVERS, PRODUCTS, independent
 from mailha.products.mariadb.product import PRODUCT as MARIADB
-from mailha.products.postfix.agent import USUAL_QUEUE
+from mailha.products.postfix.agent import DEFAULT_QUEUE
 from mailha.products.postfix.product import PRODUCT as POSTFIX
 from mailha.products.product import Primitive, Product, Volume
 from mailha.services.contents import JOBS, MAILSERVER, MTA, SERVICES, Contents, SiteUnit
@@ -23,18 +23,18 @@ from mailha.site import inventory, messages, units
 from mailha.site.inventory import Inventory
 from mailha.site.node import SiteNode, remote
 from mailha.site.packages import PackageDatabase
-from mailha.site.units import FoundUnit
+from mailha.site.units import InventoryUnit
 
 MAILBOX_PORTS = {110, 143, 993, 995}
 SMTP = 25
 
-OF_POSTFIX = (USUAL_QUEUE, "/var/lib/postfix")
+POSTFIX_DIRECTORIES = (DEFAULT_QUEUE, "/var/lib/postfix")
 """Postfix's agent handles these directories, because the standby's local Postfix also uses them."""
 
 _SCHEDULERS = re.compile(r"(crond?|cronie|anacron|atd|incron|fcron)\.service")
 
 TIMEOUT = 30.0
-LONGEST = 600.0
+INVENTORY_TIMEOUT = 600.0
 """Seconds for the inventory of a busy machine with a cold cache."""
 
 COUNT_FOR = 10.0
@@ -42,7 +42,7 @@ COUNT_FOR = 10.0
 
 
 @dataclass
-class Survey:
+class SiteSurvey:
     """The survey of a machine with a mail server.
 
     products: the names of the mailha agents that run a part of the site. The first is the mail
@@ -67,14 +67,14 @@ def product(agent: str) -> Product | None:
     return next((candidate for candidate in PRODUCTS if candidate.agent.name == agent), None)
 
 
-def rule(listed: Contents, running: Cib, node: str) -> dict[str, Any]:
+def existing_decisions(listed: Contents, running: Cib, node: str) -> dict[str, Any]:
     """Return the arguments of collect() for the decisions that a running pair has made."""
     disks = [mount.value("directory").rstrip("/") for mount in filesystems(running)]
     return {"taken": [*listed.mounts, *disks], "both": listed.both,
             "stays": [*listed.machine, *listed.local.get(node, ())]}
 
 
-def only_there(site: Inventory, standby: Inventory) -> list[FoundUnit]:
+def standby_only_units(site: Inventory, standby: Inventory) -> list[InventoryUnit]:
     """Return the units that only the standby has."""
     families = {unit.family for unit in site.units}
     return [unit for unit in standby.units if unit.family not in families
@@ -84,23 +84,24 @@ def only_there(site: Inventory, standby: Inventory) -> list[FoundUnit]:
 def conflicts(site: Inventory, standby: Inventory) -> list[str]:
     """Return the standby's extra units that listen on a port of the site."""
     ports = {port for unit in site.units for port in unit.ports}
-    return [unit.name for unit in only_there(site, standby) if unit.ports & ports]
+    return [unit.name for unit in standby_only_units(site, standby) if unit.ports & ports]
 
 
-def of_node(node: SiteNode, **arguments: Any) -> Survey:
+def of_node(node: SiteNode, **arguments: Any) -> SiteSurvey:
     """Return the survey of a node. arguments: those of collect(). Raises errors.Failed."""
-    members = node.call(describe, timeout=LONGEST, **arguments)
-    return Survey(Inventory.of(members.pop("inventory")), **members)
+    members = node.call(describe, timeout=INVENTORY_TIMEOUT, **arguments)
+    return SiteSurvey(Inventory.of(members.pop("inventory")), **members)
 
 
 @remote
 def describe(machine: Machine, **arguments: Any) -> dict[str, Any]:
     """Return collect() as JSON."""
-    return asdict(take(machine, **arguments))
+    return asdict(collect(machine, **arguments))
 
 
-def take(machine: Machine, *, moves: Sequence[str] = (), taken: Sequence[str] = (),
-         stays: Sequence[str] = (), both: Sequence[str] = (), strict: bool = False) -> Survey:
+def collect(machine: Machine, *, moves: Sequence[str] = (), taken: Sequence[str] = (),
+            stays: Sequence[str] = (), both: Sequence[str] = (),
+            strict: bool = False) -> SiteSurvey:
     """Return the survey of this machine. Raises errors.Failed.
 
     strict: refuse settings with which a failover would lose mail. The other arguments are those of
@@ -115,13 +116,13 @@ def take(machine: Machine, *, moves: Sequence[str] = (), taken: Sequence[str] = 
                and _runs(helper, all_units, stays)
                or server and helper in server.needs]
     databases = [path for used in chosen for path in used.databases(machine)] if strict else []
-    site = inventory.take(
+    site = inventory.collect(
         machine, database, all_units, stays=stays, both=both, moves=[*moves, *databases],
-        taken=[*taken, *(OF_POSTFIX if POSTFIX in chosen else ())],
+        taken=[*taken, *(POSTFIX_DIRECTORIES if POSTFIX in chosen else ())],
         system_users=bool(server and server.accounts(machine, TIMEOUT).system)
         or bool(title) and not server)
     names = {*site.related, *_unit_files(machine, chosen)}
-    return Survey(
+    return SiteSurvey(
         site, [server.agent.name if server else "",
                *(used.agent.name for used in chosen if used is not server)], title,
         {name: used.resource for name in sorted(names) for used in chosen
@@ -130,8 +131,8 @@ def take(machine: Machine, *, moves: Sequence[str] = (), taken: Sequence[str] = 
         address=server.address(machine) if server else "", databases=databases)
 
 
-def _mail_server(machine: Machine, units_of_site: Sequence[FoundUnit]) -> tuple[Product | None,
-                                                                                str]:
+def _mail_server(machine: Machine, units_of_site: Sequence[InventoryUnit]) -> tuple[Product | None,
+                                                                                    str]:
     """Return the product of the mail server and its name. Without an agent the product is None."""
     holders = [unit for unit in units_of_site if unit.ports & MAILBOX_PORTS]
     servers = independent([server for server in MAIL_SERVERS if _is_installed(machine, server)
@@ -154,7 +155,7 @@ def _is_installed(machine: Machine, server: Product) -> bool:
     return True
 
 
-def _runs(helper: Product, all_units: Sequence[FoundUnit], stays: Sequence[str]) -> bool:
+def _runs(helper: Product, all_units: Sequence[InventoryUnit], stays: Sequence[str]) -> bool:
     """Return True if the agent for MariaDB or Postfix can run the machine's units of it."""
     helper_units = [unit for unit in all_units if helper.runs_unit(unit.name)]
     if not helper_units or any(inventory.is_named(unit, stays) for unit in helper_units):
@@ -181,11 +182,11 @@ def _unit_files(machine: Machine, products: Sequence[Product]) -> list[str]:
 
 
 @remote
-def amount(machine: Machine, directories: Sequence[str]) -> list[int]:
+def count_files(machine: Machine, directories: Sequence[str]) -> list[int]:
     """Count the messages and the files in the directories, for a few seconds at most."""
     deadline, counts = time.monotonic() + COUNT_FOR, [0, 0]
     for directory, names in messages.walk(machine, directories):
-        counts[0] += len(messages.among(directory, names))
+        counts[0] += len(messages.message_files(directory, names))
         counts[1] += len(names)
         if time.monotonic() > deadline:
             break
@@ -204,7 +205,7 @@ def primitives(machine: Machine, agent: str, volumes: Sequence[dict[str, Any]],
     return [asdict(resource) for resource in resources]
 
 
-def resources(node: SiteNode, agent: str, volumes: Sequence[Volume], survey: Survey
+def resources(node: SiteNode, agent: str, volumes: Sequence[Volume], survey: SiteSurvey
               ) -> list[Primitive]:
     """Return the resources of a product on a node, in their order. Raises errors.Failed."""
     return [Primitive(**members) for members in node.call(
@@ -212,7 +213,7 @@ def resources(node: SiteNode, agent: str, volumes: Sequence[Volume], survey: Sur
         names=[unit.name for unit in survey.inventory.units])]
 
 
-def contents(survey: Survey, before: Contents, mounts: Mapping[str, str],
+def contents(survey: SiteSurvey, before: Contents, mounts: Mapping[str, str],
              parts: Collection[str] = (MAILSERVER, MTA)) -> Contents:
     """Return the site list of what moves with the mail.
 
@@ -233,7 +234,7 @@ def contents(survey: Survey, before: Contents, mounts: Mapping[str, str],
         machine=sorted({*before.machine, *site.kept}))
 
 
-def _units(survey: Survey, parts: Collection[str]) -> Iterator[SiteUnit]:
+def _units(survey: SiteSurvey, parts: Collection[str]) -> Iterator[SiteUnit]:
     """Yield the units that the site starts, each with its part."""
     unclaimed = [unit for unit in survey.inventory.units if unit.name not in survey.claimed]
     taken = {port for unit in survey.inventory.units if unit.name in survey.claimed

@@ -29,7 +29,7 @@ _UNIT_FILE = re.compile(r"(/usr)?/lib/systemd/system/[^/]+\.(service|socket|time
 
 
 @dataclass
-class FoundUnit:
+class InventoryUnit:
     """A unit that is active or starts at boot.
 
     file: its unit file or init script. package, source: "" for a unit that the administrator wrote.
@@ -69,7 +69,7 @@ def ports_of(listens: Iterable[str]) -> set[int]:
     return {int(socket.rpartition(":")[2]) for socket in listens if socket[0] not in "/@"}
 
 
-def find(machine: Machine, database: PackageDatabase) -> list[FoundUnit]:
+def find(machine: Machine, database: PackageDatabase) -> list[InventoryUnit]:
     """Return the units that are active or start at boot. Raises errors.Failed."""
     output = _systemctl(machine, "list-units", "--plain", "--no-legend", "--full",
                         "--type=service,socket,timer,path", "--state=active,activating,reloading")
@@ -91,7 +91,7 @@ def find(machine: Machine, database: PackageDatabase) -> list[FoundUnit]:
         stem = re.split(r"[@.]", name)[0]
         is_early = properties["DefaultDependencies"] == "no" \
             or bool(_EARLY.search(properties["Before"]))
-        units[name] = FoundUnit(
+        units[name] = InventoryUnit(
             name, file, package.name if package else "", package.source if package else "",
             of_system=is_early or (package.kind if package else kind_of(stem, stem)) != SITE,
             enabled=name in enabled,
@@ -154,7 +154,8 @@ def open_files(machine: Machine, pid: int) -> Iterator[tuple[str, bool]]:
         return      # the process or the descriptor is gone
 
 
-def related(machine: Machine, database: PackageDatabase, units: Sequence[FoundUnit]) -> set[str]:
+def related(machine: Machine, database: PackageDatabase,
+            units: Sequence[InventoryUnit]) -> set[str]:
     """Return these units, the units that they trigger, and all other units of their packages."""
     sources = {unit.source for unit in units if unit.source}
     packaged = {os.path.basename(path) for path, owners in database.owners.items()

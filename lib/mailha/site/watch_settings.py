@@ -80,7 +80,7 @@ def parse(data: bytes) -> tuple[WatchSettings, list[errors.Failed]]:
     for number, line in enumerate(text_files.normalize(data).split(b"\n"), 1):
         try:
             values.update({name.lower(): value
-                           for name, value in text_files.settings(line, FILE, FILE).items()})
+                           for name, value in text_files.parse_settings(line, FILE, FILE).items()})
         except errors.Failed:
             mistakes.append(errors.Failed(
                 f"line {number} of {FILE} is not 'name: value', and is ignored",

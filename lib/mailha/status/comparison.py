@@ -41,7 +41,7 @@ class Comparison:
     drill: float | None = None
     failover: Failover | None = None
 
-    def holds(self, now: float, present_layout: str) -> bool:
+    def is_current(self, now: float, present_layout: str) -> bool:
         """Return True if the comparison is recent and describes the cluster as it is now."""
         return self.layout == present_layout and abs(now - self.time) <= VALID
 

@@ -21,7 +21,7 @@ from mailha.site.watch_settings import WatchSettings
 from mailha.status import comparison, hardware, parts
 from mailha.status.report import StatusReport
 from mailha.status.topics import GRACE, Topics
-from mailha.why.record import moment
+from mailha.why.record import parse_time
 
 
 class View(NamedTuple):
@@ -48,17 +48,18 @@ class View(NamedTuple):
 
     def fencings(self) -> list[tuple[float, str]]:
         """Return time and node of the last fencing of each node, the latest first."""
-        return sorted(((moment(when), node) for node, when in self.situation.status.fenced.items()),
+        return sorted(((parse_time(when), node)
+                       for node, when in self.situation.status.fenced.items()),
                       reverse=True)
 
 
-def look(machine: Machine) -> View | Finding:
+def read_view(machine: Machine) -> View | Finding:
     """Return the view of this node, or a finding that explains why it has none.
 
     Raises errors.Failed if the cluster has no mail server.
     """
     try:
-        situation = safety.quickly(machine)
+        situation = safety.read_situation(machine)
     except errors.MailhaError as error:
         node = os.uname().nodename.partition(".")[0]
         if not safety.is_pacemaker_active(machine):
@@ -127,13 +128,13 @@ def _of_cluster(machine: Machine, view: View, settings: WatchSettings, now: floa
     situation, service = view
     facts, topics = situation.facts[situation.here], _topics(view, now)
     last = comparison.read(machine)
-    compared = last if last and last.holds(now, view.layout) else None
+    compared = last if last and last.is_current(now, view.layout) else None
     timer = watch_settings.collect(machine)
     recorded = [finding for finding in (compared.findings if compared else ())
                 if (finding.check, finding.node) != (watch_settings.SETTINGS, situation.here)]
     findings = [finding for finding in dict.fromkeys([
-        *services.recovery(situation, service, now, GRACE), *safety.of_cluster(situation),
-        *watch_settings.examine({situation.here: timer}), *recorded])
+        *services.recovery(situation, service, now, GRACE), *safety.cluster_findings(situation),
+        *watch_settings.find_problems({situation.here: timer}), *recorded])
         if finding.check not in settings.ignored]
     findings = sorted(topics.without_consequences(findings), key=topics.order)
     result = StatusReport(

@@ -31,7 +31,7 @@ def read(machine: Machine, cib: Cib, nodes: Sequence[str]) -> list[HardwarePart]
             parts.append(_judge(node, bmc.read(machine, cib, node), machine.clock.wall()))
         except errors.Failed as error:
             parts.append(HardwarePart(
-                UNKNOWN, errors.plain(f"cannot read the BMC of {node}: {error}"), node))
+                UNKNOWN, errors.one_line(f"cannot read the BMC of {node}: {error}"), node))
     return parts
 
 
@@ -49,13 +49,13 @@ def _judge(node: str, reading: bmc.BmcReading, now: float) -> HardwarePart:
     # A time far in the future is as useless as none, and would be "new" for years.
     dated = sorted(event for event in reading.logged_errors if 0 < event.when < now + DAY)
     # One failing memory module repeats its entry, which must not hide the others.
-    latest = {errors.plain(event.text): event.when for event in dated
+    latest = {errors.one_line(event.text): event.when for event in dated
               if now - event.when < LISTED_DAYS * DAY}
     events = [TimedPart(WARNING if now - latest[text] < DAY else OK, text, latest[text])
               for text in sorted(latest, key=latest.__getitem__, reverse=True)[:MOST_EVENTS]]
-    faults = [errors.plain(fault) for fault in reading.faults]
+    faults = [errors.one_line(fault) for fault in reading.faults]
     if faults:
-        state, text = WARNING, f"the BMC of {node} reports {errors.listed(faults)}"
+        state, text = WARNING, f"the BMC of {node} reports {errors.join_names(faults)}"
     elif events and events[0].state == WARNING:
         state = WARNING
         text = f"the BMC of {node} has logged an error in the last 24 hours: {events[0].text}"
@@ -66,6 +66,6 @@ def _judge(node: str, reading: bmc.BmcReading, now: float) -> HardwarePart:
     if len(dated) < len(reading.logged_errors):
         text += f"; logged errors without a valid date: {len(reading.logged_errors) - len(dated)}"
     if reading.unread:
-        text += (f"; its sensors cannot be read ({errors.plain(reading.unread)}); "
+        text += (f"; its sensors cannot be read ({errors.one_line(reading.unread)}); "
                  "read them on the web page of the BMC")
     return HardwarePart(state, text, node, faults, events)

@@ -14,9 +14,9 @@ from mailha.check.finding import Finding
 from mailha.check.flow import ENABLE
 from mailha.check.watch_settings import SETTINGS
 from mailha.cluster import mirrors, quorum
-from mailha.cluster.cib import every
+from mailha.cluster.cib import all_resources
 from mailha.cluster.devices import devices
-from mailha.common.errors import listed
+from mailha.common.errors import join_names
 from mailha.flow.result import (CRITICAL, MESSAGE, OK, STATES, UNKNOWN, WARNING, ProbeResult,
                                 duration)
 from mailha.node.space import Space
@@ -52,7 +52,7 @@ def mail(situation: Situation, service: MailService, findings: Sequence[Finding]
     node, since = service.node(situation.status), service.since(situation.status)
     part = MailPart(server=service.title, node=node, address=service.address, since=since)
     if service.is_changing(situation.status):
-        part.text = "Pacemaker is starting or stopping " + listed([
+        part.text = "Pacemaker is starting or stopping " + join_names([
             member.identifier for member in service.members
             if member.identifier in situation.status.changing])
     elif node:
@@ -140,7 +140,7 @@ def disk(spaces: Sequence[Space], findings: Sequence[Finding]) -> DiskPart:
 
 def copy(situation: Situation) -> CopyPart:
     """Return the line that shows whether DRBD has a second copy."""
-    if not any(resource.agent == mirrors.AGENT for resource in every(situation.cib)):
+    if not any(resource.agent == mirrors.AGENT for resource in all_resources(situation.cib)):
         return CopyPart(OK, "none is needed: the nodes share the disk")
     states = situation.facts[situation.here].mirrors
     problem = next(filter(None, states.values()), "")
@@ -171,8 +171,8 @@ def _witness(situation: Situation) -> str:
     ballot = situation.ballot
     if ballot is None or not situation.votes.device_votes:
         return ""
-    if ballot.trouble:
-        return f"; {ballot.trouble}"
+    if ballot.witness_problem:
+        return f"; {ballot.witness_problem}"
     host = quorum.settings(situation.corosync)[0].get("quorum.device.net.host", "")
     return f"; the witness {host} votes" \
         + ": do not restart it or corosync-qdevice while a node is off" * ballot.needs_witness

@@ -28,11 +28,11 @@ def fetch(machine: Machine, *, probe: bool = False, hardware: bool = False, here
     active node.
     """
     settings, _ = watch_settings.read(machine)
-    view = gather.look(machine)
+    view = gather.read_view(machine)
     result, unanswered = None, ""
     if isinstance(view, View) and view.is_serving and probe:
         gather.refresh(machine, view, settings, by_hand=True)
-        view = gather.look(machine)
+        view = gather.read_view(machine)
     elif isinstance(view, View) and view.active and view.active != view.situation.here \
             and not here:
         try:
@@ -62,7 +62,7 @@ def _query_node(machine: Machine, node: str, *, probe: bool) -> StatusReport | N
 
     Raises errors.MailhaError.
     """
-    for output in ssh.ask(machine, node, ssh.PROBE if probe else ssh.STATUS,
-                          PROBE if probe else LOGIN, accept=(0, 1, 3, 4)):
+    for output in ssh.run_remote(machine, node, ssh.PROBE if probe else ssh.STATUS,
+                                 PROBE if probe else LOGIN, accept=(0, 1, 3, 4)):
         return report.parse(output)
     return None

@@ -8,7 +8,7 @@ from typing import Callable, Iterator
 
 from mailha.check.finding import NOTE, Finding
 from mailha.check.flow import MAIL_FLOW
-from mailha.common.errors import plain
+from mailha.common.errors import one_line
 from mailha.flow.result import CRITICAL, OK, UNKNOWN, WARNING
 from mailha.status.report import Part, StatusReport
 
@@ -47,7 +47,7 @@ def lines(report: StatusReport, paint: Paint = lambda state, text: text, *,
         if reasons:
             yield from _wrap(remedies[remedy][0].why, indent=4)
         # A command is not wrapped, so that it can be copied.
-        yield f"    {plain(remedy)}"
+        yield f"    {one_line(remedy)}"
     if len(shown) < len(remedies):
         yield ""
         yield f"'mailha status --all' shows {len(remedies) - len(shown)} more."
@@ -75,6 +75,6 @@ def _rows(report: StatusReport, tests: bool) -> Iterator[tuple[str, Part]]:
 
 def _wrap(text: str, title: str = "", indent: int = 0) -> list[str]:
     margin = " " * indent
-    return textwrap.wrap(plain(text), WIDTH, initial_indent=margin + title,
+    return textwrap.wrap(one_line(text), WIDTH, initial_indent=margin + title,
                          subsequent_indent=margin + " " * len(title), break_long_words=False,
                          break_on_hyphens=False) or [margin + title]

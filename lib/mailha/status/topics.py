@@ -15,14 +15,14 @@ from mailha.check import watchdog
 from mailha.check.disks import GUARD
 from mailha.check.finding import CRITICAL, NOTE, Finding
 from mailha.check.flow import MAIL_FLOW
-from mailha.check.space import MAIL_DISK, OWN_DISK
-from mailha.cluster.cib import Cib, every
+from mailha.check.space import LOCAL_DISK, MAIL_DISK
+from mailha.cluster.cib import Cib, all_resources
 from mailha.site.model import SYNC
 
 MAIL, STANDBY, FENCING, WITNESS = "mail", "standby", "fencing", watchdog.AWAY
 """Any other finding is its own topic."""
 
-OF_THE_ACTIVE_NODE = (MAIL, STANDBY, FENCING, MAIL_DISK, WITNESS)
+ACTIVE_NODE_TOPICS = (MAIL, STANDBY, FENCING, MAIL_DISK, WITNESS)
 """The topics that the active node can judge without an answer from the standby."""
 
 GRACE = 15 * 60.0
@@ -56,7 +56,8 @@ class Topics(NamedTuple):
     @classmethod
     def of(cls, cib: Cib, was_fault: bool) -> Topics:
         """Return the topics of a cluster."""
-        return cls({resource.identifier: resource.agent for resource in every(cib)}, was_fault)
+        return cls({resource.identifier: resource.agent for resource in all_resources(cib)},
+                   was_fault)
 
     def topic(self, finding: Finding) -> str:
         """Return the topic of a finding."""
@@ -122,7 +123,7 @@ class Topics(NamedTuple):
         problems: dict[str, Problem] = {}
         for finding in sorted(findings, key=self.order):
             topic, severity = self.topic(finding), self.severity(finding)
-            if severity or finding.check in (MAIL_DISK, OWN_DISK):
+            if severity or finding.check in (MAIL_DISK, LOCAL_DISK):
                 problems.setdefault(topic, Problem(
                     topic, severity or WARN, self.headline(finding), self._grace(finding),
                     is_confirmed=finding.check == MAIL_FLOW, is_fading=not severity,

@@ -9,7 +9,7 @@ import os
 import shlex
 from typing import Collection, NamedTuple, Sequence
 
-from mailha.cluster.cib import every
+from mailha.cluster.cib import all_resources
 from mailha.cluster.constraints import on_same_node
 from mailha.common import errors
 from mailha.node.machine import Machine
@@ -30,14 +30,14 @@ CHANGED = f"{DIRECTORY}/addresses-changed"
 MAIL_PORTS = (25, 110, 143, 465, 587, 993, 995, 4190)
 
 
-class Place(NamedTuple):
+class AddressNetwork(NamedTuple):
     """The network of an address. card: the interface, "" if its name differs between the nodes."""
 
     prefix: int
     card: str
 
 
-def place(nodes: Sequence[SiteNode], text: str) -> Place:
+def find_network(nodes: Sequence[SiteNode], text: str) -> AddressNetwork:
     """Return the network of both nodes that contains an address, or raise errors.Failed."""
     address = ipaddress.ip_address(text)
     by_node = [[(card["ifname"], ipaddress.ip_interface(f"{info['local']}/{info['prefixlen']}"))
@@ -59,7 +59,7 @@ def place(nodes: Sequence[SiteNode], text: str) -> Place:
             and address == network.broadcast_address:
         raise errors.Failed(f"{text} is not a host address in {network}",
                             remedy="choose another address")
-    return Place(network.prefixlen, names.pop() if len(names) == 1 else "")
+    return AddressNetwork(network.prefixlen, names.pop() if len(names) == 1 else "")
 
 
 def require_free(nodes: Sequence[SiteNode], address: str) -> None:
@@ -73,23 +73,23 @@ def require_free(nodes: Sequence[SiteNode], address: str) -> None:
 def require_unbound(pair: Pair, old: str) -> None:
     """Raise errors.Failed if a service would not start without the old address."""
     running, site = model.configuration(pair.active), pair.site
-    server = next(resource for resource in every(running)
+    server = next(resource for resource in all_resources(running)
                   if resource.identifier == site.server[-1].name)
     product = of_resource(server)
     if product and pair.active.call(_required_address, agent=product.agent.name) == old:
         raise errors.Failed(f"{product.name} was installed for {old}, and has that address in its "
                             "settings", remedy="setup cannot change them; keep the address")
-    for resource in every(running):
+    for resource in all_resources(running):
         if resource.agent != model.ADDRESS and old in resource.parameters().values():
             raise errors.Failed(f"the resource '{resource.identifier}' has {old} in a parameter",
                                 remedy="change both resources together, with crm or pcs")
     for row in map(str.split, pair.active.run("ss -Hltnp").splitlines()):
         if canonical(row[3].rpartition(":")[0]) == old:
             program = "".join(row[5:]).partition('"')[2].partition('"')[0] or "a service"
-            files = other_files(pair, [old])
+            files = files_with_address(pair, [old])
             raise errors.Failed(
                 f"{program} listens on {row[3]}, and would not start without that address"
-                + (f" (see {errors.listed(files)})" if files else ""),
+                + (f" (see {errors.join_names(files)})" if files else ""),
                 remedy="configure it to listen on all addresses, and restart it")
 
 
@@ -99,7 +99,7 @@ def _required_address(machine: Machine, agent: str) -> str:
     return product.address(machine) if product else ""
 
 
-def other_files(pair: Pair, old: Collection[str]) -> list[str]:
+def files_with_address(pair: Pair, old: Collection[str]) -> list[str]:
     """Return the files of either node that contain an old address outside of a comment."""
     if not old:
         return []
@@ -107,10 +107,10 @@ def other_files(pair: Pair, old: Collection[str]) -> list[str]:
     paths = shlex.join(["/etc", "/usr/local", *pair.site.contents.files])
     return sorted({path for node in pair.nodes for path in node.run(
         f"grep -rIlsE --exclude='*.before-mailha' {shlex.quote(pattern)} {paths} || :",
-        timeout=units.RELOAD).splitlines()})
+        timeout=units.RELOAD_TIMEOUT).splitlines()})
 
 
-def deaf_ports(node: SiteNode) -> list[int]:
+def ipv4_only_ports(node: SiteNode) -> list[int]:
     """Return the mail ports on which a node accepts remote clients by IPv4, but not by IPv6."""
     sockets = [row.split()[3].rpartition(":") for row in node.run("ss -Hltn").splitlines()]
     by_ipv4 = {int(port) for host, _, port in sockets
@@ -126,7 +126,7 @@ def leftovers(machine: Machine, floating: list[str], is_active: bool) -> dict[st
 
 
 @remote
-def to_correct(machine: Machine, ip: str, ip6: str, old: list[str]) -> list[str]:
+def files_to_correct(machine: Machine, ip: str, ip6: str, old: list[str]) -> list[str]:
     """Return the files of this node that WriteAddresses would change."""
     return list(addresses.corrections(machine, ip, ip6, old))
 
@@ -153,7 +153,7 @@ class WriteAddresses(Step):
 
     def files(self) -> list[str]:
         """Return the files that must change."""
-        return self.node.call(to_correct, timeout=units.RELOAD, **self._arguments)
+        return self.node.call(files_to_correct, timeout=units.RELOAD_TIMEOUT, **self._arguments)
 
     def done(self) -> bool:
         """Return True if no file must change."""
@@ -162,7 +162,7 @@ class WriteAddresses(Step):
     def apply(self) -> str:
         """Change the files, and leave a marker for ReloadMta."""
         self.node.write(CHANGED, "")
-        return " ".join(self.node.call(_correct, timeout=units.RELOAD, **self._arguments))
+        return " ".join(self.node.call(_correct, timeout=units.RELOAD_TIMEOUT, **self._arguments))
 
 
 class ReloadMta(Step):
@@ -182,7 +182,7 @@ class ReloadMta(Step):
     def apply(self) -> None:
         """Reload the MTA, and remove the marker."""
         self.node.run(programs.reload_mta(CHANGED) if self._is_active else programs.RESTART_RELAY,
-                      timeout=units.RELOAD)
+                      timeout=units.RELOAD_TIMEOUT)
         self.node.run(f"rm -f {CHANGED}")
 
 
@@ -190,7 +190,7 @@ class SetAddress(cluster.ChangeResources):
     """Change the address of a resource. Pacemaker restarts the resources that depend on it."""
 
     def __init__(self, pair: Pair, resource: Primitive, ip: str) -> None:
-        network = place(pair.nodes, ip)
+        network = find_network(pair.nodes, ip)
         values = {"ip": ip, "cidr_netmask": str(network.prefix)}
         if network.card or "nic" in resource.parameters:
             values["nic"] = network.card
@@ -215,7 +215,7 @@ class AddAddress6(Step):
         super().__init__(pair.active)
         self.title = f"add {ip} as a floating address"
         self._pair, self._ip = pair, ip
-        self._name = resource_with(self.node, ip) or f"{pair.site.address.name}6"
+        self._name = find_resource(self.node, ip) or f"{pair.site.address.name}6"
 
     def done(self) -> bool:
         """Return True if the cluster keeps the address on the active node."""
@@ -224,20 +224,20 @@ class AddAddress6(Step):
 
     def apply(self) -> None:
         """Simulate the patch, apply it, and wait for the address."""
-        patch = Patch(old=cluster.is_old(self.node))
-        if not cluster.has(self.node, self._name):
+        patch = Patch(old=cluster.is_old_pacemaker(self.node))
+        if not cluster.has_element(self.node, self._name):
             patch.companion(render.address6(self._name, self._ip,
-                                            *place(self._pair.nodes, self._ip)))
+                                            *find_network(self._pair.nodes, self._ip)))
         render.tie_address6(patch, self._pair.site, self._name)
         cluster.require_harmless(self.node, patch, [self._name])
-        self.node.run(cluster.MODIFY, stdin=str(patch), timeout=cluster.SIMULATION)
-        cluster.settle(self.node)
+        self.node.run(cluster.MODIFY, stdin=str(patch), timeout=cluster.SIMULATION_TIMEOUT)
+        cluster.wait_until_idle(self.node)
         _require_started(self.node, self._name, self._ip)
 
 
-def resource_with(node: SiteNode, ip: str) -> str:
+def find_resource(node: SiteNode, ip: str) -> str:
     """Return the resource that has an address, "" if the cluster has none."""
-    return next((resource.identifier for resource in every(model.configuration(node))
+    return next((resource.identifier for resource in all_resources(model.configuration(node))
                  if resource.agent == model.ADDRESS and canonical(resource.value("ip")) == ip), "")
 
 

@@ -29,8 +29,8 @@ MAIL = ""
 
 
 @remote
-def users_of(machine: Machine, directories: Sequence[str], names: Sequence[str]
-             ) -> dict[str, list[str]]:
+def units_using(machine: Machine, directories: Sequence[str], names: Sequence[str]
+                ) -> dict[str, list[str]]:
     """Return the named units that use each directory, plus MAIL if it holds messages."""
     users: dict[str, set[str]] = {directory: set() for directory in directories}
     owners = {directory: os.stat(directory).st_uid for directory in directories}
@@ -45,12 +45,12 @@ def users_of(machine: Machine, directories: Sequence[str], names: Sequence[str]
                             or any(is_within(path, [directory]) for path in paths):
                         users[directory].add(unit)
     for directory in directories:
-        if any(messages.among(*folder) for folder in messages.walk(machine, [directory])):
+        if any(messages.message_files(*folder) for folder in messages.walk(machine, [directory])):
             users[directory].add(MAIL)
     return {directory: sorted(names) for directory, names in users.items()}
 
 
-def current(node: SiteNode) -> Contents:
+def read_site_list(node: SiteNode) -> Contents:
     """Return the site list of a node, or an empty list if the node has none."""
     return contents.parse(node.run(f"cat {contents.FILE}")) if node.exists(contents.FILE) \
         else Contents()
@@ -66,7 +66,7 @@ def publish(pair: Pair, listed: Contents) -> None:
     units.guard(pair.active, listed)
 
 
-class BeginList(Step):
+class CreateSiteList(Step):
     """Write an empty site list, so that the new resources of a converted pair start idle."""
 
     title = "create the list of what moves with the mail"
@@ -100,7 +100,7 @@ class ConfigurePrograms(Step):
 
     def apply(self) -> str:
         """Back up the files, change them, and copy them to the standby."""
-        configuration.keep(self.node, self._rows)
+        configuration.back_up(self.node, self._rows)
         return "\n".join(filter(None, [configuration.configure(self._pair, self._rows),
                                        configuration.copy(self._pair, self._pair.site.contents)]))
 
@@ -115,11 +115,11 @@ class Adoption:
         self.pair = pair
         self.sources = {path: pair.site.contents.mounts[path] for path in directories}
         self.users = users
-        self.begun = 0
+        self.start_time = 0
 
     def is_listed(self) -> bool:
         """Return True if the directories are in the active node's list."""
-        return current(self.pair.active).mounts.keys() >= self.sources.keys()
+        return read_site_list(self.pair.active).mounts.keys() >= self.sources.keys()
 
 
 class CopyDirectories(Step):
@@ -128,7 +128,7 @@ class CopyDirectories(Step):
     def __init__(self, adoption: Adoption) -> None:
         super().__init__(adoption.pair.active)
         self._adoption = adoption
-        self.title = f"copy {errors.listed(list(adoption.sources))} to the mail disk"
+        self.title = f"copy {errors.join_names(list(adoption.sources))} to the mail disk"
 
     def done(self) -> bool:
         """Return True if the directories have moved."""
@@ -141,10 +141,10 @@ class CopyDirectories(Step):
         free = int(self.node.run(f"df --output=avail --block-size=1M {place} | tail -n 1"))
         needed = data.size(self.node, list(adoption.sources), site.contents.machine)
         if free * 0.9 < needed < data.UNKNOWN:
-            raise errors.Failed(f"{errors.listed(list(adoption.sources))} needs {needed} MiB, and "
+            raise errors.Failed(f"{errors.join_names(list(adoption.sources))} needs {needed} MiB, and "
                                 f"{place} has {free} MiB free", remedy="free space on the mail "
                                 "disk, or answer that the directory belongs to the machine")
-        adoption.begun = data.clock(self.node)
+        adoption.start_time = data.clock(self.node)
         data.copy(self.node, adoption.sources, site.contents.machine)
 
 
@@ -159,13 +159,13 @@ class MountDirectories(Step):
         self._site = site = adoption.pair.site
         self._may_start = True
         # A unit with a resource of its own is stopped through Pacemaker, unless it is being added.
-        new = site.contents.guarded.keys() - current(self.node).guarded.keys()
+        new = site.contents.guarded.keys() - read_site_list(self.node).guarded.keys()
         managed = {MAIL, *(unit.name for unit in site.contents.units if not unit.part)} - new
         self._stops_mail = not managed.isdisjoint(adoption.users)
         self._units = [name for name in adoption.users if name not in managed]
         stopped = [*self._units, *([site.title] if self._stops_mail else [])]
-        self.title = f"mount {errors.listed(list(adoption.sources))} from the mail disk" + (
-            f"; {errors.listed(stopped)} stops for a moment" if stopped else "")
+        self.title = f"mount {errors.join_names(list(adoption.sources))} from the mail disk" + (
+            f"; {errors.join_names(stopped)} stops for a moment" if stopped else "")
 
     def done(self) -> bool:
         """Return True if the directories have moved."""
@@ -177,7 +177,7 @@ class MountDirectories(Step):
         with self._mail_stopped() as require_stopped, self._units_stopped():
             _require_disk(adoption.pair)
             last = data.clock(node)
-            data.copy(node, adoption.sources, site.contents.machine, since=adoption.begun)
+            data.copy(node, adoption.sources, site.contents.machine, since=adoption.start_time)
             require_stopped()
             renamed = self._switch()
             for directory in renamed:
@@ -185,23 +185,23 @@ class MountDirectories(Step):
                 old = shlex.quote(directory + BEFORE)
                 node.run(f"find {old} -mindepth 1 -type f -newerct @{last - 1} -printf '%P\\0' | "
                          f"rsync -aAX --numeric-ids --update --from0 --files-from=- {old}/ "
-                         f"{shlex.quote(directory)}/", timeout=data.COPY)
+                         f"{shlex.quote(directory)}/", timeout=data.COPY_TIMEOUT)
         adoption.pair.standby.call(
-            data.set_aside, kept=site.contents.machine, timeout=data.COPY,
+            data.set_aside, kept=site.contents.machine, timeout=data.COPY_TIMEOUT,
             directories=[directory for directory in adoption.sources if directory != "/home"])
 
     def _switch(self) -> list[str]:
         """Add the copies to the site list and mount them. Return the renamed originals."""
         adoption, listed = self._adoption, self._site.contents
         try:
-            publish(adoption.pair, self._extended(current(self.node)))
+            publish(adoption.pair, self._extended(read_site_list(self.node)))
         except errors.Failed:
             if adoption.is_listed():
                 self._mount()
             raise
         try:
             return self.node.call(data.set_aside, directories=list(adoption.sources),
-                                  kept=listed.machine, timeout=data.COPY)
+                                  kept=listed.machine, timeout=data.COPY_TIMEOUT)
         finally:
             self._mount()
 
@@ -213,7 +213,7 @@ class MountDirectories(Step):
             rehearsal.call_agent(self.node, mounts, "start")
         except errors.Failed as error:
             # Pacemaker finds the resource failed, and recovers it before it starts the mail.
-            self.node.ask(f"crm_resource --refresh --resource {mounts.name}")
+            self.node.query(f"crm_resource --refresh --resource {mounts.name}")
             raise errors.Failed(error.reason, remedy="the services that use the directory stay "
                                 "stopped; fix the cause, and run 'mailha setup'") from None
         self._may_start = True
@@ -236,12 +236,12 @@ class MountDirectories(Step):
             self.node.run(f"""for unit in {shlex.join(self._units)}; do
     mkdir -p "/run/systemd/system/$unit.d"
     printf '[Unit]\\nConditionPathExists=!/\\n' >"/run/systemd/system/$unit.d/{HOLD}"
-done; systemctl daemon-reload""", timeout=units.RELOAD)
+done; systemctl daemon-reload""", timeout=units.RELOAD_TIMEOUT)
             units.stop(self.node, self._units)
             yield
         finally:
             if self._may_start:
-                release(self.node)
+                release_units(self.node)
                 units.start(self.node, active)
 
     @contextlib.contextmanager
@@ -253,7 +253,7 @@ done; systemctl daemon-reload""", timeout=units.RELOAD)
         site = self._site
         names = [resource.name for resource in filter(None, [
             site.server[-1], site.mta, site.database]) if self._stops_mail
-            and cluster.has(self.node, resource.name)]
+            and cluster.has_element(self.node, resource.name)]
 
         def require_stopped() -> None:
             for name in names:
@@ -270,19 +270,20 @@ done; systemctl daemon-reload""", timeout=units.RELOAD)
                     f'operation="lt" end="{until}"/></rule><nvpair id="{name}-hold-role" '
                     'name="target-role" value="Stopped"/></meta_attributes></primitive>'))
             if names:
-                cluster.settle(self.node)
+                cluster.wait_until_idle(self.node)
             yield require_stopped
         finally:
             for name in names:
                 self.node.run("cibadmin --delete --xml-text "
                               f"'<meta_attributes id=\"{name}-hold\"/>'")
             if names:
-                cluster.settle(self.node)
+                cluster.wait_until_idle(self.node)
 
 
-def release(node: SiteNode) -> None:
+def release_units(node: SiteNode) -> None:
     """Allow the units that were kept stopped to start again."""
-    node.run(f"rm -f /run/systemd/system/*.d/{HOLD}; systemctl daemon-reload", timeout=units.RELOAD)
+    node.run(f"rm -f /run/systemd/system/*.d/{HOLD}; systemctl daemon-reload",
+             timeout=units.RELOAD_TIMEOUT)
 
 
 def _require_disk(pair: Pair) -> str:
@@ -294,7 +295,7 @@ def _require_disk(pair: Pair) -> str:
     return place
 
 
-class FinishList(Step):
+class CompleteSiteList(Step):
     """Give both nodes the complete list, including units without data, jobs and files."""
 
     title = "give both nodes the list of what moves with the mail"
@@ -310,10 +311,10 @@ class FinishList(Step):
     def apply(self) -> None:
         """Write the list, and remove the guards of the units that are no longer in it."""
         listed = self._pair.site.contents
-        dropped = current(self.node).guarded.keys() - listed.guarded.keys()
+        dropped = read_site_list(self.node).guarded.keys() - listed.guarded.keys()
         publish(self._pair, listed)
         rehearsal.call_agent(self.node, render.mounts(listed), "start")
-        release(self.node)
+        release_units(self.node)
         for node in self._pair.nodes:
             units.unguard(node, dropped)
 
@@ -334,7 +335,7 @@ class SyncWholeSite(Step):
     def apply(self) -> None:
         """Change the parameter. config-sync applies it without a restart of the mail services."""
         self.node.run(f"{self._command} --set-parameter profile --parameter-value site")
-        cluster.settle(self.node)
+        cluster.wait_until_idle(self.node)
 
 
 class SwitchoverTest(cluster.Switchover):

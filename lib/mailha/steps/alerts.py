@@ -17,29 +17,29 @@ from mailha.site.render import Patch
 from mailha.steps import cluster
 from mailha.steps.step import Step
 
-NOBODY = "nobody"
+NO_RECIPIENT = "nobody"
 
-TEST = 120.0
+TEST_TIMEOUT = 120.0
 """Seconds to send a test alert by email and by the webhook."""
 
 
-def trouble_with_address(answer: str) -> str:
+def address_error(answer: str) -> str:
     """Return why an answer is neither an email address nor NO_RECIPIENT, or "" if it is valid."""
-    return "" if answer == NOBODY or re.fullmatch(
+    return "" if answer == NO_RECIPIENT or re.fullmatch(
         r"[\w.+%][\w.+%-]*@[\w-]+(\.[\w-]+)+", answer, re.ASCII) else "that is not an email address"
 
 
-def trouble(source: SiteNode, answer: str) -> str:
+def recipient_error(source: SiteNode, answer: str) -> str:
     """Return why Pacemaker cannot send alerts to an address, or "". source: the active node."""
-    if answer == NOBODY or trouble_with_address(answer):
-        return trouble_with_address(answer)
+    if answer == NO_RECIPIENT or address_error(answer):
+        return address_error(answer)
     return "" if source.test(f"[ -x {alert.SENDMAIL} ]") else \
         f"{source.name} has no {alert.SENDMAIL}: name a relay, or install Postfix there"
 
 
 def relayhost(node: SiteNode) -> str:
     """Return the relayhost of a node's Postfix as HOST:PORT, or "" if it has none."""
-    match = re.match(r"(\[[^]]+\]|[^:,\s]+)(?::(\w+))?", node.ask(programs.READ_RELAYHOST))
+    match = re.match(r"(\[[^]]+\]|[^:,\s]+)(?::(\w+))?", node.query(programs.READ_RELAYHOST))
     if match is None:
         return ""
     port = match[2] or "smtp"
@@ -47,14 +47,14 @@ def relayhost(node: SiteNode) -> str:
     return f"{match[1] if ':' in match[1] else match[1].strip('[]')}:{ports.get(port, port)}"
 
 
-def is_own_host(pair: Pair, host: str) -> bool:
+def is_cluster_host(pair: Pair, host: str) -> bool:
     """Return True if a host name or address refers to a node or to the floating address."""
-    names = {host.lower(), *(line.split()[0] for line in pair.active.ask(
+    names = {host.lower(), *(line.split()[0] for line in pair.active.query(
         f"timeout 20 getent ahosts -- {shlex.quote(host)}").splitlines())}
     local_names = {pair.site.ip, pair.site.ip6, "localhost", "::1", "::", "0.0.0.0",
                    *(node.name.lower() for node in pair.nodes),
                    *(address for node in pair.nodes for address in re.findall(
-                       r"\binet6? ([^/\s]+)", node.ask("ip -oneline address show")))}
+                       r"\binet6? ([^/\s]+)", node.query("ip -oneline address show")))}
     return any(name in local_names or re.fullmatch(r"127(\.\d+){3}", name) for name in names)
 
 
@@ -64,22 +64,22 @@ def is_local_domain(node: SiteNode, domain: str) -> bool:
         and node.test(f"domain={domain.lower()}\n{programs.IS_LOCAL_DOMAIN}")
 
 
-def test_path(node: SiteNode) -> str:
+def test_delivery(node: SiteNode) -> str:
     """Send a test alert by the relay and the webhook. Return the error, or "" on success."""
     try:
         output = node.run('output=$(mailha alert test --here 2>&1) || echo "${output:-no reason}"',
-                          timeout=TEST)
+                          timeout=TEST_TIMEOUT)
     except errors.Failed as error:
         return str(error)
     return "; ".join(re.findall("FAILED: (.*)", output) or output.splitlines())
 
 
-def test(host: SiteNode, recipient: str) -> str:
+def send_test(host: SiteNode, recipient: str) -> str:
     """Send a test alert from a node as Pacemaker would, and return the result as a sentence.
 
     recipient: the administrator's answer.
     """
-    if recipient in ("", NOBODY):
+    if recipient in ("", NO_RECIPIENT):
         return "No alerts are sent. Run 'mailha setup' again to name a relay or a webhook."
     kind, to = (f"{alert.VARIABLE}{name}" for name in ("kind", "recipient"))
     try:
@@ -97,7 +97,7 @@ class RemoveEventAlert(Step):
 
     def done(self) -> bool:
         """Return True if the alert is gone."""
-        return not cluster.has(self.node, model.ALERT)
+        return not cluster.has_element(self.node, model.ALERT)
 
     def apply(self) -> None:
         """Delete the alert's element."""
@@ -121,7 +121,7 @@ class SetRecipient(Step):
 
     def apply(self) -> str:
         """Add the alert or change its recipient, and send a test alert."""
-        patch = Patch(old=cluster.is_old(self.node))
+        patch = Patch(old=cluster.is_old_pacemaker(self.node))
         existing = next(iter(self._alerts()), None)
         if existing is None:
             render.add_alert(patch, self._site, self._recipient)
@@ -131,7 +131,7 @@ class SetRecipient(Step):
                       f"{name}-recipient-1" if first is None else first.attrib["id"],
                       value=self._recipient)
         self.node.run(cluster.MODIFY, stdin=str(patch))
-        return test(self.node, self._recipient)
+        return send_test(self.node, self._recipient)
 
     def _alerts(self) -> list[Element]:
         return [element for element in model.configuration(self.node).section("alerts")

@@ -12,7 +12,7 @@ import shutil
 from typing import Any, Iterator, Sequence
 
 from mailha.common import errors
-from mailha.node.commands import ENVIRONMENT, Finished
+from mailha.node.commands import ENVIRONMENT, ChildResult
 from mailha.node.machine import Machine
 from mailha.site.node import BEFORE, DIRECTORY, remote
 from mailha.steps import repositories as repository_files
@@ -25,7 +25,7 @@ POLICY = "/usr/sbin/policy-rc.d"
 INSTALLING = "/run/mailha-installing"
 """mailha's policy-rc.d applies only while this file exists, so a power cut disables it."""
 TIMEOUT = 3 * 3600.0
-LARGEST = 64 << 20
+MAX_SIZE = 64 << 20
 
 UNATTENDED = {**ENVIRONMENT, "DEBIAN_FRONTEND": "noninteractive", "NEEDRESTART_SUSPEND": "1",
               "APT_LISTCHANGES_FRONTEND": "none", "APT_LISTBUGS_FRONTEND": "none",
@@ -37,7 +37,7 @@ _FORMAT = ("${binary:Package}\\t${db:Status-Status}\\t${Pre-Depends},${Depends}\
            "${Provides}\\n")
 
 
-def _run(machine: Machine, *argv: str) -> Finished:
+def _run(machine: Machine, *argv: str) -> ChildResult:
     """Run a program, whatever its exit code."""
     return machine.children.run(argv, timeout=TIMEOUT, environment=UNATTENDED, accept=range(256))
 
@@ -88,10 +88,10 @@ def cause(output: str) -> str:
     for index, line in enumerate(lines):
         if line.startswith("dpkg: error processing"):
             # The package's script has printed its error just before this line.
-            return errors.plain(" ".join(lines[max(index - 2, 0):index + 2]))
+            return errors.one_line(" ".join(lines[max(index - 2, 0):index + 2]))
     reasons = [line for line in lines if re.search(r"(Depends|Conflicts|Breaks): ", line)] or \
         [line for line in lines if line.startswith(("E: ", "W: Failed", "dpkg: error"))]
-    return errors.plain("; ".join(reasons[:3] or lines[-1:]))
+    return errors.one_line("; ".join(reasons[:3] or lines[-1:]))
 
 
 @remote
@@ -151,7 +151,7 @@ def _simulate(machine: Machine, requests: dict[str, str], options: list[str]) ->
 
 def _debconf(machine: Machine, name: str) -> dict[str, dict[str, str]]:
     path = f"/var/cache/debconf/{name}.dat"
-    text = os.fsdecode(machine.files.read(path, LARGEST)) if machine.files.exists(path) else ""
+    text = os.fsdecode(machine.files.read(path, MAX_SIZE)) if machine.files.exists(path) else ""
     records = (dict(re.findall(r"(?m)^(\w+): (.*)$", stanza)) for stanza in text.split("\n\n"))
     return {record["Name"]: record for record in records if "Name" in record}
 
@@ -194,7 +194,7 @@ def _make_directory(machine: Machine) -> None:
 
 def _restore_policy(machine: Machine) -> None:
     path = machine.root + POLICY
-    if os.path.isfile(path) and INSTALLING.encode() in machine.files.read(POLICY, LARGEST):
+    if os.path.isfile(path) and INSTALLING.encode() in machine.files.read(POLICY, MAX_SIZE):
         machine.files.remove(POLICY)
     if os.path.lexists(path + BEFORE) and not os.path.lexists(path):
         os.rename(path + BEFORE, path)
@@ -234,7 +234,7 @@ def _logged(machine: Machine, *argv: str, stdin: str = "") -> str:
     code = machine.children.run(
         ["sh", "-c", 'umask 022; exec "$@" >>"$0" 2>&1', machine.root + LOG, *argv],
         timeout=TIMEOUT, environment=UNATTENDED, stdin=os.fsencode(stdin), accept=range(256)).code
-    output = os.fsdecode(machine.files.read(LOG, LARGEST)[start:])
+    output = os.fsdecode(machine.files.read(LOG, MAX_SIZE)[start:])
     return (cause(output) or f"exit code {code}") if code else ""
 
 
@@ -295,4 +295,4 @@ def finish(machine: Machine) -> str:
               and _logged(machine, "systemctl", "start", unit)]
     _output(machine, "sync")
     machine.files.remove(UNFINISHED)
-    return f"{errors.listed(failed)} did not start: see {LOG}" if failed else ""
+    return f"{errors.join_names(failed)} did not start: see {LOG}" if failed else ""

@@ -17,28 +17,28 @@ from mailha.site.node import remote
 CHUNK = 4 << 20
 """The size of one read, in bytes."""
 
-PLACES = 256
+SAMPLES = 256
 """The number of samples that are read first, across the disk. They find most data in a second."""
 
-PIECE = 64 << 10
+SAMPLE_SIZE = 64 << 10
 """The size of one sample, in bytes."""
 
 
-class Blocks(NamedTuple):
+class BlockScan(NamedTuple):
     """The result of a scan. size, read: in bytes. has_data: True if a byte is not 0."""
 
     size: int
     read: int
-    found: bool
+    has_data: bool
 
 
 @remote
-def read(machine: Machine, path: str, seconds: float) -> Blocks:
+def read(machine: Machine, path: str, seconds: float) -> BlockScan:
     """Return scan() on this node."""
-    return look(path, seconds)
+    return scan(path, seconds)
 
 
-def look(path: str, seconds: float) -> Blocks:
+def scan(path: str, seconds: float) -> BlockScan:
     """Read samples across a disk, then read from its start until the time is up."""
     file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
@@ -52,15 +52,16 @@ def look(path: str, seconds: float) -> Blocks:
             os.posix_fadvise(file, offset, length, os.POSIX_FADV_DONTNEED)
             return data == zeros[:len(data)]
 
-        for position in {0, max(0, size - PIECE), *range(0, size, max(PIECE, size // PLACES))}:
-            if not is_empty(position, PIECE):
-                return Blocks(size, 0, True)
+        for position in {0, max(0, size - SAMPLE_SIZE),
+                         *range(0, size, max(SAMPLE_SIZE, size // SAMPLES))}:
+            if not is_empty(position, SAMPLE_SIZE):
+                return BlockScan(size, 0, True)
         deadline = time.monotonic() + seconds
         offset = 0
         while offset < size and time.monotonic() < deadline:
             if not is_empty(offset, CHUNK):
-                return Blocks(size, offset, True)
+                return BlockScan(size, offset, True)
             offset += CHUNK
-        return Blocks(size, min(offset, size), False)
+        return BlockScan(size, min(offset, size), False)
     finally:
         os.close(file)

@@ -7,12 +7,12 @@ import re
 from uuid import UUID
 
 from mailha.common import errors
-from mailha.fencing.deadline import WHOLE, Deadline
-from mailha.fencing.ipmi import APPLICATION, LEVELS, PORT, Login, Session
+from mailha.fencing.deadline import ACTION_TIMEOUT, Deadline
+from mailha.fencing.ipmi import APPLICATION, LEVELS, PORT, IpmiLogin, IpmiSession
 from mailha.node.machine import Machine
 from mailha.site import devices
-from mailha.site.devices import BMC_PASSWORD, FencingDevice, SaysOff
-from mailha.site.node import TIMEOUT, SiteNode, Unreachable, remote
+from mailha.site.devices import BMC_PASSWORD, FencingDevice, ReportsOff
+from mailha.site.node import TIMEOUT, NodeUnreachable, SiteNode, remote
 
 IPMI, REDFISH = "fence_ipmi", "fence_bmc_redfish"
 
@@ -22,7 +22,7 @@ GET_SYSTEM_GUID = 0x37
 WRONG_PASSWORD = "has another password for"
 """Part of fence_ipmi's error for a wrong password."""
 
-SEVERAL = "has several systems"
+SEVERAL_SYSTEMS = "has several systems"
 """Part of fence_bmc_redfish's error for the BMC of a whole chassis."""
 
 _SYSTEM = re.compile(r"/redfish/[^\s,;]+[^\s,;.]")
@@ -37,7 +37,7 @@ class SeveralSystems(errors.Failed):
         self.systems = _SYSTEM.findall(reason)
 
 
-def reach(peer: SiteNode, node: str, address: str, user: str, system: str = "") -> FencingDevice:
+def probe(peer: SiteNode, node: str, address: str, user: str, system: str = "") -> FencingDevice:
     """Return the fencing device for a node's BMC, tested from the peer.
 
     Only this address is tried: by IPMI, then by Redfish, then by IPMI with the privilege
@@ -59,13 +59,13 @@ def reach(peer: SiteNode, node: str, address: str, user: str, system: str = "") 
                 return with_certificate(peer, device)
             devices.require_on(peer, device)
             return device
-        except (SaysOff, Unreachable):
+        except (ReportsOff, NodeUnreachable):
             raise
         except errors.Failed as error:
             reason, _, remedy = error.reason.partition("; ")
             if remedy.startswith("install"):
                 raise errors.Failed(reason, remedy=remedy) from None
-            if SEVERAL in reason:
+            if SEVERAL_SYSTEMS in reason:
                 raise SeveralSystems(reason) from None
             # The agents' other remedies are about their options, which do not apply here.
             failures.setdefault(name, reason)
@@ -94,35 +94,35 @@ def with_certificate(peer: SiteNode, device: FencingDevice) -> FencingDevice:
     return device
 
 
-def login(address: str, user: str, password: str, privilege: str) -> Login:
+def login(address: str, user: str, password: str, privilege: str) -> IpmiLogin:
     """Return the IPMI login for a BMC."""
-    return Login(address, PORT, user.encode(), password.encode(), level=LEVELS[privilege])
+    return IpmiLogin(address, PORT, user.encode(), password.encode(), level=LEVELS[privilege])
 
 
-def identity(credentials: Login) -> str:
+def read_guid(credentials: IpmiLogin) -> str:
     """Return the system GUID that a BMC reports, or "" if it has none."""
-    session = Session(credentials, Deadline(WHOLE))
+    session = IpmiSession(credentials, Deadline(ACTION_TIMEOUT))
     try:
-        code, data = session.ask(APPLICATION, GET_SYSTEM_GUID)
+        code, data = session.request(APPLICATION, GET_SYSTEM_GUID)
     finally:
         session.close()
     return data[:16].hex() if not code and len(data) >= 16 and any(data) else ""
 
 
 @remote
-def ask_identity(machine: Machine, address: str, user: str, privilege: str,
-                 program: str = BMC_PASSWORD) -> str:
+def query_guid(machine: Machine, address: str, user: str, privilege: str,
+               program: str = BMC_PASSWORD) -> str:
     """Return the system GUID of a BMC. program: prints the password on this node."""
     password = machine.children.run([program], timeout=TIMEOUT).stdout.decode().rstrip("\n")
-    return identity(login(address, user, password, privilege))
+    return read_guid(login(address, user, password, privilege))
 
 
-def own_address(node: SiteNode) -> str:
+def local_bmc_address(node: SiteNode) -> str:
     """Return the address of a node's BMC as read on that node, or "" if it cannot be read."""
-    return node.ask("ipmitool lan print 2>/dev/null | sed -n 's/^IP Address  *: //p'")
+    return node.query("ipmitool lan print 2>/dev/null | sed -n 's/^IP Address  *: //p'")
 
 
-def is_of(identity: str, machine: str) -> bool:
+def matches_uuid(identity: str, machine: str) -> bool:
     """Return True if the GUID from a BMC equals the UUID that a machine's firmware reports.
 
     BMCs differ in the byte order: that of IPMI (last byte first), that of SMBIOS, or as written.

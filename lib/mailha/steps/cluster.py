@@ -11,13 +11,13 @@ import re
 from typing import Callable, Collection, Mapping, Sequence
 from xml.etree import ElementTree
 
-from mailha.cluster.cib import every
+from mailha.cluster.cib import all_resources
 from mailha.cluster.constraints import started_after
 from mailha.common import errors
 from mailha.prove import scheduler
 from mailha.site import model, render
 from mailha.site.model import Pair, Site
-from mailha.site.node import DIRECTORY, SiteNode, how_to_install, in_time
+from mailha.site.node import DIRECTORY, SiteNode, install_hint, wait_until
 from mailha.site.render import Patch
 from mailha.steps import drbd
 from mailha.steps.state import COMMITTED, STOPPED
@@ -28,13 +28,13 @@ DRAFT = f"{DIRECTORY}/new.xml"
 
 MODIFY = "cibadmin --modify --allow-create --scope configuration --xml-pipe"
 
-SERVING = 900.0
+SERVING_TIMEOUT = 900.0
 """Seconds to wait until the site runs in the cluster. Databases may need to recover first."""
 
-SIMULATION = 120.0
+SIMULATION_TIMEOUT = 120.0
 
 
-def is_old(node: SiteNode) -> bool:
+def is_old_pacemaker(node: SiteNode) -> bool:
     """Return True if Pacemaker is older than 2.1."""
     version = re.search(r"(\d+)\.(\d+)", node.run("crm_mon --version || :"))
     return version is not None and (int(version[1]), int(version[2])) < (2, 1)
@@ -53,7 +53,7 @@ def require_agents(nodes: Sequence[SiteNode], agents: Collection[str]) -> None:
                     else "fence-agents" if "/sbin/" in path else "resource-agents"
                 raise errors.Failed(
                     f"{path} does not exist on {node.name}",
-                    remedy=f"{how_to_install(node, package)} (Ubuntu has resource-agents-extra, "
+                    remedy=f"{install_hint(node, package)} (Ubuntu has resource-agents-extra, "
                            "and LINBIT has drbd-pacemaker)")
 
 
@@ -64,7 +64,7 @@ def draft(node: SiteNode, patch: Patch) -> str:
     """
     document = node.run(f"umask 077; mkdir -p {DIRECTORY}; cibadmin --query >{DRAFT}\n"
                         f"CIB_file={DRAFT} {MODIFY}; cat {DRAFT}", stdin=str(patch),
-                        timeout=SIMULATION)
+                        timeout=SIMULATION_TIMEOUT)
     render.validate(document)
     return document
 
@@ -75,33 +75,33 @@ def require_harmless(node: SiteNode, patch: Patch, expected: Collection[str] = (
     expected: the resources that Pacemaker may start, stop or move.
     """
     draft(node, patch)
-    if "invalid transition" in node.ask(f"crm_simulate --quiet --simulate --xml-file {DRAFT} "
-                                        '--node-fail "$(crm_node --name)" 2>&1 || :',
-                                        timeout=SIMULATION).lower():
+    if "invalid transition" in node.query(f"crm_simulate --quiet --simulate --xml-file {DRAFT} "
+                                          '--node-fail "$(crm_node --name)" 2>&1 || :',
+                                          timeout=SIMULATION_TIMEOUT).lower():
         raise errors.Failed("the new constraints would create an ordering loop, so no failover "
                             "would be possible", remedy="order the disks before all other "
                             f"resources; {DRAFT} contains the simulated configuration")
     graph = f"{DIRECTORY}/graph"
     transition = node.run(
         f"umask 077; crm_simulate --quiet --run --xml-file {DRAFT} --save-graph {graph}"
-        f" >/dev/null 2>&1 || :\ncat {graph}; rm -f {graph} {DRAFT}", timeout=SIMULATION)
+        f" >/dev/null 2>&1 || :\ncat {graph}; rm -f {graph} {DRAFT}", timeout=SIMULATION_TIMEOUT)
     affected = {action.resource or f"{action.operation} {action.node}"
                 for action in scheduler.parse(transition.encode()).actions
                 if not action.pseudo and action.operation not in ("monitor", "notify", "cancel")
                 } - {*patch.resources(), *expected}
     if affected:
         raise errors.Failed(
-            f"Pacemaker would also start, stop or move {errors.listed(sorted(affected))}",
+            f"Pacemaker would also start, stop or move {errors.join_names(sorted(affected))}",
             remedy="see 'crm_mon -1rf' and 'mailha check', and run 'mailha setup' again when the "
                    "cluster is idle")
 
 
-def settle(node: SiteNode) -> None:
+def wait_until_idle(node: SiteNode) -> None:
     """Wait until Pacemaker has nothing left to do. Raises errors.Failed."""
-    node.run(f"crm_resource --wait --timeout {SERVING:.0f}", timeout=SERVING + 30)
+    node.run(f"crm_resource --wait --timeout {SERVING_TIMEOUT:.0f}", timeout=SERVING_TIMEOUT + 30)
 
 
-def has(node: SiteNode, identifier: str) -> bool:
+def has_element(node: SiteNode, identifier: str) -> bool:
     """Return True if the configuration has an element. Raises errors.Failed without a cluster."""
     return model.configuration(node).by_id(identifier) is not None
 
@@ -123,8 +123,8 @@ class ApplyPatch(Step):
         """Simulate the patch, apply it, and wait for Pacemaker."""
         patch = self._patch()
         require_harmless(self.node, patch)
-        self.node.run(MODIFY, stdin=str(patch), timeout=SIMULATION)
-        settle(self.node)
+        self.node.run(MODIFY, stdin=str(patch), timeout=SIMULATION_TIMEOUT)
+        wait_until_idle(self.node)
 
 
 class ChangeResources(Step):
@@ -138,25 +138,25 @@ class ChangeResources(Step):
     def done(self) -> bool:
         """Return True if the resources have the values."""
         return all(resource.value(name) == value
-                   for resource in every(model.configuration(self.node))
+                   for resource in all_resources(model.configuration(self.node))
                    for name, value in self._values.get(resource.identifier, {}).items())
 
     def simulate(self) -> Patch:
         """Return the patch. Raises errors.Failed if it would restart unrelated resources."""
-        running, patch = model.configuration(self.node), Patch(old=is_old(self.node))
+        running, patch = model.configuration(self.node), Patch(old=is_old_pacemaker(self.node))
         for name, values in self._values.items():
             render.set_parameters(patch, running, name, values)
         # Pacemaker may restart a failing fencing device at any time.
         require_harmless(self.node, patch, [
             *(later for name in self._values for later in started_after(running, name)),
-            *(resource.identifier for resource in every(running)
+            *(resource.identifier for resource in all_resources(running)
               if resource.standard == "stonith")])
         return patch
 
     def apply(self) -> None:
         """Simulate the patch, apply it, and wait for Pacemaker."""
-        self.node.run(MODIFY, stdin=str(self.simulate()), timeout=SIMULATION)
-        settle(self.node)
+        self.node.run(MODIFY, stdin=str(self.simulate()), timeout=SIMULATION_TIMEOUT)
+        wait_until_idle(self.node)
 
 
 class LoadSite(Step):
@@ -172,21 +172,22 @@ class LoadSite(Step):
         """Return True if the cluster has the group. After a boot, wait for the cluster first."""
         if not self.node.exists(COMMITTED):
             return False
-        in_time(SIMULATION, lambda: self.node.test("cibadmin --query --scope nodes | grep uname"))
-        return has(self.node, self._site.contents.group)
+        wait_until(SIMULATION_TIMEOUT,
+                   lambda: self.node.test("cibadmin --query --scope nodes | grep uname"))
+        return has_element(self.node, self._site.contents.group)
 
     def apply(self) -> None:
         """Apply the patch."""
-        patch = render.new_pair(self._site, old=is_old(self.node))
+        patch = render.new_pair(self._site, old=is_old_pacemaker(self.node))
         render.first_start(patch, self._site, self.node.run("date -u -d '1 hour' +%FT%TZ"))
-        self.node.run(MODIFY, stdin=str(patch), timeout=SIMULATION)
+        self.node.run(MODIFY, stdin=str(patch), timeout=SIMULATION_TIMEOUT)
 
 
-def serves(node: SiteNode, site: Site) -> str:
+def serving_node(node: SiteNode, site: Site) -> str:
     """Return the node that runs all resources of a site, or "" if no node does."""
     required = {resource.name for resource in render.start_order(site)
                 if site.needs_database or resource is not site.database} | {site.sync}
-    status = ElementTree.fromstring(node.ask("crm_mon -1r --output-as=xml") or "<none/>")
+    status = ElementTree.fromstring(node.query("crm_mon -1r --output-as=xml") or "<none/>")
     started = {element.get("id"): place.get("name", "") for element in status.iter("resource")
                for place in element.findall("node") if element.get("id") in required
                and element.get("role") == "Started" and element.get("failed") != "true"
@@ -206,13 +207,13 @@ class WaitForSite(Step):
 
     def done(self) -> bool:
         """Return True if the constraint of the first start is gone."""
-        return not has(self.node, render.first_start_name(self._site))
+        return not has_element(self.node, render.first_start_name(self._site))
 
     def apply(self) -> str:
         """Wait, and remove the constraint."""
-        if not in_time(SERVING, lambda: serves(self.node, self._site)):
+        if not wait_until(SERVING_TIMEOUT, lambda: serving_node(self.node, self._site)):
             raise errors.Failed(f"{self._site.title} does not run in the cluster after "
-                                f"{SERVING:.0f} s",
+                                f"{SERVING_TIMEOUT:.0f} s",
                                 remedy="'mailha check' and 'crm_mon -1rf' show why")
         self.node.run(f"rm -f {STOPPED}; cibadmin --delete --xml-text "
                       f"'<rsc_location id=\"{render.first_start_name(self._site)}\"/>'")
@@ -247,10 +248,10 @@ def move(node: SiteNode, resource: str, target: str) -> None:
     command = f"crm_resource --quiet --resource {resource}"
     try:
         node.run(f"{command} --move --node {target} --lifetime PT30M")
-        settle(node)
+        wait_until_idle(node)
     finally:
         node.run(f"{command} --clear")
-    settle(node)
+    wait_until_idle(node)
 
 
 class Switchover(Step):
@@ -265,7 +266,7 @@ class Switchover(Step):
 
     def done(self) -> bool:
         """Return True if the site runs on this node."""
-        return serves(self.node, self._site) == self.node.name
+        return serving_node(self.node, self._site) == self.node.name
 
     def apply(self) -> None:
         """Switch over, and wait. Raises errors.Failed if the site does not start here."""

@@ -17,16 +17,16 @@ from typing import Iterator, Sequence
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.products import programs
-from mailha.products.postfix.agent import USUAL_QUEUE
+from mailha.products.postfix.agent import DEFAULT_QUEUE
 from mailha.products.programs import Program
 from mailha.services import contents
 from mailha.services.contents import Contents
 from mailha.site.model import Pair
-from mailha.site.node import BEFORE, KEY, KNOWN_HOSTS, SiteNode, in_time, remote, rsync
+from mailha.site.node import BEFORE, KEY, KNOWN_HOSTS, SiteNode, remote, rsync, wait_until
 from mailha.site.packages import PackageDatabase, matcher
 from mailha.site.places import is_within
 from mailha.steps import corosync, units
-from mailha.steps.data import COPY
+from mailha.steps.data import COPY_TIMEOUT
 from mailha.steps.state import REPLACED, Uncommitted
 from mailha.steps.step import Step
 from mailha.sync import accounts, node_identity, peers, selection
@@ -35,13 +35,13 @@ from mailha.sync.scanning import FILE, Scanner
 OVERWRITTEN = "/var/lib/mailha/before-setup"
 """Where the standby keeps its files that the first copy has replaced or removed."""
 
-SENDER = 20.0
+SENDER_TIMEOUT = 20.0
 """Seconds for the sender of config-sync to start, or to restart after a change of its profile."""
 
-SCAN = 600.0
-LARGEST = 1 << 20
+SCAN_TIMEOUT = 600.0
+MAX_SIZE = 1 << 20
 
-_SKELETONS = ("/var/log", "/var/cache", USUAL_QUEUE)
+_SKELETONS = ("/var/log", "/var/cache", DEFAULT_QUEUE)
 """These directories do not move, but a service may need a subdirectory that was created by hand."""
 
 _COMMENT = re.compile(rb"(^|\s)#.*$|^\s*(;|//).*$", re.MULTILINE)
@@ -52,10 +52,10 @@ _SERVER = re.compile(rb"(?:\bldaps?://|(?:\b|_)hosts?\s*=\s*[\"']?(?:inet:)?)([\
 
 def _texts(machine: Machine, listed: str) -> Iterator[tuple[str, bytes]]:
     """Yield each text file that is copied to the standby, without its comments."""
-    selected = selection.of_site(machine, contents.parse(listed))
+    selected = selection.select_site(machine, contents.parse(listed))
     for path, entry in Scanner(machine, selected).scan().entries.items():
-        if entry.kind == FILE and entry.size <= LARGEST and not _is_unused(path):
-            text = machine.files.read(path, LARGEST)
+        if entry.kind == FILE and entry.size <= MAX_SIZE and not _is_unused(path):
+            text = machine.files.read(path, MAX_SIZE)
             if b"\0" not in text:
                 yield path, _COMMENT.sub(b"", text)
 
@@ -76,7 +76,7 @@ def bound_files(machine: Machine, listed: str, others: Sequence[str], running: S
         return bool(sources) and sources.isdisjoint(running)
 
     local = node_identity.Identity(
-        "", node_identity.gather(machine, contents.parse(listed).floating).addresses)
+        "", node_identity.read_identity(machine, contents.parse(listed).floating).addresses)
     peer = node_identity.Identity("", others)
     # An address with a prefix length other than /32 means a whole network.
     return {path: address for path, text in _texts(machine, listed)
@@ -85,22 +85,23 @@ def bound_files(machine: Machine, listed: str, others: Sequence[str], running: S
 
 
 @remote
-def own_files(machine: Machine, listed: str) -> list[str]:
+def node_specific_files(machine: Machine, listed: str) -> list[str]:
     """Return the files outside of the site's packages that have an address of this node."""
     site = contents.parse(listed)
-    local = node_identity.Identity("", node_identity.gather(machine, site.floating).addresses)
+    local = node_identity.Identity("",
+                                   node_identity.read_identity(machine, site.floating).addresses)
     return [path for path, text in _texts(machine, listed)
             if not is_within(path, site.owned) and local.found_in(text)]
 
 
-def keep_own_files(pair: Pair) -> list[str]:
+def exclude_node_specific_files(pair: Pair) -> list[str]:
     """Exclude the files in which each node has its own address from the copy, and return them.
 
     A script of the administrator may set up the network. If it were copied, both nodes would have
     the same address after the next boot.
     """
     listed = pair.site.contents
-    first, second = (node.call(own_files, listed=listed.to_json(), timeout=SCAN)
+    first, second = (node.call(node_specific_files, listed=listed.to_json(), timeout=SCAN_TIMEOUT)
                      for node in pair.nodes)
     paths = [path for path in first if path in second and len({
         node.run(f"sha256sum <{shlex.quote(path)}") for node in pair.nodes}) > 1]
@@ -140,7 +141,8 @@ def configure(pair: Pair, rows: Sequence[Program]) -> str:
     """Apply rows of the table of programs on the active node; return their warnings."""
     nodes = fixed_addresses(pair)
     return "\n".join(filter(None, (
-        pair.active.run(programs.script(row.configure, pair.site.ip, nodes), timeout=SCAN)
+        pair.active.run(programs.with_variables(row.configure, pair.site.ip, nodes),
+                        timeout=SCAN_TIMEOUT)
         for row in rows if row.configure)))
 
 
@@ -149,7 +151,7 @@ def files_of(rows: Sequence[Program]) -> str:
     return " ".join(dict.fromkeys(pattern for row in rows for pattern in row.files))
 
 
-def keep(node: SiteNode, rows: Sequence[Program]) -> None:
+def back_up(node: SiteNode, rows: Sequence[Program]) -> None:
     """Back up the files that these rows change, unless an earlier setup has done so."""
     node.run(f"""for file in {files_of(rows)}; do
     case $file in */*.d/*) continue ;; esac
@@ -164,8 +166,8 @@ class Configure(Uncommitted):
 
     def apply(self) -> str:
         """Back up the files for a rollback, and change them."""
-        rows = programs.of_site(self.site.contents)
-        units.note_running(self.node, self.site.contents)
+        rows = programs.rows_for_site(self.site.contents)
+        units.record_running(self.node, self.site.contents)
         # The list is written last, because a rollback restores nothing without it.
         self.node.run(f"""rm -rf {REPLACED}; mkdir -p {REPLACED}
 for file in {files_of(rows)}; do
@@ -204,7 +206,7 @@ done <{REPLACED}/list; rm -r {REPLACED}""")
 @remote
 def _selected(machine: Machine, listed: str) -> dict[str, list[str]]:
     """Return the paths that are copied, and the directories and logs that must only exist."""
-    scan = Scanner(machine, selection.of_site(machine, contents.parse(listed))).scan()
+    scan = Scanner(machine, selection.select_site(machine, contents.parse(listed))).scan()
     large = [path for path, reason in scan.left_out.items() if reason.endswith("MiB")]
     skeleton, logs = [], []
     for top in _SKELETONS:
@@ -223,12 +225,12 @@ def _selected(machine: Machine, listed: str) -> dict[str, list[str]]:
 def _remove_others(machine: Machine, listed: str, paths: Sequence[str]) -> None:
     """Move away the files that only this node has in the directories of the site's packages."""
     site, selected = contents.parse(listed), set(paths)
-    present = Scanner(machine, selection.of_site(machine, site)).scan().entries
+    present = Scanner(machine, selection.select_site(machine, site)).scan().entries
     for path in sorted(present):
         if path not in selected and is_within(path, site.owned) and os.path.lexists(path):
             os.makedirs(os.path.dirname(OVERWRITTEN + path), exist_ok=True)
             machine.children.run(["mv", "-T", "--backup=numbered", path, OVERWRITTEN + path],
-                                 timeout=SCAN)
+                                 timeout=SCAN_TIMEOUT)
 
 
 @remote
@@ -238,7 +240,7 @@ def _make_way_for_links(machine: Machine, links: Sequence[str]) -> None:
         if os.path.isdir(path) and not os.path.islink(path):
             os.makedirs(os.path.dirname(OVERWRITTEN + path), exist_ok=True)
             shutil.rmtree(OVERWRITTEN + path, ignore_errors=True)
-            machine.children.run(["mv", "-T", path, OVERWRITTEN + path], timeout=SCAN)
+            machine.children.run(["mv", "-T", path, OVERWRITTEN + path], timeout=SCAN_TIMEOUT)
 
 
 @remote
@@ -254,26 +256,26 @@ def _receive_accounts(machine: Machine, listed: str, text: str) -> list[str]:
 def copy(pair: Pair, site: Contents) -> str:
     """Give the standby the configuration and the accounts of the site; return warnings."""
     active, standby, listed = pair.active, pair.standby, site.to_json()
-    selected = active.call(_selected, listed=listed, timeout=SCAN)
+    selected = active.call(_selected, listed=listed, timeout=SCAN_TIMEOUT)
     standby.run(f"mkdir -p -m 700 {OVERWRITTEN}")
-    standby.call(_remove_others, listed=listed, paths=selected["paths"], timeout=SCAN)
-    standby.call(_make_way_for_links, timeout=SCAN,
+    standby.call(_remove_others, listed=listed, paths=selected["paths"], timeout=SCAN_TIMEOUT)
+    standby.call(_make_way_for_links, timeout=SCAN_TIMEOUT,
                  links=[path for path in site.files if not path.endswith("/")])
     # Owners are copied by name, because the accounts of the operating system keep their ids.
     for paths, options in ((selected["paths"], ["--checksum", "--force", "--backup",
                                                 f"--backup-dir={OVERWRITTEN}"]),
                            (selected["skeleton"], ["--ignore-existing", "--keep-dirlinks"])):
         rsync(active, standby, ["-dlptgoAXR", "--from0", "--files-from=-", "--ignore-missing-args",
-                                *options], "/", "/", stdin="\0".join(paths), timeout=COPY)
+                                *options], "/", "/", stdin="\0".join(paths), timeout=COPY_TIMEOUT)
     if selected["logs"]:
-        owners = active.ask(f"stat -c '%U %G %a %n' -- {shlex.join(selected['logs'])}")
+        owners = active.query(f"stat -c '%U %G %a %n' -- {shlex.join(selected['logs'])}")
         standby.run('while read -r user group mode path; do [ -e "$path" ] || install -o "$user" '
                     '-g "$group" -m "$mode" /dev/null "$path" || :; done', stdin=f"{owners}\n")
     warnings = standby.call(_receive_accounts, listed=listed,
                             text=active.call(_accounts, listed=listed))
     standby.run("systemctl daemon-reload; systemd-tmpfiles --create >/dev/null 2>&1 || :\n"
                 "ldconfig || :; ! systemctl is-active --quiet apparmor || systemctl reload apparmor"
-                " || :", timeout=SCAN)
+                " || :", timeout=SCAN_TIMEOUT)
     return "\n".join(warnings)
 
 
@@ -311,7 +313,7 @@ class PairNodes(Step):
                                   *(f"--ssh-option={option}" for option in options)]))
 
 
-class RelayOwnMail(Step):
+class RelayLocalMail(Step):
     """Relay the mail of a node's local programs while it is the standby."""
 
     title = "relay the mail of the node's local programs through the floating address"
@@ -328,11 +330,11 @@ class RelayOwnMail(Step):
     def apply(self) -> None:
         """Configure and enable the null client."""
         for row in self._rows:
-            self.node.run(programs.script(row.standby, self._pair.site.ip, [],
-                                          _origin(self._pair.active)))
+            self.node.run(programs.with_variables(row.standby, self._pair.site.ip, [],
+                                                  _origin(self._pair.active)))
 
 
-class AddressOwnMail(Step):
+class SetRelayOrigin(Step):
     """Give the standby's Postfix the myorigin of the active node, in a running pair.
 
     Earlier releases did not set it, and the administrator may have changed it since.
@@ -347,16 +349,17 @@ class AddressOwnMail(Step):
     def done(self) -> bool:
         """Return True if the node has no relay for local mail, or the relay has this myorigin."""
         return not self.node.exists(programs.STANDBY_POSTFIX_FILE) \
-            or self.node.ask(programs.READ_RELAY_ORIGIN) == _origin(self._active)
+            or self.node.query(programs.READ_RELAY_ORIGIN) == _origin(self._active)
 
     def apply(self) -> None:
         """Change the settings. The unit does not run on the active node."""
-        self.node.run(programs.script(programs.CHANGE_RELAY_ORIGIN, "", [], _origin(self._active)))
+        self.node.run(programs.with_variables(programs.CHANGE_RELAY_ORIGIN, "", [],
+                                              _origin(self._active)))
 
 
 def _origin(active: SiteNode) -> str:
     """Return the domain that Postfix on the active node appends to "root", or Postfix's default."""
-    return active.ask(programs.READ_ORIGIN) or "$myhostname"
+    return active.query(programs.READ_ORIGIN) or "$myhostname"
 
 
 class PushConfiguration(Step):
@@ -378,12 +381,13 @@ class PushConfiguration(Step):
 
         def is_pushed() -> bool:
             try:
-                self.node.run(f"mailha sync push {self._resource} --timeout {SCAN:.0f}",
-                              timeout=SCAN + 30)
+                self.node.run(f"mailha sync push {self._resource} --timeout {SCAN_TIMEOUT:.0f}",
+                              timeout=SCAN_TIMEOUT + 30)
             except errors.Failed as error:
                 failures.append(error)
                 return False
             return True
 
-        return None if in_time(SENDER, is_pushed) else "warning: the standby lacks a part of the " \
+        return None if wait_until(SENDER_TIMEOUT,
+                                  is_pushed) else "warning: the standby lacks a part of the " \
             f"configuration: {failures[-1]}; 'mailha sync status' shows more"

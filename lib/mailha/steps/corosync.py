@@ -12,7 +12,7 @@ from typing import Callable, NamedTuple, Sequence
 
 from mailha.cluster import boot, quorum
 from mailha.common import errors
-from mailha.site.node import SiteNode, in_time
+from mailha.site.node import SiteNode, wait_until
 from mailha.steps.step import Step
 
 FILE = "/etc/corosync/corosync.conf"
@@ -21,10 +21,10 @@ KEY = "/etc/corosync/authkey"
 CIB = "/var/lib/pacemaker/cib"
 """Where each node keeps the configuration of the cluster."""
 
-MOST_LINKS = 2
+MAX_LINKS = 2
 """The maximum number of networks that Corosync uses."""
 
-INSIDE = ("veth", "tun", "dummy")
+VIRTUAL_TYPES = ("veth", "tun", "dummy")
 """The interface types that lead to a container, to a virtual machine, or nowhere."""
 
 TWO_NODES = """\
@@ -35,12 +35,12 @@ quorum {
 }
 """
 
-STOP = 300.0
-START = 120.0
+STOP_TIMEOUT = 300.0
+START_TIMEOUT = 120.0
 """Seconds until both nodes see each other. The first election waits 20 s for others."""
 
 
-class Card(NamedTuple):
+class NetworkCard(NamedTuple):
     """A network interface and its address, such as "192.0.2.11/24"."""
 
     name: str
@@ -51,13 +51,13 @@ class CommonNetwork(NamedTuple):
     """A network of both machines. cards: the interface of each, in the order of the hosts."""
 
     network: ipaddress.IPv4Network
-    cards: tuple[Card, ...]
+    cards: tuple[NetworkCard, ...]
 
 
-def cards(host: SiteNode) -> list[Card]:
+def cards(host: SiteNode) -> list[NetworkCard]:
     """Return the addresses of a machine. The interface of the default route comes first."""
-    addresses = [Card(link["ifname"],
-                      ipaddress.IPv4Interface(f"{info['local']}/{info['prefixlen']}"))
+    addresses = [NetworkCard(link["ifname"],
+                             ipaddress.IPv4Interface(f"{info['local']}/{info['prefixlen']}"))
                  for link in json.loads(host.run("ip -json -4 address show scope global"))
                  for info in link.get("addr_info", []) if info.get("local")
                  and not info.get("secondary")]
@@ -65,7 +65,7 @@ def cards(host: SiteNode) -> list[Card]:
     return sorted(addresses, key=lambda card: card.name != first)
 
 
-def common(hosts: Sequence[SiteNode]) -> list[CommonNetwork]:
+def common_networks(hosts: Sequence[SiteNode]) -> list[CommonNetwork]:
     """Return the networks in which all machines have an address. The clients' network is first.
 
     The bridges of Docker and libvirt are left out, because they do not connect the machines. They
@@ -81,13 +81,14 @@ def common(hosts: Sequence[SiteNode]) -> list[CommonNetwork]:
             if len({card.interface for card in network.cards}) == len(hosts)]
 
 
-def _connected(host: SiteNode) -> list[Card]:
+def _connected(host: SiteNode) -> list[NetworkCard]:
     """Return the addresses of a machine, except on bridges without a physical interface."""
     links = json.loads(host.run("ip -json -details link show"))
     kinds = {link["ifname"]: link.get("linkinfo", {}).get("info_kind") for link in links}
     # In a container the external interface is a veth, too.
     external = {_default_route(host).get("dev"),
-                *(link.get("master") for link in links if kinds[link["ifname"]] not in INSIDE)}
+                *(link.get("master")
+                  for link in links if kinds[link["ifname"]] not in VIRTUAL_TYPES)}
     return [card for card in cards(host)
             if kinds.get(card.name) != "bridge" or card.name in external]
 
@@ -105,15 +106,15 @@ def _default_route(host: SiteNode) -> dict[str, str]:
 
 def is_virtual(node: SiteNode) -> bool:
     """Return True if a node is a virtual machine."""
-    return node.ask("systemd-detect-virt --vm") not in ("", "none")
+    return node.query("systemd-detect-virt --vm") not in ("", "none")
 
 
-def text(hosts: Sequence[SiteNode], links: Sequence[CommonNetwork]) -> str:
+def render_config(hosts: Sequence[SiteNode], links: Sequence[CommonNetwork]) -> str:
     """Return the text of corosync.conf. All other settings keep Corosync's defaults."""
     nodes = ""
     for number, host in enumerate(hosts):
         addresses = "".join(f"        ring{ring}_addr: {link.cards[number].interface.ip}\n"
-                            for ring, link in enumerate(links[:MOST_LINKS]))
+                            for ring, link in enumerate(links[:MAX_LINKS]))
         nodes += (f"    node {{\n        name: {host.name}\n        nodeid: {number + 1}\n"
                   f"{addresses}    }}\n")
     return f"""# Made by 'mailha setup'; the same on both nodes.
@@ -136,10 +137,10 @@ nodelist {{
 
 def settings(node: SiteNode) -> dict[str, str]:
     """Return the values in the corosync.conf of a node, by their dotted names."""
-    return quorum.settings(node.ask(f"cat {FILE}"))[0]
+    return quorum.settings(node.query(f"cat {FILE}"))[0]
 
 
-def around(text: str, name: str) -> tuple[str, str, str]:
+def split_section(text: str, name: str) -> tuple[str, str, str]:
     """Split corosync.conf into the text before a section, the section, and the text after it.
 
     Raises errors.Failed if there is no such section.
@@ -168,8 +169,8 @@ def edit(nodes: Sequence[SiteNode], change: Callable[[str], str]) -> None:
 
 def members(host: SiteNode) -> set[str]:
     """Return the nodes that a machine sees online. The set is empty if no cluster runs."""
-    output = host.ask("timeout 10 crm_mon -1 --output-as=text 2>/dev/null "
-                      "| sed -n 's/.*Online: \\[ *\\(.*\\) *\\].*/\\1/p'")
+    output = host.query("timeout 10 crm_mon -1 --output-as=text 2>/dev/null "
+                        "| sed -n 's/.*Online: \\[ *\\(.*\\) *\\].*/\\1/p'")
     return set(output.split())
 
 
@@ -179,14 +180,14 @@ def is_up(hosts: Sequence[SiteNode]) -> bool:
     return all(members(host) == names for host in hosts)
 
 
-def has_both(nodes: Sequence[SiteNode]) -> bool:
+def both_online(nodes: Sequence[SiteNode]) -> bool:
     """Return True if each node has two nodes online and in service, whatever their names."""
     return all(len(members(node)) == 2 for node in nodes)
 
 
 def require_both(nodes: Sequence[SiteNode]) -> None:
     """Raise errors.Failed unless has_both()."""
-    if not has_both(nodes):
+    if not both_online(nodes):
         raise errors.Failed(f"{' and '.join(node.name for node in nodes)} are not both online and "
                             "in service", remedy="'mailha status' shows what to do")
 
@@ -204,22 +205,23 @@ class ConfigureCorosync(Step):
 
     def done(self) -> bool:
         """Return True if the node has both nodes' addresses, and the key of the first one."""
-        configured = set(re.findall(r"^\s*ring\d_addr:\s*(\S+)", self.node.ask(f"cat {FILE}"),
+        configured = set(re.findall(r"^\s*ring\d_addr:\s*(\S+)", self.node.query(f"cat {FILE}"),
                                     re.MULTILINE))
-        expected = {str(card.interface.ip) for link in self._links[:MOST_LINKS]
+        expected = {str(card.interface.ip) for link in self._links[:MAX_LINKS]
                     for card in link.cards}
-        own_key, first_key = (node.ask(f"sha256sum {KEY}") for node in (self.node, self._nodes[0]))
+        own_key, first_key = (node.query(f"sha256sum {KEY}")
+                              for node in (self.node, self._nodes[0]))
         return configured == expected and own_key == first_key != ""
 
     def apply(self) -> None:
         """Write key and configuration. Raises errors.Failed on a node of another cluster."""
         require_no_resources(self.node)
         first = self._nodes[0]
-        key, configuration = (secrets.token_hex(128), text(self._nodes, self._links)) \
+        key, configuration = (secrets.token_hex(128), render_config(self._nodes, self._links)) \
             if self.node is first else (first.run(f"cat {KEY}"), first.run(f"cat {FILE}") + "\n")
-        self.node.keep(FILE)
+        self.node.back_up(FILE)
         # Debian starts a cluster of one node, "node1", when the packages are installed.
-        self.node.run(f"systemctl stop pacemaker corosync; rm -f {CIB}/cib*", timeout=STOP)
+        self.node.run(f"systemctl stop pacemaker corosync; rm -f {CIB}/cib*", timeout=STOP_TIMEOUT)
         self.node.write(KEY, key, 0o400)
         self.node.write(FILE, configuration)
 
@@ -246,7 +248,7 @@ class StartCluster(Step):
         """Enable and start both units."""
         self.node.run("for unit in corosync pacemaker; do systemctl is-enabled --quiet $unit "
                       "|| systemctl enable --quiet $unit; done\nsystemctl start corosync pacemaker",
-                      timeout=STOP)
+                      timeout=STOP_TIMEOUT)
 
 
 class DelayBoot(Step):
@@ -278,8 +280,9 @@ class WaitForCluster(Step):
 
     def apply(self) -> None:
         """Wait."""
-        if not in_time(START, self.done):
+        if not wait_until(START_TIMEOUT, self.done):
             raise errors.Failed(
                 f"{' and '.join(node.name for node in self._nodes)} do not see each other within "
-                f"{START:.0f} s", remedy="see 'journalctl -u corosync -u pacemaker' on both, and "
+                f"{START_TIMEOUT:.0f} s",
+                remedy="see 'journalctl -u corosync -u pacemaker' on both, and "
                 "check that the firewall allows UDP 5405 and 5406; then run 'mailha setup' again")

@@ -26,7 +26,7 @@ from mailha.steps.step import Step
 UNKNOWN = 1 << 40
 """The size that stands for "counting takes too long"."""
 
-COPY = 7 * 24 * 3600.0
+COPY_TIMEOUT = 7 * 24 * 3600.0
 """Seconds for copying the mail: practically unlimited."""
 
 DIRTY = 60
@@ -39,9 +39,9 @@ MOVED = ".mailha-moved"
 def size(node: SiteNode, directories: Sequence[str], kept: Sequence[str] = ()) -> int:
     """Return the size of these directories in MiB, or UNKNOWN. kept: paths to leave out."""
     excludes = [f"--exclude={path}" for path in kept if path.startswith("/")]
-    output = node.ask("timeout 20 du --total --summarize --block-size=1M "
-                      f"{shlex.join([*excludes, '--', *directories])} 2>/dev/null "
-                      "| sed -n 's/\\ttotal$//p'") if directories else "0"
+    output = node.query("timeout 20 du --total --summarize --block-size=1M "
+                        f"{shlex.join([*excludes, '--', *directories])} 2>/dev/null "
+                        "| sed -n 's/\\ttotal$//p'") if directories else "0"
     return int(output) if output.isdigit() else UNKNOWN
 
 
@@ -53,7 +53,7 @@ def require_space(node: SiteNode, volumes: Sequence[Volume], capacities: Sequenc
         if capacity >> 20 < needed < UNKNOWN:
             raise errors.Failed(
                 f"{volume.device} has {capacity >> 20} MiB, and {node.name} has {needed} MiB in "
-                f"{errors.listed(list(volume.directories))}", remedy="name a larger disk, or "
+                f"{errors.join_names(list(volume.directories))}", remedy="name a larger disk, or "
                 "several; or answer that a large directory belongs to the machine")
 
 
@@ -83,7 +83,7 @@ fail() {{ echo "$said" | head -n 1 >&2; exit 1; }}
 copy --delete || copy --delete || fail
 """ + (f"""find {shlex.quote(directory)} {prune} -type f -newerct @{since - DIRTY} -printf '%P\\0' |
     {{ copy --ignore-times --from0 --files-from=- || fail; }}
-sync -f {shlex.quote(source)}""" if since else ""), timeout=COPY)
+sync -f {shlex.quote(source)}""" if since else ""), timeout=COPY_TIMEOUT)
 
 
 def _excludes(directory: str, kept: Sequence[str]) -> list[str]:
@@ -112,7 +112,7 @@ def claim(pair: Pair, node: SiteNode) -> None:
     """Ensure that only this node can write to the mail disks. No cluster enforces that yet."""
     peer = pair.standby if node is pair.active else pair.active
     for volume in pair.site.volumes:
-        if peer.ask(f"findmnt --noheadings --source {shlex.quote(volume.device)}"):
+        if peer.query(f"findmnt --noheadings --source {shlex.quote(volume.device)}"):
             raise errors.Failed(f"{volume.device} is mounted on {peer.name}",
                                 remedy="unmount it there")
     if pair.site.mirror:
@@ -122,10 +122,10 @@ def claim(pair: Pair, node: SiteNode) -> None:
 def unmount(site: Site, node: SiteNode) -> None:
     """Unmount the mail disks on a node, if they are mounted. Raises errors.Failed."""
     for volume in site.volumes:
-        node.run(f"! mountpoint -q {volume.place} || umount {volume.place}", timeout=COPY)
+        node.run(f"! mountpoint -q {volume.place} || umount {volume.place}", timeout=COPY_TIMEOUT)
 
 
-class Copy:
+class CopyState:
     """The state of the copy, shared by the steps of one move.
 
     begun: the start time of the first copy. rehearsals: the start and end time of each rehearsal,
@@ -133,14 +133,14 @@ class Copy:
     """
 
     def __init__(self) -> None:
-        self.begun = 0
+        self.start_time = 0
         self.rehearsals: list[tuple[int, int]] = []
 
 
 class CopyStep(Uncommitted):
     """A step that works on the copy."""
 
-    def __init__(self, pair: Pair, state: Copy) -> None:
+    def __init__(self, pair: Pair, state: CopyState) -> None:
         super().__init__(pair.active, pair)
         self.copy = state
 
@@ -152,7 +152,7 @@ class FirstCopy(CopyStep):
 
     def apply(self) -> None:
         """Copy all directories. The files from an earlier attempt are reused."""
-        self.copy.begun = clock(self.node)
+        self.copy.start_time = clock(self.node)
         with mounted(self.pair):
             for volume in self.site.volumes:
                 _remove_stale(self.node, volume, self.site.contents.machine)
@@ -168,7 +168,7 @@ class LastCopy(CopyStep):
 
     title = "copy what has changed meanwhile"
 
-    def __init__(self, pair: Pair, state: Copy, queues: Sequence[str]) -> None:
+    def __init__(self, pair: Pair, state: CopyState, queues: Sequence[str]) -> None:
         super().__init__(pair, state)
         self._queues = queues
 
@@ -176,13 +176,13 @@ class LastCopy(CopyStep):
         """Copy all directories again."""
         with mounted(self.pair):
             copy(self.node, self.site.contents.mounts, self.site.contents.machine,
-                 since=self.copy.begun)
+                 since=self.copy.start_time)
             for volume in self.site.volumes:
                 _clear(self.node, volume)
                 queues = " ".join(volume.place + pattern for pattern in self._queues)
                 self.node.run(f"for queue in {queues}; do\n"
                               '[ ! -d "$queue" ] || find "$queue" -type f -delete; done',
-                              timeout=COPY)
+                              timeout=COPY_TIMEOUT)
 
 
 class DiscardRehearsal(CopyStep):
@@ -199,7 +199,7 @@ class DiscardRehearsal(CopyStep):
             for volume in self.site.volumes:
                 _clear(self.node, volume)
                 self.node.run(f"find {volume.place} -type f \\( {changed} \\) -delete",
-                              timeout=COPY)
+                              timeout=COPY_TIMEOUT)
             copy(self.node, listed.mounts, listed.machine, since=self.copy.rehearsals[0][0])
 
 
@@ -213,7 +213,7 @@ def _clear(node: SiteNode, volume: Volume) -> None:
                           and path)
         place = shlex.quote(volume.place + parent)
         node.run(f"[ ! -d {place} ] || find {place} -mindepth 1 -maxdepth 1 {others} "
-                 "-exec rm -rf {} +", timeout=COPY)
+                 "-exec rm -rf {} +", timeout=COPY_TIMEOUT)
 
 
 def _remove_stale(node: SiteNode, volume: Volume, kept: Sequence[str]) -> None:
@@ -222,9 +222,9 @@ def _remove_stale(node: SiteNode, volume: Volume, kept: Sequence[str]) -> None:
     for directory in volume.directories:
         source = volume.place + directory
         # With these options rsync only deletes. The copy that follows reports any error.
-        node.ask(f"[ ! -d {shlex.quote(source)} ] || " + shlex.join([
+        node.query(f"[ ! -d {shlex.quote(source)} ] || " + shlex.join([
             "rsync", "-r", "--existing", "--ignore-existing", "--delete", "--delete-excluded",
-            *_excludes(directory, kept), f"{directory}/", f"{source}/"]), timeout=COPY)
+            *_excludes(directory, kept), f"{directory}/", f"{source}/"]), timeout=COPY_TIMEOUT)
 
 
 class Commit(Uncommitted):
@@ -239,7 +239,7 @@ class Commit(Uncommitted):
     def apply(self) -> None:
         """Mark the disks, release them for Pacemaker, and write the marker on the local disk."""
         with mounted(self.pair):
-            add_own_homes(self.pair)
+            add_standby_homes(self.pair)
             for volume in self.site.volumes:
                 self.node.write(f"{volume.place}/{MOVED}", f"{self._mark}\n")
         if self.site.mirror:
@@ -247,13 +247,13 @@ class Commit(Uncommitted):
         self.node.write(COMMITTED, "")
 
 
-def add_own_homes(pair: Pair) -> None:
+def add_standby_homes(pair: Pair) -> None:
     """Copy the SSH keys of accounts that exist only on the standby to /home on the mail disk."""
     source = pair.site.contents.mounts.get("/home")
-    for name in pair.standby.ask("ls /home").splitlines() if source else ():
+    for name in pair.standby.query("ls /home").splitlines() if source else ():
         home = shlex.quote(f"{source}/{name}")
-        keys = pair.standby.ask(f"cat {shlex.quote(f'/home/{name}/.ssh/authorized_keys')}")
-        owner = pair.standby.ask(f"stat -c %u:%g {shlex.quote(f'/home/{name}')}")
+        keys = pair.standby.query(f"cat {shlex.quote(f'/home/{name}/.ssh/authorized_keys')}")
+        owner = pair.standby.query(f"stat -c %u:%g {shlex.quote(f'/home/{name}')}")
         if keys:
             pair.active.run(f"[ ! -e {home} ] || exit 0; umask 077; mkdir -p {home}/.ssh\n"
                             f"cat >{home}/.ssh/authorized_keys; chown -R {owner} {home}",
@@ -277,7 +277,7 @@ def set_aside(machine: Machine, directories: Sequence[str], kept: Sequence[str] 
                 continue
             shutil.rmtree(new, ignore_errors=True)
             _copy_skeleton(database, directory, new, kept)
-            machine.children.run(["mv", "-T", directory, old], timeout=COPY)
+            machine.children.run(["mv", "-T", directory, old], timeout=COPY_TIMEOUT)
             renamed.append(directory)
         if not os.path.lexists(directory):
             for rest in (path[len(directory):] for path in topmost(kept)
@@ -338,4 +338,4 @@ class SetAside(Step):
     def apply(self) -> None:
         """Rename the directories."""
         self.node.call(set_aside, directories=list(self._listed.mounts), kept=self._listed.machine,
-                       timeout=COPY)
+                       timeout=COPY_TIMEOUT)

@@ -21,20 +21,20 @@ LABEL = "mailha"
 VOLUME = "mailha"
 """The name of the logical volume that setup creates in a volume group."""
 
-PLACE = "/run/mailha-setup"
+MOUNT_POINT = "/run/mailha-setup"
 """Where setup mounts a disk to check its contents."""
 
-FORMAT = 600.0
+FORMAT_TIMEOUT = 600.0
 """Seconds for creating a file system on a large and slow disk."""
 
-LOOK = 30.0
+SCAN_SECONDS = 30.0
 """Seconds for which a disk without a known signature is read while the administrator waits."""
 
-SMALLEST = 100 << 20
+MIN_SIZE = 100 << 20
 """The minimum size of a proposed partition, in bytes. Smaller ones are boot partitions."""
 
 
-def shared(hosts: Sequence[SiteNode]) -> dict[str, str]:
+def shared_disks(hosts: Sequence[SiteNode]) -> dict[str, str]:
     """Return the unused disks that all machines see, each with its size.
 
     Disks are matched by serial number. The key is a name that is the same on all machines, because
@@ -42,7 +42,7 @@ def shared(hosts: Sequence[SiteNode]) -> dict[str, str]:
     """
     by_host = []
     for host in hosts:
-        output = host.ask(
+        output = host.query(
             "lsblk --json --paths --output NAME,KNAME,TYPE,WWN,SERIAL,MOUNTPOINT,SIZE")
         links = _links(host)
         free = {}
@@ -64,21 +64,21 @@ def shared(hosts: Sequence[SiteNode]) -> dict[str, str]:
     return disks
 
 
-def free(host: SiteNode, shared: Collection[str] = ()) -> dict[str, str]:
+def free_disks(host: SiteNode, shared: Collection[str] = ()) -> dict[str, str]:
     """Return the free disks, partitions and volume groups of a machine, with their descriptions.
 
     The largest disk comes first. shared: the disks that both machines see, which are left out. The
     result is only a proposal: describe_contents() checks a disk for data.
     """
-    output = host.ask("lsblk --json --bytes --paths "
-                      "--output NAME,KNAME,TYPE,FSTYPE,MOUNTPOINT,SIZE,RO")
-    shared_names = host.ask("\n".join(f"readlink -f {shlex.quote(name)}"
-                                      for name in shared)).splitlines()
+    output = host.query("lsblk --json --bytes --paths "
+                        "--output NAME,KNAME,TYPE,FSTYPE,MOUNTPOINT,SIZE,RO")
+    shared_names = host.query("\n".join(f"readlink -f {shlex.quote(name)}"
+                                        for name in shared)).splitlines()
     links = _links(host)
     candidates = []
     for row in _leaves(json.loads(output).get("blockdevices", []) if output else []):
         if row["type"] not in ("loop", "rom") and not row["fstype"] and not row["mountpoint"] \
-                and int(row["size"]) >= SMALLEST and str(row["ro"]).lower() in ("0", "false") \
+                and int(row["size"]) >= MIN_SIZE and str(row["ro"]).lower() in ("0", "false") \
                 and row["kname"] not in shared_names and not row["name"].startswith("/dev/zram"):
             # After a restart /dev/sdb may be another disk.
             names = links.get(row["kname"], []) if row["type"] in ("disk", "part") else []
@@ -86,18 +86,19 @@ def free(host: SiteNode, shared: Collection[str] = ()) -> dict[str, str]:
             candidates.append((int(row["size"]), min(names, key=len, default=row["name"]),
                                f"{kind} {row['name']}"))
     # In a container, lsblk lists the host's disks although their device files do not exist.
-    existing = host.ask("\n".join(f"[ ! -b {shlex.quote(name)} ] || echo {shlex.quote(name)}"
-                                  for _, name, _ in candidates)).splitlines()
+    existing = host.query("\n".join(f"[ ! -b {shlex.quote(name)} ] || echo {shlex.quote(name)}"
+                                    for _, name, _ in candidates)).splitlines()
     candidates = [candidate for candidate in candidates if candidate[1] in existing]
     groups = [(room, name, "free in this volume group, in which setup creates a volume")
-              for name, room in volume_groups(host).items() if room >= SMALLEST]
+              for name, room in volume_groups(host).items() if room >= MIN_SIZE]
     return {name: f"{size / (1 << 30):.1f} GiB, {kind}" for size, name, kind
             in [*sorted(candidates, key=lambda candidate: -candidate[0]), *groups]}
 
 
 def volume_groups(host: SiteNode) -> dict[str, int]:
     """Return the volume groups of a machine, each with its free bytes."""
-    lines = host.ask("vgs --noheadings --nosuffix --units b --options vg_name,vg_free 2>/dev/null")
+    lines = host.query(
+        "vgs --noheadings --nosuffix --units b --options vg_name,vg_free 2>/dev/null")
     return {name: int(room) for name, room in map(str.split, lines.splitlines())}
 
 
@@ -113,8 +114,8 @@ def _leaves(devices: Sequence[dict[str, Any]]) -> Iterator[dict[str, Any]]:
 def _links(host: SiteNode) -> dict[str, list[str]]:
     """Return the persistent names in /dev/disk/by-id of each device."""
     links: dict[str, list[str]] = {}
-    for line in host.ask("cd /dev/disk/by-id && for each in *; do "
-                         "echo $PWD/$each $(readlink -f $each); done").splitlines():
+    for line in host.query("cd /dev/disk/by-id && for each in *; do "
+                           "echo $PWD/$each $(readlink -f $each); done").splitlines():
         link, name = line.split()
         links.setdefault(name, []).append(link)
     return links
@@ -136,10 +137,10 @@ def exists(host: SiteNode, disk: str) -> bool:
     return host.test(f"[ -b {shlex.quote(disk)} ]")
 
 
-def room(host: SiteNode, answer: str) -> int:
+def capacity(host: SiteNode, answer: str) -> int:
     """Return the size in bytes of the disk that an answer names. Raises errors.Failed."""
     place = shlex.quote(device(answer))
-    size = host.ask(f"[ -b {place} ] && blockdev --getsize64 {place}")
+    size = host.query(f"[ -b {place} ] && blockdev --getsize64 {place}")
     if size:
         return int(size)
     group, _, size_text = answer.partition(":")
@@ -175,14 +176,14 @@ def require_free(hosts: Sequence[SiteNode], disk: str) -> None:
                                 remedy="connect it, or use a name that is the same on both nodes, "
                                        "such as one in /dev/disk/by-id")
         # A run that was killed may have left its mount behind.
-        host.ask(f"mountpoint -q {PLACE} && umount {PLACE}")
-        where = host.ask(f"findmnt --noheadings --output TARGET --source {place}")
+        host.query(f"mountpoint -q {MOUNT_POINT} && umount {MOUNT_POINT}")
+        where = host.query(f"findmnt --noheadings --output TARGET --source {place}")
         if where:
             raise errors.Failed(f"{disk} is mounted on {host.name} at {where.splitlines()[0]}",
                                 remedy="unmount it there")
 
 
-def content(host: SiteNode, disk: str, setup: str, seconds: float = 0) -> str:
+def describe_contents(host: SiteNode, disk: str, setup: str, seconds: float = 0) -> str:
     """Describe the contents of a disk: "" if it is empty, LABEL for this setup's file system.
 
     A file system without files counts as empty. setup: the id that distinguishes this setup from
@@ -190,22 +191,22 @@ def content(host: SiteNode, disk: str, setup: str, seconds: float = 0) -> str:
     read.
     """
     place = shlex.quote(disk)
-    label = host.ask(f"blkid -p -s LABEL -o value {place}")
-    kind = host.ask(f"blkid -p -o export {place} | sed -n 's/^\\(PT\\)\\?TYPE=//p'")
+    label = host.query(f"blkid -p -s LABEL -o value {place}")
+    kind = host.query(f"blkid -p -o export {place} | sed -n 's/^\\(PT\\)\\?TYPE=//p'")
     if not kind:
-        scan = blocks.Blocks(*host.call(blocks.read, path=disk, seconds=seconds,
-                                        timeout=seconds + TIMEOUT))
-        if scan.found:
+        scan = blocks.BlockScan(*host.call(blocks.read, path=disk, seconds=seconds,
+                                           timeout=seconds + TIMEOUT))
+        if scan.has_data:
             return "data of an unknown kind"
         if seconds and scan.read < scan.size:
             return f"only zeros in the first {scan.read >> 30} of {scan.size >> 30} GiB and in " \
                 "samples across the disk; the rest was not read"
         return ""
     # Without noload, even a read-only mount would replay the journal.
-    files = host.ask(f"mkdir -p {PLACE}; mount -t ext4 -o ro,noload {place} {PLACE}\n"
-                     f"trap 'umount {PLACE}; rmdir {PLACE}' EXIT\n"
-                     f"[ ! -e {PLACE}/{MOVED} ] || cat {PLACE}/{MOVED}\n"
-                     f"echo files: $(ls -A {PLACE} | grep -vxF lost+found | head -n 5)")
+    files = host.query(f"mkdir -p {MOUNT_POINT}; mount -t ext4 -o ro,noload {place} {MOUNT_POINT}\n"
+                       f"trap 'umount {MOUNT_POINT}; rmdir {MOUNT_POINT}' EXIT\n"
+                       f"[ ! -e {MOUNT_POINT}/{MOVED} ] || cat {MOUNT_POINT}/{MOVED}\n"
+                       f"echo files: $(ls -A {MOUNT_POINT} | grep -vxF lost+found | head -n 5)")
     mark, _, names = files.rpartition("files:")
     if label == LABEL and files:
         return LABEL if mark.strip() in ("", setup) else "the mail of an earlier setup"
@@ -223,7 +224,7 @@ def erase(host: SiteNode, disk: str) -> None:
              "status=none")
 
 
-def is_one(hosts: Sequence[SiteNode], disks: Sequence[str]) -> bool:
+def is_same_disk(hosts: Sequence[SiteNode], disks: Sequence[str]) -> bool:
     """Return True if the empty disks of the machines are one shared disk, by a write test."""
     first = shlex.quote(disks[0])
     written = hosts[0].run(f"""mark=$(mktemp); trap 'rm -f $mark' EXIT
@@ -246,4 +247,5 @@ def make_file_system(host: SiteNode, disk: str, *, journal_data: bool) -> None:
     """
     place = shlex.quote(disk)
     host.run(f"mkfs.ext4 -q -F -L {LABEL} {place}"
-             + (f"\ntune2fs -o journal_data {place} >&2" if journal_data else ""), timeout=FORMAT)
+             + (f"\ntune2fs -o journal_data {place} >&2" if journal_data else ""),
+             timeout=FORMAT_TIMEOUT)

@@ -15,7 +15,7 @@ from typing import Mapping, Sequence
 from mailha.common import errors
 from mailha.node.drbd import Mirror, parse
 from mailha.site.model import backing_disks
-from mailha.site.node import DIRECTORY, MIRRORED, SiteNode, how_to_install, in_time
+from mailha.site.node import DIRECTORY, MIRRORED, SiteNode, install_hint, wait_until
 from mailha.steps.corosync import CommonNetwork
 from mailha.steps.state import Uncommitted
 
@@ -24,26 +24,26 @@ FILE = f"/etc/drbd.d/{NAME}.res"
 
 PORT = 7788
 
-CONNECT = 120.0
+CONNECT_TIMEOUT = 120.0
 """Seconds until the machines see each other's disks."""
 
-METADATA = 600.0
+METADATA_TIMEOUT = 600.0
 """Seconds for writing the metadata of large and slow disks."""
 
-MOST = 20
+MAX_RATE = 20
 """The highest resync rate in MiB/s while mail is delivered. More than a third of the speed of the
 link and the disks would stall the deliveries."""
 
 SAMPLE = 64
 """The MiB that are read to measure the speed of a disk."""
 
-SYNCHRONISE = 7 * 24 * 3600.0
+SYNC_TIMEOUT = 7 * 24 * 3600.0
 """Seconds for the first synchronisation: practically unlimited."""
 
 MODULE = "Debian's kernels include it; on Ubuntu install linux-modules-extra-$(uname -r), on " \
     "RHEL kmod-drbd9x from ELRepo, on SUSE drbd-kmp-default"
 
-BY_HAND = "/usr/share/doc/mailha/docs/drbd.md"
+MANUAL = "/usr/share/doc/mailha/docs/drbd.md"
 
 
 def require(hosts: Sequence[SiteNode]) -> None:
@@ -54,18 +54,18 @@ def require(hosts: Sequence[SiteNode]) -> None:
     """
     releases = {}
     for host in hosts:
-        if not host.ask("command -v drbdadm"):
+        if not host.query("command -v drbdadm"):
             raise errors.Failed(f"drbdadm is not installed on {host.name}",
-                                remedy=how_to_install(host, "drbd-utils"))
+                                remedy=install_hint(host, "drbd-utils"))
         releases[host.name] = version = release(host)
         if version < (8, 4):
             raise errors.Failed(f"the kernel of {host.name} has no module for DRBD 8.4 or 9",
                                 remedy=MODULE)
-        others = set(host.ask("drbdadm sh-resources 2>/dev/null").split()) - {NAME}
+        others = set(host.query("drbdadm sh-resources 2>/dev/null").split()) - {NAME}
         if others:
             raise errors.Failed(
                 f"{host.name} already has the DRBD resource {', '.join(sorted(others))}",
-                remedy=f"set up the resource for the mail by hand: see {BY_HAND}")
+                remedy=f"set up the resource for the mail by hand: see {MANUAL}")
     if len({major for major, _ in releases.values()}) > 1:
         raise errors.Failed(" and ".join(f"{name} has DRBD {major}.{minor}" for
                                          name, (major, minor) in releases.items()),
@@ -74,7 +74,7 @@ def require(hosts: Sequence[SiteNode]) -> None:
 
 def release(host: SiteNode) -> tuple[int, int]:
     """Return the release of DRBD in a kernel, as in (8, 4); (0, 0) if there is none."""
-    output = host.ask("modprobe drbd 2>/dev/null || :; drbdadm --version 2>/dev/null")
+    output = host.query("modprobe drbd 2>/dev/null || :; drbdadm --version 2>/dev/null")
     code = re.search(r"^DRBD_KERNEL_VERSION_CODE=0x0*([0-9a-f]+)", output, re.MULTILINE)
     number = int(code[1], 16) if code else 0
     return number >> 16, number >> 8 & 255
@@ -85,8 +85,9 @@ def devices(number: int) -> list[str]:
     return [f"/dev/drbd{volume}" for volume in range(number)]
 
 
-def text(hosts: Sequence[SiteNode], link: CommonNetwork, disks: Mapping[str, Sequence[str]],
-         secret: str, *, rate: int = MOST, major: int = 9) -> str:
+def render_resource(hosts: Sequence[SiteNode], link: CommonNetwork,
+                    disks: Mapping[str, Sequence[str]],
+                    secret: str, *, rate: int = MAX_RATE, major: int = 9) -> str:
     """Return the resource file, which is the same on all machines.
 
     link: the replication network. disks: the backing disks of each machine. rate: the resync rate
@@ -132,15 +133,15 @@ resource {NAME} {{
 """
 
 
-def describe(hosts: Sequence[SiteNode], link: CommonNetwork, disks: Mapping[str, Sequence[str]]
-             ) -> str:
+def resource_text(hosts: Sequence[SiteNode], link: CommonNetwork, disks: Mapping[str, Sequence[str]]
+                  ) -> str:
     """Return the resource file. The secret and the rate of an existing file are kept."""
-    existing = hosts[0].ask(f"cat {FILE}")
+    existing = hosts[0].query(f"cat {FILE}")
     secret = re.search(r'shared-secret "(\w+)"', existing)
     rate = re.search(r"c-min-rate (\d+)M", existing)
-    return text(hosts, link, disks, secret[1] if secret else secrets.token_hex(16),
-                rate=int(rate[1]) if rate else _rate(hosts, link, disks),
-                major=release(hosts[0])[0])
+    return render_resource(hosts, link, disks, secret[1] if secret else secrets.token_hex(16),
+                           rate=int(rate[1]) if rate else _rate(hosts, link, disks),
+                           major=release(hosts[0])[0])
 
 
 def with_disks(resource: str, node: str, disks: Sequence[str]) -> str:
@@ -155,33 +156,33 @@ def with_disks(resource: str, node: str, disks: Sequence[str]) -> str:
 def _rate(hosts: Sequence[SiteNode], link: CommonNetwork, disks: Mapping[str, Sequence[str]]
           ) -> int:
     """Return a third of the speed of the slowest link or disk in MiB/s, at most MAX_RATE."""
-    speeds = [3.0 * MOST]
+    speeds = [3.0 * MAX_RATE]
     for host, card in zip(hosts, link.cards):
         # The speed is in Mbit/s. Many virtual interfaces report none.
-        speed = host.ask(f"cat /sys/class/net/{card.name}/speed")
+        speed = host.query(f"cat /sys/class/net/{card.name}/speed")
         speeds += [int(speed) / 8] if speed.isdigit() and speed != "0" else []
         for disk in disks[host.name]:
-            output = host.ask(f"dd if={shlex.quote(disk)} of=/dev/null bs=1M count={SAMPLE} "
-                              "iflag=direct 2>&1")
+            output = host.query(f"dd if={shlex.quote(disk)} of=/dev/null bs=1M count={SAMPLE} "
+                                "iflag=direct 2>&1")
             match = re.search(r"^(\d+) bytes.*, ([\d.e-]+) s,", output, re.MULTILINE)
             speeds += [int(match[1]) / 2**20 / float(match[2])] if match else []
     return max(1, int(min(speeds) / 3))
 
 
-def is_made(node: SiteNode, disks: Sequence[str]) -> bool:
+def has_metadata(node: SiteNode, disks: Sequence[str]) -> bool:
     """Return True if an earlier run has written DRBD metadata to these disks of a node."""
     return node.exists(MIRRORED) \
-        and backing_disks(node.ask(f"cat {MIRRORED}")).get(node.name) == list(disks)
+        and backing_disks(node.query(f"cat {MIRRORED}")).get(node.name) == list(disks)
 
 
-def make(node: SiteNode, resource: str) -> None:
+def create_metadata(node: SiteNode, resource: str) -> None:
     """Write the resource file, and the DRBD metadata on empty disks. Raises errors.Failed."""
     node.write(FILE, resource, 0o600)
     node.run(f"drbdadm down {NAME} 2>/dev/null || :\n"
              f"drbdadm create-md --force {NAME} >&2\n"
              f"mkdir -p -m 700 {DIRECTORY}; cp -p {FILE} {MIRRORED}; sync\n"
              # Pacemaker starts it.
-             "systemctl disable --quiet drbd 2>/dev/null || :", timeout=METADATA)
+             "systemctl disable --quiet drbd 2>/dev/null || :", timeout=METADATA_TIMEOUT)
 
 
 def make_primary(node: SiteNode, peer: SiteNode) -> None:
@@ -198,9 +199,9 @@ def make_primary(node: SiteNode, peer: SiteNode) -> None:
         mirror = status(node)
         return mirror is not None and len(mirror.own) == len(mirror.peer) > 0
 
-    if not in_time(CONNECT, connected):
+    if not wait_until(CONNECT_TIMEOUT, connected):
         raise errors.Failed(f"DRBD does not connect between {node.name} and {peer.name} "
-                            f"within {CONNECT:.0f} s",
+                            f"within {CONNECT_TIMEOUT:.0f} s",
                             remedy=f"check that the firewall allows TCP {PORT}, and see 'drbdadm "
                                    f"status {NAME}'; then run 'mailha setup' again")
     # Without good data on either side there is nothing that --force could overwrite.
@@ -222,12 +223,12 @@ def behind(host: SiteNode) -> str:
     The result is also "" on a machine without a mirrored disk.
     """
     mirror = status(host)
-    return mirror.behind if mirror else ""
+    return mirror.why_behind if mirror else ""
 
 
 def status(host: SiteNode, resource: str = NAME) -> Mirror | None:
     """Return the state of the mirrored disks, or None while the resource is down."""
-    return parse(host.ask(f"drbdadm status {shlex.quote(resource)} 2>/dev/null")).get(resource)
+    return parse(host.query(f"drbdadm status {shlex.quote(resource)} 2>/dev/null")).get(resource)
 
 
 class WaitForMirror(Uncommitted):
@@ -241,6 +242,6 @@ class WaitForMirror(Uncommitted):
             self.pair.standby.run(":")      # a dead standby ends the wait
             return not behind(self.node)
 
-        if not in_time(SYNCHRONISE, is_synchronised):
+        if not wait_until(SYNC_TIMEOUT, is_synchronised):
             raise errors.Failed(f"the mirrored disk is not up to date ({behind(self.node)})",
                                 remedy=f"see 'drbdadm status {NAME}'")

@@ -12,22 +12,22 @@ import contextlib
 import json
 from typing import Mapping, Sequence
 
-from mailha.check.fencing import TRIED
+from mailha.check.fencing import TESTED_DEVICES
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.services.contents import Contents
 from mailha.site import devices
 from mailha.site.devices import FencingDevice
-from mailha.site.node import DIRECTORY, CommandFailed, SiteNode, Unreachable, in_time
+from mailha.site.node import DIRECTORY, CommandFailed, NodeUnreachable, SiteNode, wait_until
 from mailha.steps import bmc, units
 from mailha.steps.step import Step
 
-FIRED = f"{DIRECTORY}/fired"
+PENDING_TEST = f"{DIRECTORY}/fired"
 """Written before a fencing test, because the test may restart this machine."""
 
 UUID = "/sys/class/dmi/id/product_uuid"
 
-RESTART = 900.0
+RESTART_TIMEOUT = 900.0
 """Seconds for a server's firmware and boot."""
 
 POWER_ON = "mailha-power-on"
@@ -38,7 +38,7 @@ FIRST_ON, NEXT_ON, LAST_ON = 30, 15, 300
 """Seconds until that unit first sends "on", between its commands, and until it ends."""
 
 
-class Swapped(errors.Failed):
+class SwappedDevices(errors.Failed):
     """A fencing device belongs to another machine."""
 
     def __init__(self, place: str, belongs_to: str, node: str) -> None:
@@ -46,12 +46,12 @@ class Swapped(errors.Failed):
                          remedy="swap the answers")
 
 
-def compare(hosts: Mapping[str, SiteNode], bmcs: Mapping[str, FencingDevice]) -> None:
+def compare_guids(hosts: Mapping[str, SiteNode], bmcs: Mapping[str, FencingDevice]) -> None:
     """Raise SwappedDevices if a BMC reports the GUID of another machine.
 
     Many BMCs report an unrelated GUID, which proves nothing. Only IPMI devices are queried.
     """
-    machines = {name: host.ask(f"cat {UUID}") for name, host in hosts.items()}
+    machines = {name: host.query(f"cat {UUID}") for name, host in hosts.items()}
     if len(set(machines.values())) < len(machines):
         return
     for node, device in bmcs.items():
@@ -59,23 +59,23 @@ def compare(hosts: Mapping[str, SiteNode], bmcs: Mapping[str, FencingDevice]) ->
             continue
         peer = next(host for name, host in hosts.items() if name != node)
         try:
-            identity = peer.call(bmc.ask_identity, address=device.parameters["ip"],
+            identity = peer.call(bmc.query_guid, address=device.parameters["ip"],
                                  user=device.parameters["username"],
                                  privilege=device.parameters["privlvl"])
         except CommandFailed:
             continue
         for name, machine in machines.items():
-            if identity and name != node and bmc.is_of(identity, machine):
-                raise Swapped(device.place, name, node)
+            if identity and name != node and bmc.matches_uuid(identity, machine):
+                raise SwappedDevices(device.place, name, node)
 
 
-def boots(hosts: Mapping[str, SiteNode]) -> dict[str, str]:
+def read_boot_ids(hosts: Mapping[str, SiteNode]) -> dict[str, str]:
     """Return an id of the current boot for each node that responds."""
     boot_ids = {}
     for name, host in hosts.items():
-        with contextlib.suppress(Unreachable):      # it is powered off on purpose
-            boot_ids[name] = host.ask("systemctl show --value -p UserspaceTimestampMonotonic -p "
-                                      "UserspaceTimestamp", timeout=15)
+        with contextlib.suppress(NodeUnreachable):      # it is powered off on purpose
+            boot_ids[name] = host.query("systemctl show --value -p UserspaceTimestampMonotonic -p "
+                                        "UserspaceTimestamp", timeout=15)
     return {name: boot for name, boot in boot_ids.items() if boot}
 
 
@@ -84,7 +84,7 @@ def place(node_devices: Sequence[FencingDevice]) -> str:
     return " and ".join(device.place for device in node_devices)
 
 
-def is_tried(machine: Machine, node: str, where: str = "") -> bool:
+def is_tested(machine: Machine, node: str, where: str = "") -> bool:
     """Return True if a fencing device has power-cycled this node.
 
     where: the result of place(). If it is given, only these devices count.
@@ -96,13 +96,13 @@ def is_tried(machine: Machine, node: str, where: str = "") -> bool:
 def _tested(machine: Machine) -> set[str]:
     """Return the entries of the devices that have been tested."""
     try:
-        return set(machine.files.read(TRIED).decode().splitlines())
+        return set(machine.files.read(TESTED_DEVICES).decode().splitlines())
     except OSError:
         return set()
 
 
-def fire(machine: Machine, hosts: Mapping[str, SiteNode], node: str,
-         node_devices: Sequence[FencingDevice]) -> None:
+def power_cycle(machine: Machine, hosts: Mapping[str, SiteNode], node: str,
+                node_devices: Sequence[FencingDevice]) -> None:
     """Power-cycle a node with all its devices, and verify that this node restarts.
 
     Raises errors.Failed if it does not. If the local machine restarts, the next run of setup
@@ -117,19 +117,19 @@ def fire(machine: Machine, hosts: Mapping[str, SiteNode], node: str,
                  f"sh /run/{POWER_ON}")
         # Either machine may lose its power now.
         host.run("sync")
-    record = {"node": node, "address": place(node_devices), "boots": boots(hosts)}
-    machine.files.write_atomic(FIRED, json.dumps(record).encode(), 0o600)
+    record = {"node": node, "address": place(node_devices), "boots": read_boot_ids(hosts)}
+    machine.files.write_atomic(PENDING_TEST, json.dumps(record).encode(), 0o600)
     peer = next(host for name, host in hosts.items() if name != node)
     try:
-        devices.switch_off_and_on(peer, node_devices)
+        devices.power_off_and_on(peer, node_devices)
     except errors.Failed:
         # Either the device refused the command, or the machine that sent it is off.
-        if boots(hosts) == record["boots"]:
-            machine.files.remove(FIRED)
+        if read_boot_ids(hosts) == record["boots"]:
+            machine.files.remove(PENDING_TEST)
             raise
-    if not in_time(RESTART, lambda: finish(machine, hosts)):
-        machine.files.remove(FIRED)
-        raise errors.Failed(f"no machine has restarted within {RESTART:.0f} s after "
+    if not wait_until(RESTART_TIMEOUT, lambda: finish(machine, hosts)):
+        machine.files.remove(PENDING_TEST)
+        raise errors.Failed(f"no machine has restarted within {RESTART_TIMEOUT:.0f} s after "
                             f"{place(node_devices)} was powered off and on",
                             remedy="a second power supply or a UPS may have kept it running; if a "
                                    "machine stays off, set it to start when the power returns "
@@ -142,30 +142,30 @@ def finish(machine: Machine, hosts: Mapping[str, SiteNode]) -> bool:
     Raises SwappedDevices if another machine restarted.
     """
     try:
-        record = json.loads(machine.files.read(FIRED))
+        record = json.loads(machine.files.read(PENDING_TEST))
     except (OSError, ValueError):
         return True
-    now = boots(hosts)
+    now = read_boot_ids(hosts)
     restarted = [name for name, boot in now.items() if boot != record["boots"].get(name)]
     if len(now) < len(hosts) or not restarted:
         return False
-    machine.files.remove(FIRED)
+    machine.files.remove(PENDING_TEST)
     for host in hosts.values():
-        host.ask(f"systemctl stop {POWER_ON}")
+        host.query(f"systemctl stop {POWER_ON}")
     if len(restarted) == 1:
         # Record the wrong machine, too, so that it need not be powered off again.
         tested = _tested(machine) | {f"{restarted[0]} {record['address']}"}
         text = "".join(f"{entry}\n" for entry in sorted(tested))
-        machine.files.write_atomic(TRIED, text.encode())
+        machine.files.write_atomic(TESTED_DEVICES, text.encode())
         for host in hosts.values():
             if host.address:
-                host.write(TRIED, text)
+                host.write(TESTED_DEVICES, text)
     if restarted != [record["node"]]:
-        raise Swapped(record["address"], " and ".join(restarted), record["node"])
+        raise SwappedDevices(record["address"], " and ".join(restarted), record["node"])
     return True
 
 
-class TryFencing(Step):
+class VerifyFencing(Step):
     """Power-cycle a node with its fencing devices, and verify that this node restarts.
 
     nodes: both nodes, by name. listed: the site list if the site runs on this node; the site is
@@ -184,13 +184,13 @@ class TryFencing(Step):
 
     def done(self) -> bool:
         """Return True if these devices have restarted the node."""
-        return is_tried(self._machine, self.node.name, self.place)
+        return is_tested(self._machine, self.node.name, self.place)
 
     def apply(self) -> str:
         """Restart the node, and wait until it is back."""
         with contextlib.ExitStack() as stack:
             if self._listed is not None:
                 stack.enter_context(units.paused(self.node, self._listed))
-            fire(self._machine, self._nodes, self.node.name, self._devices)
+            power_cycle(self._machine, self._nodes, self.node.name, self._devices)
         return f"{self.place} is the right device for {self.node.name}: it has restarted " \
             f"{self.node.name}, and not the other machine."

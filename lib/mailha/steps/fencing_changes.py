@@ -11,7 +11,7 @@ import shlex
 from dataclasses import replace
 from typing import Sequence
 
-from mailha.cluster.cib import every
+from mailha.cluster.cib import all_resources
 from mailha.common import errors
 from mailha.site import devices, model
 from mailha.site.devices import FencingDevice
@@ -58,20 +58,21 @@ def is_proven(pair: Pair, device: FencingDevice, peer_device: FencingDevice | No
     Raises errors.Failed if the BMC belongs to the other node.
     """
     node, peer = nodes_of(pair, device)
-    address, node_uuid, peer_uuid = device.parameters["ip"], node.ask(f"cat {UUID}"), peer.ask(
+    address, node_uuid, peer_uuid = device.parameters["ip"], node.query(f"cat {UUID}"), peer.query(
         f"cat {UUID}")
     identity = _identity(peer, device)
     is_distinct = bool(identity) and node_uuid != peer_uuid
     numeric = _resolve(peer, address)
     is_alone = "systems_uri" not in device.parameters
-    if is_distinct and bmc.is_of(identity, peer_uuid) or is_alone and (
-            bmc.own_address(peer) in numeric
+    if is_distinct and bmc.matches_uuid(identity, peer_uuid) or is_alone and (
+            bmc.local_bmc_address(peer) in numeric
             or peer_device and numeric & _resolve(peer, peer_device.parameters.get("ip", ""))):
         raise errors.Failed(f"the BMC at {address} belongs to {peer.name}, not to {node.name}",
                             remedy=f"correct the address; 'ipmitool lan print' on {node.name} "
                                    "shows it")
-    if is_distinct and bmc.is_of(identity,
-                                 node_uuid) or is_alone and bmc.own_address(node) in numeric:
+    if is_distinct and bmc.matches_uuid(identity,
+                                        node_uuid) or is_alone \
+            and bmc.local_bmc_address(node) in numeric:
         return True
     # Some vendors give all their BMCs the same GUID. So this is a reason to refuse, but no proof.
     if identity and peer_device and identity == _identity(node, peer_device):
@@ -82,7 +83,7 @@ def is_proven(pair: Pair, device: FencingDevice, peer_device: FencingDevice | No
 
 
 def _resolve(node: SiteNode, name: str) -> set[str]:
-    return set(node.ask(f"getent ahosts {shlex.quote(name)} | cut -d ' ' -f 1").split())
+    return set(node.query(f"getent ahosts {shlex.quote(name)} | cut -d ' ' -f 1").split())
 
 
 def _identity(peer: SiteNode, device: FencingDevice) -> str:
@@ -90,7 +91,7 @@ def _identity(peer: SiteNode, device: FencingDevice) -> str:
     if device.agent != bmc.IPMI:
         return ""
     try:
-        return peer.call(bmc.ask_identity, address=device.parameters["ip"],
+        return peer.call(bmc.query_guid, address=device.parameters["ip"],
                          user=device.parameters["username"],
                          privilege=device.parameters.get("privlvl", "administrator"),
                          program=device.parameters["password_script"])
@@ -100,7 +101,7 @@ def _identity(peer: SiteNode, device: FencingDevice) -> str:
 
 def resource_of(node: SiteNode, device: FencingDevice) -> str:
     """Return the resource of a node's only fencing device."""
-    return next(resource.identifier for resource in every(model.configuration(node))
+    return next(resource.identifier for resource in all_resources(model.configuration(node))
                 if resource.agent == f"stonith:{device.agent}"
                 and model.fence_target(resource).partition(":")[0] == device.node)
 
@@ -133,8 +134,8 @@ class RetryDevices(Step):
 
     def apply(self) -> None:
         """Clean up their failures."""
-        for resource in every(model.configuration(self.node)):
+        for resource in all_resources(model.configuration(self.node)):
             if resource.standard == "stonith":
                 self.node.run(f"crm_resource --quiet --cleanup --resource {resource.identifier}",
-                              timeout=cluster.SIMULATION)
-        cluster.settle(self.node)
+                              timeout=cluster.SIMULATION_TIMEOUT)
+        cluster.wait_until_idle(self.node)

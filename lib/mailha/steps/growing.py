@@ -9,17 +9,17 @@ from typing import Mapping, Sequence
 from mailha.common import errors
 from mailha.node.space import size
 from mailha.site import disks
-from mailha.site.disks import Device, DrbdVolume, FileSystem
-from mailha.site.node import SiteNode, in_time
+from mailha.site.disks import BlockDevice, DrbdVolume, FileSystem
+from mailha.site.node import SiteNode, wait_until
 from mailha.steps.step import Step
 
-RESIZE = 600.0
+RESIZE_TIMEOUT = 600.0
 """Seconds for one command of LVM or DRBD, which rewrites its bitmap."""
 
-AGREE = 120.0
+PEER_TIMEOUT = 120.0
 """Seconds until DRBD has the new size on both nodes."""
 
-FILE_SYSTEM = 24 * 3600.0
+FILE_SYSTEM_TIMEOUT = 24 * 3600.0
 """Seconds for a file system to grow: practically unlimited."""
 
 NO_FAILOVER = "No failover is possible until DRBD has synchronised the new part; 'mailha status' " \
@@ -46,7 +46,7 @@ class Enlarge(Step):
 class ResizeMap(Enlarge):
     """Give a multipath map the size of its paths."""
 
-    def __init__(self, node: SiteNode, device: Device) -> None:
+    def __init__(self, node: SiteNode, device: BlockDevice) -> None:
         super().__init__(node)
         self._device = device
         self.title = f"resize the multipath map {device.name} to {size(device.limit)}"
@@ -61,26 +61,27 @@ class ResizeMap(Enlarge):
         if disks.device(self.node, self._device.name).size < self._device.limit:
             raise errors.Failed(
                 f"multipathd on {self.node.name} has not resized {self._device.name}: "
-                f"{errors.plain(answer)}", remedy="see 'multipath -ll' there: all paths must work")
+                f"{errors.one_line(answer)}",
+                remedy="see 'multipath -ll' there: all paths must work")
 
 
 class ResizePhysicalVolume(Enlarge):
     """Add the new part of a disk to its volume group."""
 
-    def __init__(self, node: SiteNode, device: Device, group: str) -> None:
+    def __init__(self, node: SiteNode, device: BlockDevice, group: str) -> None:
         super().__init__(node)
         self._device = device
         self.title = f"extend the volume group {group} to all {size(device.limit)} of {device.name}"
 
     def apply(self) -> None:
         """Run pvresize."""
-        self.node.run(f"pvresize {shlex.quote(self._device.name)}", timeout=RESIZE)
+        self.node.run(f"pvresize {shlex.quote(self._device.name)}", timeout=RESIZE_TIMEOUT)
 
 
 class ExtendVolume(Enlarge):
     """Enlarge the logical volume below DRBD. goal: bytes."""
 
-    def __init__(self, node: SiteNode, device: Device, goal: int) -> None:
+    def __init__(self, node: SiteNode, device: BlockDevice, goal: int) -> None:
         super().__init__(node)
         self._device = device
         self._goal = goal
@@ -89,7 +90,7 @@ class ExtendVolume(Enlarge):
     def apply(self) -> None:
         """Run lvextend, which cannot shrink."""
         self.node.run(f"lvextend --size {self._goal}b {shlex.quote(self._device.name)}",
-                      timeout=RESIZE)
+                      timeout=RESIZE_TIMEOUT)
 
 
 class ResizeMirror(Enlarge):
@@ -108,8 +109,8 @@ class ResizeMirror(Enlarge):
     def apply(self) -> None:
         """Resize the device, and wait for both nodes. Raises errors.Failed."""
         primary = self._volumes[self.node]
-        self.node.run(f"drbdadm resize minor-{primary.minor}", timeout=RESIZE)
-        if not in_time(AGREE, lambda: all(
+        self.node.run(f"drbdadm resize minor-{primary.minor}", timeout=RESIZE_TIMEOUT)
+        if not wait_until(PEER_TIMEOUT, lambda: all(
                 fills(disks.device(node, f"/dev/drbd{volume.minor}").size, self._goal)
                 for node, volume in self._volumes.items())):
             raise errors.Failed(
@@ -120,7 +121,7 @@ class ResizeMirror(Enlarge):
         # next resize, DRBD finds them by a recorded size. drbdadm updates it only on its own node.
         for node, volume in self._volumes.items():
             node.run(f"drbdsetup check-resize {volume.minor}; sync -f /var/lib/drbd",
-                     timeout=RESIZE)
+                     timeout=RESIZE_TIMEOUT)
 
 
 class GrowFileSystem(Enlarge):
@@ -154,4 +155,4 @@ class GrowFileSystem(Enlarge):
         self.node.run(f"""cd {place}
 mountpoint -q . || {{ echo {place} is not mounted any more >&2; exit 1; }}
 {"xfs_growfs -d " + place if self._mounted.kind == "xfs" else "resize2fs " + source}""",
-                      timeout=FILE_SYSTEM)
+                      timeout=FILE_SYSTEM_TIMEOUT)

@@ -15,14 +15,14 @@ from typing import Sequence
 
 from mailha.cluster import boot, quorum
 from mailha.common import errors
-from mailha.site.node import SiteNode, in_time
+from mailha.site.node import SiteNode, wait_until
 from mailha.steps import corosync
 from mailha.steps.step import Step
 
 PHYSICAL, VIRTUAL = 3, 10
 """The default in seconds. A busy host stops a virtual machine for seconds."""
 
-LONGEST = 20
+MAXIMUM = 20
 """The maximum in seconds. The two sides of a network split notice it up to a fifth of the token
 apart. The fencing delay of 8 s and the watchdog's reserve of 5 s must cover that."""
 
@@ -40,10 +40,10 @@ _REPLACED = re.compile(rf"(?m)^[ \t]*(?:{re.escape(_COMMENT)}|# A busy host stop
 """The lines of an earlier timeout. Earlier releases wrote the second comment."""
 
 
-def trouble(text: str) -> str:
+def timeout_error(text: str) -> str:
     """Return why a text is not a valid node timeout, or "" if it is valid."""
-    return "" if text.isdecimal() and 1 <= int(text) <= LONGEST \
-        else f"'{text}' is not a whole number of seconds from 1 to {LONGEST}"
+    return "" if text.isdecimal() and 1 <= int(text) <= MAXIMUM \
+        else f"'{text}' is not a whole number of seconds from 1 to {MAXIMUM}"
 
 
 def default(nodes: Sequence[SiteNode]) -> int:
@@ -51,7 +51,7 @@ def default(nodes: Sequence[SiteNode]) -> int:
     return VIRTUAL if any(map(corosync.is_virtual, nodes)) else PHYSICAL
 
 
-def present(node: SiteNode) -> int:
+def configured(node: SiteNode) -> int:
     """Return the token of a node, in whole seconds."""
     token = corosync.settings(node).get("totem.token", "")
     return round((int(token) if token.isdecimal() else boot.TOKEN) / 1000)
@@ -65,7 +65,7 @@ def with_timeout(text: str, seconds: int) -> str:
         raise errors.Failed(
             f"{corosync.FILE} is not for two nodes with knet, or it sets join or knet_pong_count",
             remedy="change 'token' by hand on all nodes, and run 'corosync-cfgtool -R'")
-    before, totem, after = corosync.around(text, "totem")
+    before, totem, after = corosync.split_section(text, "totem")
     first, *lines, last = _REPLACED.sub("", totem).splitlines(keepends=True)
     body, token = "".join(lines), seconds * 1000
     for link in re.findall(r"ring(\d)_addr", " ".join(nodes[0])):
@@ -81,7 +81,7 @@ def with_timeout(text: str, seconds: int) -> str:
 def is_set(node: SiteNode, seconds: int) -> bool:
     """Return True if a node has a timeout, in its file and in the running Corosync."""
     expected = {"token": seconds * 1000, "consensus": CONSENSUS}
-    written, running = corosync.settings(node), node.ask("corosync-cmapctl runtime.config.totem.")
+    written, running = corosync.settings(node), node.query("corosync-cmapctl runtime.config.totem.")
     return all(written.get(f"totem.{name}") == str(value)
                and f"totem.{name} (u32) = {value}\n" in f"{running}\n"
                for name, value in expected.items())
@@ -104,6 +104,6 @@ class SetNodeTimeout(Step):
         """Write both files, and reload Corosync. Raises errors.Failed."""
         corosync.require_both(self._nodes)
         corosync.edit(self._nodes, lambda text: with_timeout(text, self._seconds))
-        if not in_time(RELOAD, self.done):
+        if not wait_until(RELOAD, self.done):
             raise errors.Failed(f"Corosync has not applied the new settings of {corosync.FILE}",
                                 remedy="see 'journalctl -u corosync' on both nodes")

@@ -195,7 +195,7 @@ class _Comparison:
                 if outcome["update_error"]:
                     remedy = f"fix 'apt update' on {standby} ({outcome['update_error']}), " \
                              f"or {remedy}"
-                raise errors.Failed(f"no repository offers {errors.listed(names)} to {standby}",
+                raise errors.Failed(f"no repository offers {errors.join_names(names)} to {standby}",
                                     remedy=remedy)
         if outcome["error"]:
             raise errors.Failed(f"apt cannot install the packages on {standby}: {outcome['error']}",
@@ -211,19 +211,19 @@ class _Comparison:
                 if name not in present or present[name].source not in replaced]
         if lost:
             raise errors.Failed(
-                f"the packages of {source} would remove {errors.listed(lost)} from {standby}",
+                f"the packages of {source} would remove {errors.join_names(lost)} from {standby}",
                 remedy=f"if {standby} does not need them: apt remove {' '.join(lost)}")
         newer = [name for name, version in install.items() if name in self._needed
                  and name in self.model.packages and self.model.packages[name].kind != MACHINE
                  and self.model.packages[name].version != version]
         if newer:
             raise errors.Failed(
-                f"apt would give {standby} another version of {errors.listed(newer)}",
+                f"apt would give {standby} another version of {errors.join_names(newer)}",
                 remedy=f"update the first machine: apt update && apt upgrade on {source}")
         kernels = [name for name in install if _is_kernel(name)]
         if kernels:
             raise errors.Failed(
-                f"the packages of {source} would install {errors.listed(kernels)} on {standby}",
+                f"the packages of {source} would install {errors.join_names(kernels)} on {standby}",
                 remedy=f"install the kernel on {standby} yourself")
 
 

@@ -14,11 +14,11 @@ from dataclasses import replace
 
 from mailha.common import errors
 from mailha.products import programs
-from mailha.products.postfix.agent import STANDBY, USUAL_QUEUE
+from mailha.products.postfix.agent import DEFAULT_QUEUE, STANDBY
 from mailha.products.postfix.product import PRODUCT
 from mailha.site import model, render
 from mailha.site.model import Pair
-from mailha.site.node import CommandFailed, how_to_install, rsync
+from mailha.site.node import CommandFailed, install_hint, rsync
 from mailha.steps import cluster, configuration, data, rehearsal, units
 from mailha.steps.step import Step
 
@@ -30,7 +30,7 @@ MOVED = "moved"
 
 TO_MAILDROP = f"""\
 [ ! -e /etc/postfix/main.cf ] || postsuper -r ALL incoming active deferred
-cd {USUAL_QUEUE}/maildrop 2>/dev/null || exit 0
+cd {DEFAULT_QUEUE}/maildrop 2>/dev/null || exit 0
 for file in *; do
 case $file in '*'|{MOVED}*) continue ;; esac
 # A file that is still being written is not executable yet.
@@ -39,21 +39,21 @@ done
 ls | grep ^{MOVED} | head -n 1 || :"""
 """Moves the queued messages to maildrop, and prints the name of one of them, if any."""
 
-BACK = f"""\
+RESTORE_QUEUE = f"""\
 if [ -d {{queue}} ]; then
-mount --bind {{queue}} {USUAL_QUEUE}
+mount --bind {{queue}} {DEFAULT_QUEUE}
 postsuper -r ALL incoming active deferred || :
-umount {USUAL_QUEUE}
+umount {DEFAULT_QUEUE}
 for part in maildrop hold; do
 [ ! -d {{queue}}/$part ] || find {{queue}}/$part -type f \
--exec mv -t {USUAL_QUEUE}/$part {{{{}}}} +
+-exec mv -t {DEFAULT_QUEUE}/$part {{{{}}}} +
 done
 fi"""
 """Returns the messages that a start has moved to the mail disk to the node's local queue."""
 
 FSTAB = "/etc/fstab"
 
-BINDS = f"""awk -v queue={USUAL_QUEUE}/ '$1 !~ /^#/ && $4 ~ /(^|,)r?bind(,|$)/ &&
+BINDS = f"""awk -v queue={DEFAULT_QUEUE}/ '$1 !~ /^#/ && $4 ~ /(^|,)r?bind(,|$)/ &&
     (index($1, queue) == 1 || index($2, queue) == 1) {{ print $1, $2, $4 }}' {FSTAB}"""
 """Prints source, target and options of the bind mounts into and out of the queue directory."""
 
@@ -61,8 +61,8 @@ BINDS = f"""awk -v queue={USUAL_QUEUE}/ '$1 !~ /^#/ && $4 ~ /(^|,)r?bind(,|$)/ &
 def require_movable_queue(pair: Pair) -> None:
     """Raise errors.Failed if a queue directory is a mount point: the agent mounts over it."""
     for node in pair.nodes:
-        if node.test(f"mountpoint -q {USUAL_QUEUE}"):
-            raise errors.Failed(f"{USUAL_QUEUE} on {node.name} is a separate file system",
+        if node.test(f"mountpoint -q {DEFAULT_QUEUE}"):
+            raise errors.Failed(f"{DEFAULT_QUEUE} on {node.name} is a separate file system",
                                 remedy="stop Postfix, copy the contents into the directory under "
                                        "the mount, and remove the mount from /etc/fstab")
 
@@ -97,7 +97,7 @@ class CopyQueueMounts(Step):
 
     def _missing(self) -> list[list[str]]:
         """Return source, target and options of each mount that only the active node has."""
-        on_active, on_standby = ([line.split() for line in node.ask(BINDS).splitlines()]
+        on_active, on_standby = ([line.split() for line in node.query(BINDS).splitlines()]
                                  for node in (self._active, self.node))
         return [row for row in on_active if row[1] not in [target for _, target, _ in on_standby]
                 and self._active.test(f"mountpoint -q {shlex.quote(row[1])}")]
@@ -105,18 +105,18 @@ class CopyQueueMounts(Step):
     def _add(self, source: str, target: str, options: str) -> None:
         """Add one mount. A missing directory gets the owner and mode of the active node's."""
         paths = f"source={shlex.quote(source)}; target={shlex.quote(target)}\n"
-        owner = self._active.ask(
+        owner = self._active.query(
             paths + """[ -d "$source" ] && stat -L -c '-o %U -g %G -m %a' "$source" """)
         make = f'[ -e "$source" ] || install -d {owner} "$source"; mkdir -p "$target"' if owner \
             else 'stat "$source"; [ -e "$target" ] || install -D -m 644 /dev/null "$target"'
         # A missing source must not stop the boot.
         if "nofail" not in options.split(","):
             options += ",nofail"
-        self.node.keep(FSTAB)
+        self.node.back_up(FSTAB)
         self.node.run(f"""{paths}{make}
 mountpoint -q "$target" || mount -o {shlex.quote(options)} "$source" "$target"
 printf '\\n%s %s none %s 0 0\\n' "$source" "$target" {shlex.quote(options)} >>{FSTAB}
-sync {FSTAB}; systemctl daemon-reload""", timeout=units.RELOAD)
+sync {FSTAB}; systemctl daemon-reload""", timeout=units.RELOAD_TIMEOUT)
 
 
 class AddPostfix(Step):
@@ -141,20 +141,20 @@ class AddPostfix(Step):
                                 remedy="'mailha check' may show why")
         self.queue = f"{volume.place}/{PRODUCT.resource}"
         self._resource = PRODUCT.primitive({"queue_dir": self.queue})
-        self._patch = render.Patch(old=cluster.is_old(self.node))
+        self._patch = render.Patch(old=cluster.is_old_pacemaker(self.node))
         render.add_mta(self._patch, replace(pair.site, mta=self._resource))
         self._patch.order(volume.resource, PRODUCT.resource)
 
     def done(self) -> bool:
         """Return True if the cluster has the resource."""
-        return cluster.has(self.node, PRODUCT.resource)
+        return cluster.has_element(self.node, PRODUCT.resource)
 
     def apply(self) -> str:
         """Start Postfix on the mail disk, and add it to the cluster."""
         standby = self._pair.standby
-        if not standby.test(f"command -v postconf && [ -e {USUAL_QUEUE} ]"):
+        if not standby.test(f"command -v postconf && [ -e {DEFAULT_QUEUE} ]"):
             raise errors.Failed(f"Postfix is not installed on {standby.name}",
-                                remedy=how_to_install(standby, "postfix"))
+                                remedy=install_hint(standby, "postfix"))
         require_movable_queue(self._pair)
         cluster.require_harmless(self.node, self._patch)
         warning = CopyQueueMounts(self._pair).apply()
@@ -176,11 +176,11 @@ class AddPostfix(Step):
         try:
             self._move_standby_queue()
             units.stop(self.node, PRODUCT.units)
-            configuration.keep(self.node, rows)
+            configuration.back_up(self.node, rows)
             configuration.configure(pair, rows)
             rehearsal.call_agent(self.node, self._resource, "start")
             for node in pair.nodes:
-                configuration.RelayOwnMail(node, pair, rows).apply()
+                configuration.RelayLocalMail(node, pair, rows).apply()
         except errors.Failed:
             self._roll_back()
             raise
@@ -190,24 +190,25 @@ class AddPostfix(Step):
 
         No message is lost: the standby deletes its files only after the copy.
         """
-        standby, drop = self._pair.standby, f"{USUAL_QUEUE}/maildrop"
+        standby, drop = self._pair.standby, f"{DEFAULT_QUEUE}/maildrop"
         units.stop(standby, PRODUCT.units)
-        if standby.run(TO_MAILDROP, timeout=units.STOP):
+        if standby.run(TO_MAILDROP, timeout=units.STOP_TIMEOUT):
             rsync(standby, self.node, ["--archive", f"--include={MOVED}*", "--exclude=*"],
-                  f"{drop}/", f"{drop}/", timeout=data.COPY)
+                  f"{drop}/", f"{drop}/", timeout=data.COPY_TIMEOUT)
             standby.run(f"find {drop} -name '{MOVED}*' -delete")
 
     def _roll_back(self) -> None:
         """Start Postfix on both nodes as before."""
         with contextlib.suppress(errors.Failed):
             rehearsal.call_agent(self.node, self._resource, "stop")
-        self.node.ask(f"systemctl stop {STANDBY}\n" + BACK.format(queue=shlex.quote(self.queue)),
-                      timeout=units.STOP)
+        self.node.query(f"systemctl stop {STANDBY}\n"
+                        + RESTORE_QUEUE.format(queue=shlex.quote(self.queue)),
+                        timeout=units.STOP_TIMEOUT)
         for node in self._pair.nodes:
-            node.ask(f"systemctl disable --now {STANDBY}; mailha guards off {PRODUCT.resource}\n"
-                     "for unit in $(systemctl list-unit-files --plain --no-legend --state=enabled "
-                     f"{shlex.join(PRODUCT.units)} | cut -d ' ' -f 1); do systemctl start $unit; "
-                     "done", timeout=units.STOP)
+            node.query(f"systemctl disable --now {STANDBY}; mailha guards off {PRODUCT.resource}\n"
+                       "for unit in $(systemctl list-unit-files --plain --no-legend --state=enabled "
+                       f"{shlex.join(PRODUCT.units)} | cut -d ' ' -f 1); do systemctl start $unit; "
+                       "done", timeout=units.STOP_TIMEOUT)
 
     def _load(self) -> None:
         """Add the running Postfix to the cluster, and copy its configuration to the standby."""
@@ -215,8 +216,8 @@ class AddPostfix(Step):
         # With an earlier profile, config-sync skips a file that contains the node's address.
         table = programs.POSTFIX.files[-1]
         pair.standby.write(table, self.node.run(f"cat {table}") + "\n")
-        self.node.run(cluster.MODIFY, stdin=str(self._patch), timeout=cluster.SIMULATION)
-        cluster.settle(self.node)
+        self.node.run(cluster.MODIFY, stdin=str(self._patch), timeout=cluster.SIMULATION_TIMEOUT)
+        cluster.wait_until_idle(self.node)
         if model.locate(self.node, PRODUCT.resource) != self.node.name:
             raise errors.Failed("Postfix does not run in the cluster",
                                 remedy="'crm_mon -1rf' shows why")
@@ -227,5 +228,5 @@ class AddPostfix(Step):
             self.node.run(f"mailha sync push {pair.site.sync} --timeout 600", timeout=630)
             return
         for path in filter(self.node.exists, COPIED):
-            pair.standby.keep(path)
+            pair.standby.back_up(path)
             rsync(self.node, pair.standby, ["--archive"], path, "/etc/")

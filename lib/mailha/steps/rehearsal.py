@@ -22,23 +22,23 @@ from mailha.products.product import Primitive
 from mailha.services.contents import JOBS, REHEARSAL, Contents
 from mailha.site import messages, observation, render
 from mailha.site.model import Pair, Site
-from mailha.site.node import CommandFailed, SiteNode, in_time
+from mailha.site.node import CommandFailed, SiteNode, wait_until
 from mailha.site.units import ports_of
 from mailha.steps import configuration, data, units
-from mailha.steps.data import Copy
+from mailha.steps.data import CopyState
 from mailha.steps.state import Uncommitted
 
 LOCKOUT = "zz-mailha-lockout.conf"
 
-LISTEN = 60.0
+LISTEN_TIMEOUT = 60.0
 """Seconds after the start until all services must listen."""
 
-REACH = 15.0
+REACH_TIMEOUT = 15.0
 """Seconds for the other node to learn where the floating address is."""
 
 
 @dataclass
-class Findings:
+class RehearsalResults:
     """The results that the steps of one rehearsal share.
 
     reached: the standard ports at which the standby reaches the single server. allowed: the
@@ -52,13 +52,13 @@ class Findings:
     allowed: list[str] = field(default_factory=list)
     recipients: list[str] = field(default_factory=list)
     single: dict[str, str] = field(default_factory=dict)
-    seen: dict[str, dict[str, Any]] = field(default_factory=dict)
+    observed: dict[str, dict[str, Any]] = field(default_factory=dict)
     counts: dict[str, int] = field(default_factory=dict)
 
 
 def queues(site: Site) -> list[str]:
     """Return the patterns of the site's queue directories."""
-    return [pattern for row in programs.of_site(site.contents) for pattern in row.queues]
+    return [pattern for row in programs.rows_for_site(site.contents) for pattern in row.queues]
 
 
 def require_lockout(node: SiteNode, peer: SiteNode, address: str) -> None:
@@ -84,7 +84,7 @@ class Baseline(Uncommitted):
 
     title = "probe the single server"
 
-    def __init__(self, pair: Pair, findings: Findings, address: str, network: Sequence[str]
+    def __init__(self, pair: Pair, findings: RehearsalResults, address: str, network: Sequence[str]
                  ) -> None:
         super().__init__(pair.active, pair)
         self._findings = findings
@@ -103,13 +103,13 @@ class Baseline(Uncommitted):
         findings.reached = self.pair.standby.call(observation.reachable, address=self._address,
                                                   ports=ports)
         findings.single = self.node.call(observation.banners, address=self._address, ports=ports,
-                                         nodes=site.nodes, timeout=4 * observation.ANSWER)
+                                         nodes=site.nodes, timeout=4 * observation.REPLY_TIMEOUT)
         findings.recipients = self.node.call(
             messages.recipients, server=listed.server, address=self._address,
             directories=list(listed.mounts), timeout=messages.LISTING)
         servers = self.node.call(configuration.remote_servers, listed=listed.to_json(),
-                                 timeout=configuration.SCAN)
-        resolvers = [address for node in self.pair.nodes for address in node.ask(
+                                 timeout=configuration.SCAN_TIMEOUT)
+        resolvers = [address for node in self.pair.nodes for address in node.query(
             "cat /etc/resolv.conf /run/systemd/resolve/resolv.conf 2>/dev/null "
             "| awk '$1 == \"nameserver\" && $2 !~ /%/ { print $2 }'").split()]
         findings.allowed = [site.ip, *configuration.fixed_addresses(self.pair), *resolvers,
@@ -118,7 +118,7 @@ class Baseline(Uncommitted):
         if servers or self._network:
             findings.recipients = []
             remarks.append("No test message will be sent: it could leave traces on "
-                           f"{errors.listed([*servers, *self._network])}, which cannot be "
+                           f"{errors.join_names([*servers, *self._network])}, which cannot be "
                            "discarded.")
         elif not findings.recipients:
             remarks.append("No test message will be sent: port 25 accepts none of the users that "
@@ -131,7 +131,7 @@ class Baseline(Uncommitted):
         return "\n".join(remarks) or None
 
 
-class ClientGotIn(errors.Failed):
+class LockoutBreached(errors.Failed):
     """A client has delivered a message to the copy, which the original lacks."""
 
 
@@ -140,7 +140,8 @@ class Rehearse(Uncommitted):
 
     title = "rehearse: run the site from the copy, with clients locked out"
 
-    def __init__(self, node: SiteNode, pair: Pair, findings: Findings, copy: Copy) -> None:
+    def __init__(self, node: SiteNode, pair: Pair, findings: RehearsalResults,
+                 copy: CopyState) -> None:
         super().__init__(node, pair)
         self._peer = pair.standby if node is pair.active else pair.active
         self._findings = findings
@@ -156,9 +157,9 @@ class Rehearse(Uncommitted):
             call_agent(self.node, resource, "start")
         require_listeners(self.node, self.site.contents)
         self._require_ports()
-        observed = self._findings.seen[self.node.name] = self.node.call(
+        observed = self._findings.observed[self.node.name] = self.node.call(
             observation.banners, address=self.site.ip, ports=sorted(_ports(self.site)),
-            nodes=self.site.nodes, timeout=4 * observation.ANSWER)
+            nodes=self.site.nodes, timeout=4 * observation.REPLY_TIMEOUT)
         before = self._count()
         self._compare_counts(before)
         result = self._send_test(observed)
@@ -184,7 +185,7 @@ for unit in {shlex.join(names)}; do
     printf '[%s]\\nIPAddressDeny=any\\nIPAddressAllow=\\nIPAddressAllow=%s\\n' $section \\
         {shlex.quote(allowed)} >"/run/systemd/system/$unit.d/{LOCKOUT}"
 done
-systemctl daemon-reload""", timeout=units.RELOAD)
+systemctl daemon-reload""", timeout=units.RELOAD_TIMEOUT)
 
     def _require_ports(self) -> None:
         """Raise errors.Failed unless the single server's ports are open at the floating address."""
@@ -195,11 +196,11 @@ systemctl daemon-reload""", timeout=units.RELOAD)
             reached[:] = self._peer.call(observation.reachable, address=ip, ports=expected)
             return reached == expected
 
-        if in_time(REACH, reaches_all):
+        if wait_until(REACH_TIMEOUT, reaches_all):
             return
         closed = [port for port in expected if port not in reached]
         inside = self.node.call(observation.reachable, address=ip, ports=closed)
-        target = f"port {errors.listed(list(map(str, closed)))} of {ip} on {self.node.name}"
+        target = f"port {errors.join_names(list(map(str, closed)))} of {ip} on {self.node.name}"
         if not inside:
             raise errors.Failed(f"nothing listens on {target}",
                                 remedy="configure the services to listen on all addresses")
@@ -258,15 +259,15 @@ systemctl daemon-reload""", timeout=units.RELOAD)
         if self.node.call(messages.count_queued, queues=queues(self.site)):
             places.append("the queue")
         if places:
-            raise ClientGotIn(
-                f"a message has reached {errors.listed(places)} on {self.node.name} during the "
+            raise LockoutBreached(
+                f"a message has reached {errors.join_names(places)} on {self.node.name} during the "
                 "rehearsal, and is only in the copy", remedy=f"mount {self.site.volumes[0].device} "
                 "and save it; the next 'mailha setup' asks before it erases the disk")
         return after
 
     def _compare(self) -> None:
         """Raise errors.Failed if the standby behaves differently from the original node."""
-        first, second = (self._findings.seen.get(node.name) for node in self.pair.nodes)
+        first, second = (self._findings.observed.get(node.name) for node in self.pair.nodes)
         if first is not None and second is not None:
             differences = [f"{item}: '{value}' on {self.pair.active.name}, "
                            f"'{second.get(item, 'none')}' on {self.pair.standby.name}"
@@ -310,7 +311,7 @@ def require_listeners(node: SiteNode, listed: Contents) -> None:
                 missing[unit.name] = lacking[0]
         return not missing
 
-    if not in_time(LISTEN, all_listen):
+    if not wait_until(LISTEN_TIMEOUT, all_listen):
         name, socket = next(iter(missing.items()))
         raise errors.Failed(f"{name} does not listen on {socket} on {node.name}, as it "
                             f"did before{_last_error(node, name)}",
@@ -326,7 +327,7 @@ def end(node: SiteNode, site: Site) -> None:
         units.stop(node, site.contents.guarded)
         node.run(f"rm -f /run/systemd/system/*.d/{LOCKOUT}; systemctl daemon-reload\n"
                  f"systemctl reset-failed -- {shlex.join(site.contents.guarded)} 2>/dev/null || :\n"
-                 f"rm {REHEARSAL}", timeout=units.RELOAD)
+                 f"rm {REHEARSAL}", timeout=units.RELOAD_TIMEOUT)
 
 
 def call_agent(node: SiteNode, resource: Primitive, action: str) -> None:
@@ -358,13 +359,13 @@ def _ports(site: Site) -> set[int]:
 
 def _is_local_only(pair: Pair, name: str) -> bool:
     """Return True if a user is a system account of the original node, which is not copied."""
-    uid = pair.active.ask(f"awk -F : -v name={shlex.quote(name)} '$1 == name {{ print $3 }}' "
-                          "/etc/passwd")
+    uid = pair.active.query(f"awk -F : -v name={shlex.quote(name)} '$1 == name {{ print $3 }}' "
+                            "/etc/passwd")
     return uid.isdigit() and not 1000 <= int(uid) < 60000
 
 
 def _last_error(node: SiteNode, unit: str) -> str:
     """Return the last line that a unit itself has logged, for the end of a message."""
-    line = node.ask("journalctl --quiet --no-pager --lines=1 --output=cat --since=-10min "
-                    f"_SYSTEMD_UNIT={shlex.quote(unit)}")
+    line = node.query("journalctl --quiet --no-pager --lines=1 --output=cat --since=-10min "
+                      f"_SYSTEMD_UNIT={shlex.quote(unit)}")
     return f"; its last log line: {line[:200]}" if line else ""

@@ -118,7 +118,7 @@ def _run(machine: Machine, journal: RenumberingJournal) -> list[str]:
     machine.files.remove(JOURNAL)
     machine.children.run(["sync"], timeout=TIMEOUT)
     stopped = [unit for unit in stopped if unit not in journal.restart]
-    return [*remarks, *([f"stopped {errors.listed(stopped)}"] if stopped else [])]
+    return [*remarks, *([f"stopped {errors.join_names(stopped)}"] if stopped else [])]
 
 
 def _rows(machine: Machine, path: str) -> list[list[str]]:

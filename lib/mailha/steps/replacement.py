@@ -8,12 +8,12 @@ import secrets
 import shlex
 from typing import Sequence
 
-from mailha.check.fencing import TRIED
+from mailha.check.fencing import TESTED_DEVICES
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.site import access, devices
 from mailha.site.model import Pair
-from mailha.site.node import AUTHORIZED, COMMENT, TIMEOUT, SiteNode, in_time, rsync
+from mailha.site.node import AUTHORIZED, COMMENT, TIMEOUT, SiteNode, rsync, wait_until
 from mailha.steps import configuration, corosync, data, disk, drbd, fencing_changes, units
 from mailha.steps.roles import ClusterStep, SetService
 from mailha.steps.step import Step
@@ -22,11 +22,11 @@ from mailha.sync import peers
 
 def digests(node: SiteNode) -> list[str]:
     """Return the hashes of Corosync's key and of DRBD's secret; "" for one that is missing."""
-    return [node.ask(f"sha256sum <{corosync.KEY}"), node.ask(
+    return [node.query(f"sha256sum <{corosync.KEY}"), node.query(
         f"""secret=$(grep -o 'shared-secret *"[^"]*"' {drbd.FILE}); echo "$secret" | sha256sum""")]
 
 
-class Revoke(Step):
+class RevokeSecrets(Step):
     """Change all secrets with which the old machine could join the pair, or log in.
 
     If the old machine came back, it could start the mail server, and no device could fence it.
@@ -52,7 +52,7 @@ class Revoke(Step):
             self.node.run(f"""mailha sync pair {name} --remove >/dev/null 2>&1 || :
 [ ! -e {AUTHORIZED} ] ||
     sed -i --follow-symlinks '/ {COMMENT}$/d; / {access.COMMENT}$/d' {AUTHORIZED}
-[ ! -e {TRIED} ] || sed -i '/^{name} /d' {TRIED}""")
+[ ! -e {TESTED_DEVICES} ] || sed -i '/^{name} /d' {TESTED_DEVICES}""")
             self.node.write(corosync.KEY, secrets.token_hex(128), 0o400)
         self.node.run("corosync-cfgtool -R >&2")
         if secret and secret == self._old[1]:
@@ -70,7 +70,7 @@ def has_key(pair: Pair) -> bool:
     return digests(pair.standby)[0] == digests(pair.active)[0]
 
 
-class CopyOwnFiles(Step):
+class CopyMailhaFiles(Step):
     """Copy the site list and the passwords. config-sync never copies these files."""
 
     title = "copy the list of the site, the settings for alerts and the fencing passwords"
@@ -117,10 +117,10 @@ class CopySite(Step):
         """Copy the files and accounts, and return warnings."""
         listed = self._pair.site.contents
         warnings = configuration.copy(self._pair, listed)
-        data.add_own_homes(self._pair)
+        data.add_standby_homes(self._pair)
         if self._disabled:
             self.node.run(f"systemctl disable --quiet --now -- {shlex.join(self._disabled)}",
-                          timeout=units.STOP)
+                          timeout=units.STOP_TIMEOUT)
         if listed.both:
             units.StartOnBoth(self.node, self._pair).apply()
         return warnings
@@ -137,16 +137,16 @@ class CreateEmptyCopy(Step):
         self._pair = pair
         self._disks = disks
         self._devices = [disk.device(answer) for answer in disks]
-        self.title = f"erase {errors.listed(self._devices)}, and write the DRBD metadata"
+        self.title = f"erase {errors.join_names(self._devices)}, and write the DRBD metadata"
 
     def done(self) -> bool:
         """Return True if the disks have the metadata, or the machine has joined since."""
-        return drbd.is_made(self.node, self._devices) or has_key(self._pair)
+        return drbd.has_metadata(self.node, self._devices) or has_key(self._pair)
 
     def apply(self) -> None:
         """Create the volumes, and write the resource with these disks on both nodes."""
         active = self._pair.active
-        self.node.ask(f"drbdadm down {drbd.NAME}")
+        self.node.query(f"drbdadm down {drbd.NAME}")
         for answer, device, size in zip(self._disks, self._devices, backing_sizes(self._pair)):
             if not answer.startswith("/"):
                 disk.make_volume(self.node, answer, size + (1 << 20) - 1)
@@ -157,12 +157,12 @@ class CreateEmptyCopy(Step):
                                    self._devices)
         active.write(drbd.FILE, resource, 0o600)
         rsync(active, self.node, ["--archive"], "/etc/drbd.d/", "/etc/drbd.d/")
-        drbd.make(self.node, resource)
+        drbd.create_metadata(self.node, resource)
 
 
 def backing_sizes(pair: Pair) -> list[int]:
     """Return the size in bytes of each backing disk of the active node."""
-    return [disk.room(pair.active, device) for device in pair.site.backing[pair.site.active]]
+    return [disk.capacity(pair.active, device) for device in pair.site.backing[pair.site.active]]
 
 
 def require_other_disk(pair: Pair, device: str) -> None:
@@ -198,7 +198,7 @@ class JoinCorosync(Step):
     def apply(self) -> None:
         """Stop Debian's default one-node cluster, and copy the files, the key last."""
         self.node.run(f"systemctl stop pacemaker corosync; rm -f {corosync.CIB}/cib*",
-                      timeout=corosync.STOP)
+                      timeout=corosync.STOP_TIMEOUT)
         for path in (corosync.FILE, corosync.KEY):
             rsync(self._pair.active, self.node, ["--archive", "--ignore-times"], path, path)
 
@@ -217,7 +217,7 @@ class WaitForNode(ClusterStep):
 
     def apply(self) -> None:
         """Wait."""
-        if not in_time(2 * corosync.START, self.done):
+        if not wait_until(2 * corosync.START_TIMEOUT, self.done):
             raise errors.Failed(f"{self._name} has not joined the cluster", remedy=(
                 "see 'journalctl -u corosync -u pacemaker' on both nodes, and check that the "
                 f"firewall allows UDP 5405 and 5406; then run 'mailha replace {self._name}' again"))
@@ -232,7 +232,7 @@ class RequireConfiguration(configuration.PushConfiguration):
             raise errors.Failed(warning.removeprefix("warning: "))
 
 
-class BeginService(SetService):
+class PutInService(SetService):
     """Allow the new node to run resources."""
 
     def done(self) -> bool:
@@ -259,8 +259,8 @@ class WaitForCopy(ClusterStep):
             return drbd.behind(self.node).endswith("copied")
 
         while not self.done():
-            if not in_time(drbd.CONNECT, lambda: is_copying() or self.done()):
+            if not wait_until(drbd.CONNECT_TIMEOUT, lambda: is_copying() or self.done()):
                 raise errors.Failed(
                     f"DRBD does not copy the disk to {self._name}: {drbd.behind(self.node)}",
                     remedy=f"see 'dmesg' there, and check that the firewall allows TCP {drbd.PORT}")
-            in_time(TIMEOUT, lambda: not is_copying())
+            wait_until(TIMEOUT, lambda: not is_copying())

@@ -16,8 +16,8 @@ from mailha.steps import cluster
 from mailha.steps.step import Step
 from mailha.sync import ssh
 
-QUESTION = 30.0
-PUSH = 120.0
+QUERY_TIMEOUT = 30.0
+PUSH_TIMEOUT = 120.0
 """Seconds for a query to Pacemaker, and for config-sync to compare the nodes."""
 
 CONFIG_SYNC = "config-sync"
@@ -32,7 +32,7 @@ class ClusterStep(Step):
         self._machine = machine
 
     def _status(self) -> Status:
-        return pacemaker.status(self._machine, QUESTION)
+        return pacemaker.status(self._machine, QUERY_TIMEOUT)
 
 
 class FinishSync(ClusterStep):
@@ -52,15 +52,15 @@ class FinishSync(ClusterStep):
         """Compare and send. Raises errors.Failed if the standby still lacks something."""
         try:
             if self._active:
-                next(ssh.ask(self._machine, self._active, ssh.PUSH, PUSH), None)
+                next(ssh.run_remote(self._machine, self._active, ssh.PUSH, PUSH_TIMEOUT), None)
             else:
-                self.node.run(ssh.PUSH, timeout=PUSH)
+                self.node.run(ssh.PUSH, timeout=PUSH_TIMEOUT)
         except errors.Failed as error:
             raise errors.Failed(f"config-sync is behind, so nothing was changed: {error}",
                                 remedy=f"--ignore {CONFIG_SYNC} continues without it") from None
 
 
-class MoveMail(ClusterStep):
+class SwitchOverTo(ClusterStep):
     """Switch over to a node. If the mail server cannot start there, Pacemaker moves it back."""
 
     def __init__(self, machine: Machine, service: MailService, target: str) -> None:
@@ -72,14 +72,14 @@ class MoveMail(ClusterStep):
     def done(self) -> bool:
         """Return True if the target is the active node, and the switchover left no constraint."""
         return self._service.node(self._status()) == self._target \
-            and not under_way(cib.read(self._machine, QUESTION), self._service)
+            and not pending_switchover(cib.read(self._machine, QUERY_TIMEOUT), self._service)
 
     def apply(self) -> None:
         """Switch over, and wait. Raises errors.Failed with the cause if the start fails."""
         service = self._service
         if service.node(self._status()) == self._target:        # crm_resource would refuse that
             self.node.run(f"crm_resource --quiet --resource {service.server} --clear")
-            cluster.settle(self.node)
+            cluster.wait_until_idle(self.node)
         else:
             cluster.move(self.node, service.server, self._target)
         status = self._status()
@@ -98,7 +98,7 @@ class MoveMail(ClusterStep):
             else "'mailha status' shows what to do")
 
 
-def under_way(configuration: cib.Cib, service: MailService) -> str:
+def pending_switchover(configuration: cib.Cib, service: MailService) -> str:
     """Return the target of a switchover that has not removed its constraint yet, else ""."""
     constraint = configuration.by_id(f"cli-prefer-{service.server}")
     if constraint is None or constraint.find(".//date_expression") is None:
@@ -125,4 +125,4 @@ class SetService(ClusterStep):
         command = f"crm_attribute --quiet --node {shlex.quote(self._name)} --name standby"
         self.node.run(f"{command} --delete; {command} --lifetime reboot --delete || :"
                       if self._in_service else f"{command} --update on")
-        cluster.settle(self.node)
+        cluster.wait_until_idle(self.node)

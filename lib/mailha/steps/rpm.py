@@ -48,7 +48,7 @@ def _missing(machine: Machine, files: dict[str, Any]) -> dict[str, Any]:
 
 
 def _cause(output: bytes) -> str:
-    return errors.plain(" ".join(os.fsdecode(output).strip().splitlines()[-3:]))
+    return errors.one_line(" ".join(os.fsdecode(output).strip().splitlines()[-3:]))
 
 
 def _make_directory(machine: Machine) -> None:

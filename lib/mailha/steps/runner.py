@@ -10,10 +10,10 @@ from mailha.site.node import CommandFailed
 from mailha.steps.interruptions import Uninterrupted
 from mailha.steps.step import Step
 
-Say = Callable[[str], None]
+Reporter = Callable[[str], None]
 
 
-def run(steps: Iterable[Step], report: Say) -> None:
+def run(steps: Iterable[Step], report: Reporter) -> None:
     """Apply each step that is not done. Raises errors.Failed and KeyboardInterrupt."""
     for step in steps:
         if not step.done():
@@ -26,7 +26,7 @@ def run(steps: Iterable[Step], report: Say) -> None:
                 report(f"  {line}")
 
 
-def show(steps: Sequence[Step], report: Say) -> None:
+def show(steps: Sequence[Step], report: Reporter) -> None:
     """Show each step and whether it is done. Changes nothing. Raises Unreachable."""
     for step in steps:
         try:

@@ -12,7 +12,7 @@ import shlex
 from dataclasses import dataclass, field
 from typing import Sequence
 
-from mailha.check.fencing import TRIED
+from mailha.check.fencing import TESTED_DEVICES
 from mailha.cluster import boot
 from mailha.cluster.fence_agents import KEY
 from mailha.common import errors
@@ -21,17 +21,17 @@ from mailha.services import contents, guards
 from mailha.services.contents import SINGLE_UNIT
 from mailha.site import watch_settings
 from mailha.site.devices import BMC_PASSWORD, PASSWORD
-from mailha.site.node import SiteNode, in_time
+from mailha.site.node import SiteNode, wait_until
 from mailha.steps import corosync, drbd, units, watchdog
 from mailha.steps.step import Step
 
 SCRIPT = "/usr/local/sbin/mail-site"
 DROP_IN = "mail-site.conf"
 
-KEPT = "/var/backups/mailha"
+BACKUP_DIRECTORY = "/var/backups/mailha"
 """Where each machine keeps the last configuration of the cluster."""
 
-LISTENING = 300.0
+LISTEN_TIMEOUT = 300.0
 
 UNIT_TEXT = f"""\
 # Made by 'mailha setup --undo'.
@@ -179,7 +179,7 @@ class LeaveCluster(Step):
         if self._is_active:
             # The stop of the MTA's resource would start the relay, which has another queue.
             self.node.run(programs.REMOVE_RELAY)
-        self.node.run("systemctl stop pacemaker corosync", timeout=2 * units.STOP)
+        self.node.run("systemctl stop pacemaker corosync", timeout=2 * units.STOP_TIMEOUT)
         for place in self._single.places:
             if not self._is_active and self.node.test(f"mountpoint -q {shlex.quote(place)}"):
                 raise errors.Failed(f"{place} is still mounted on {self.node.name}",
@@ -192,10 +192,10 @@ for unit in {boot.UNIT} corosync-qdevice pacemaker corosync; do
     SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet $unit 2>/dev/null || :
     systemctl disable --quiet $unit 2>/dev/null || :
 done
-mkdir -p -m 700 {KEPT}
-[ ! -e {corosync.CIB}/cib.xml ] || cp {corosync.CIB}/cib.xml {KEPT}
-rm -f {corosync.CIB}/cib* {corosync.KEY} {BMC_PASSWORD} {PASSWORD} {KEY} {KEY}.pub {TRIED}
-mv {corosync.FILE} {KEPT}; sync""", timeout=units.RELOAD)
+mkdir -p -m 700 {BACKUP_DIRECTORY}
+[ ! -e {corosync.CIB}/cib.xml ] || cp {corosync.CIB}/cib.xml {BACKUP_DIRECTORY}
+rm -f {corosync.CIB}/cib* {corosync.KEY} {BMC_PASSWORD} {PASSWORD} {KEY} {KEY}.pub {TESTED_DEVICES}
+mv {corosync.FILE} {BACKUP_DIRECTORY}; sync""", timeout=units.RELOAD_TIMEOUT)
 
 
 class RemoveMirror(Step):
@@ -215,14 +215,15 @@ class RemoveMirror(Step):
         name = shlex.quote(self._resource)
         self.node.run(f"! drbdadm status {name} >/dev/null 2>&1 || drbdadm down {name}")
         # A failed disk on the standby must not keep the mail services down.
-        is_wiped = self.node.test(f"drbdadm -- --force wipe-md {name}", timeout=drbd.METADATA)
-        self.node.run(f"mv {shlex.quote(resource_file(self._resource))} {KEPT}; sync",
-                      timeout=units.RELOAD)
+        is_wiped = self.node.test(f"drbdadm -- --force wipe-md {name}",
+                                  timeout=drbd.METADATA_TIMEOUT)
+        self.node.run(f"mv {shlex.quote(resource_file(self._resource))} {BACKUP_DIRECTORY}; sync",
+                      timeout=units.RELOAD_TIMEOUT)
         return None if is_wiped else \
             "warning: cannot remove the metadata; never use this disk with DRBD again"
 
 
-class KeepSite(Step):
+class WriteSiteUnit(Step):
     """Make the machine mount the disk and add the address at each boot."""
 
     title = f"write {SINGLE_UNIT}, which mounts the mail disk and adds the address at each boot"
@@ -243,7 +244,7 @@ class KeepSite(Step):
 for unit in {shlex.join(self._single.guarded)}; do
     mkdir -p "$unit.d"; printf '%s\\n' "$text" >"$unit.d/{DROP_IN}"
 done
-sync; systemctl enable --quiet {SINGLE_UNIT}""", stdin=DROP_IN_TEXT, timeout=units.RELOAD)
+sync; systemctl enable --quiet {SINGLE_UNIT}""", stdin=DROP_IN_TEXT, timeout=units.RELOAD_TIMEOUT)
 
 
 class StartSite(Step):
@@ -271,13 +272,13 @@ for unit in {shlex.join(single.units)}; do
     ! systemctl is-enabled "$unit" 2>/dev/null | grep -qx static ||
         systemctl add-wants --quiet --no-reload multi-user.target "$unit"
 done
-sync; systemctl daemon-reload""", timeout=units.STOP)
+sync; systemctl daemon-reload""", timeout=units.STOP_TIMEOUT)
         if units.start(self.node, [SINGLE_UNIT]):
             raise errors.Failed(f"the mail is down: {SINGLE_UNIT} fails on {self.node.name}",
                                 remedy=f"'{SCRIPT} start' there shows why; then run 'mailha setup "
                                        "--undo' again")
         failed = units.start(self.node, single.units)
-        if not in_time(LISTENING, lambda: not self._closed()):
+        if not wait_until(LISTEN_TIMEOUT, lambda: not self._closed()):
             raise errors.Failed(
                 f"nothing listens on port {self._closed()[0]} of {self.node.name}",
                 remedy="see 'systemctl --failed' there; then run 'mailha setup --undo' again")

@@ -11,7 +11,8 @@ class Step:
 
     node: where it takes effect. title: what it does, as an imperative without the node's name.
 
-    Both methods raise errors.Failed, and mailha.site.node.Unreachable if a node does not answer.
+    Both methods raise errors.Failed, and mailha.site.node.NodeUnreachable if a node does not
+    answer.
     """
 
     title = ""

@@ -10,16 +10,16 @@ from mailha.cluster import cib, mirrors, pacemaker
 from mailha.common import errors
 from mailha.node import drbd
 from mailha.node.machine import Machine
-from mailha.site.node import CommandFailed, in_time
+from mailha.site.node import CommandFailed, wait_until
 from mailha.site.service import MailService
 from mailha.steps import cluster
-from mailha.steps.roles import QUESTION, ClusterStep
+from mailha.steps.roles import QUERY_TIMEOUT, ClusterStep
 
-FENCING = 60
+FENCING_TIMEOUT = 60
 """Seconds for the fencing devices."""
 
 
-class FenceOther(ClusterStep):
+class FencePeer(ClusterStep):
     """Fence the other node.
 
     confirm: called if no device can power the node off. It raises errors.Failed unless the
@@ -34,20 +34,20 @@ class FenceOther(ClusterStep):
 
     def done(self) -> bool:
         """Return True if Pacemaker knows that the node is off."""
-        return pacemaker.node_states(self._machine, QUESTION).get(self._peer.lower()) \
+        return pacemaker.node_states(self._machine, QUERY_TIMEOUT).get(self._peer.lower()) \
             == pacemaker.OFF and self._peer not in self._status().lost
 
     def apply(self) -> str:
         """Fence the node, or confirm that it is off."""
         peer, remark = shlex.quote(self._peer), f"{self._peer} is powered off."
         try:
-            self.node.run(f"stonith_admin --fence {peer} --timeout {FENCING}",
-                          timeout=4 * FENCING)
+            self.node.run(f"stonith_admin --fence {peer} --timeout {FENCING_TIMEOUT}",
+                          timeout=4 * FENCING_TIMEOUT)
         except CommandFailed:
             self._confirm()
             self.node.run(f"stonith_admin --confirm {peer}")
             remark = f"{self._peer} is treated as off."
-        if not in_time(cluster.SIMULATION, self.done):
+        if not wait_until(cluster.SIMULATION_TIMEOUT, self.done):
             raise errors.Failed(f"Pacemaker still treats {self._peer} as lost",
                                 remedy="run 'mailha takeover' again")
         return remark
@@ -67,7 +67,7 @@ class RaiseEpoch(ClusterStep):
         self.node.run("cibadmin --modify --xml-text '<cib admin_epoch=\"admin_epoch++\"/>'")
 
 
-class UseOwnCopy(ClusterStep):
+class UseLocalCopy(ClusterStep):
     """Declare this node's copy of a DRBD resource the current one."""
 
     def __init__(self, machine: Machine, resource: str, local_name: str) -> None:
@@ -78,13 +78,13 @@ class UseOwnCopy(ClusterStep):
 
     def done(self) -> bool:
         """Return True if DRBD and the cluster would promote this copy."""
-        mirror = drbd.status(self._machine, QUESTION).get(self._resource)
+        mirror = drbd.status(self._machine, QUERY_TIMEOUT).get(self._resource)
         return mirror is not None and mirror.is_up_to_date \
             and self._newest() in ("", self._local_name)
 
     def apply(self) -> None:
         """Force a promotion. The handler then keeps the other copy from being promoted."""
-        name, configuration = shlex.quote(self._resource), cib.read(self._machine, QUESTION)
+        name, configuration = shlex.quote(self._resource), cib.read(self._machine, QUERY_TIMEOUT)
         if self._newest() not in ("", self._local_name):
             self.node.run("cibadmin --delete --xml-text " + shlex.quote(
                 f'<rsc_location id="{mirrors.constraint(self._resource)}"/>'))
@@ -94,13 +94,13 @@ drbdadm primary --force {name}
 # Pacemaker may have mounted it meanwhile.
 drbdadm secondary {name} || :
 crm_resource --quiet --cleanup --resource {mirrors.clone_of(configuration, self._resource)}""",
-                      timeout=cluster.SERVING)
+                      timeout=cluster.SERVING_TIMEOUT)
 
     def _newest(self) -> str:
-        return mirrors.newest(cib.read(self._machine, QUESTION), self._resource)
+        return mirrors.newest(cib.read(self._machine, QUERY_TIMEOUT), self._resource)
 
 
-class GoOnAlone(ClusterStep):
+class ContinueAlone(ClusterStep):
     """End Corosync's wait for the other node. After each boot it waits again."""
 
     title = "stop waiting for the other node"
@@ -112,7 +112,7 @@ class GoOnAlone(ClusterStep):
     def apply(self) -> None:
         """Cancel wait_for_all."""
         self.node.run("corosync-cmapctl -s quorum.cancel_wait_for_all u8 1")
-        if not in_time(QUESTION, self.done):
+        if not wait_until(QUERY_TIMEOUT, self.done):
             raise errors.Failed("this node has no quorum alone", remedy="'corosync-quorumtool' "
                                 "shows the votes; a pair needs 'two_node: 1' or a quorum device")
 
@@ -133,4 +133,4 @@ class WaitForMail(ClusterStep):
 
     def apply(self) -> None:
         """Wait for Pacemaker. If the start fails, the final status shows why."""
-        cluster.settle(self.node)
+        cluster.wait_until_idle(self.node)

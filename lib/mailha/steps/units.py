@@ -12,14 +12,14 @@ from mailha.services import contents, guards
 from mailha.services.contents import JOBS, MTA, Contents
 from mailha.site import unit_guards
 from mailha.site.model import Pair
-from mailha.site.node import SiteNode, Unreachable, remote
+from mailha.site.node import NodeUnreachable, SiteNode, remote
 from mailha.steps.state import PAUSED, STOPPED, Uncommitted
 from mailha.steps.step import Step
 
-STOP = 900.0
+STOP_TIMEOUT = 900.0
 """Seconds for a database to write what it has in memory."""
 
-RELOAD = 120.0
+RELOAD_TIMEOUT = 120.0
 
 
 @remote
@@ -30,19 +30,19 @@ def _lacks_guard(machine: Machine, listed: str) -> bool:
 @remote
 def _write_guards(machine: Machine, listed: str) -> None:
     unit_guards.install(machine, contents.parse(listed))
-    machine.systemd.reload(timeout=RELOAD)
+    machine.systemd.reload(timeout=RELOAD_TIMEOUT)
 
 
 def guard(node: SiteNode, listed: Contents) -> None:
     """Write the guards of all units of a site. Raises errors.Failed."""
-    node.call(_write_guards, listed=listed.to_json(), timeout=2 * RELOAD)
+    node.call(_write_guards, listed=listed.to_json(), timeout=2 * RELOAD_TIMEOUT)
 
 
 def unguard(node: SiteNode, names: Collection[str]) -> None:
     """Remove the guards of these units. Raises errors.Failed."""
     node.run("\n".join([*(f"rm -f {path}; rmdir $(dirname {path}) 2>/dev/null || :"
                           for name in names for path in [shlex.quote(guards.path_of(name))]),
-                        "systemctl daemon-reload"]), timeout=RELOAD)
+                        "systemctl daemon-reload"]), timeout=RELOAD_TIMEOUT)
 
 
 def running(node: SiteNode, names: Collection[str]) -> list[str]:
@@ -56,12 +56,12 @@ def running(node: SiteNode, names: Collection[str]) -> list[str]:
 def stop(node: SiteNode, names: Collection[str]) -> None:
     """Stop the named units that are active. Raises errors.Failed."""
     if active := running(node, names):
-        node.run(f"systemctl stop -- {shlex.join(active)}", timeout=STOP)
+        node.run(f"systemctl stop -- {shlex.join(active)}", timeout=STOP_TIMEOUT)
 
 
 def start(node: SiteNode, names: Sequence[str]) -> list[str]:
     """Start the units, and return those that failed."""
-    if not names or node.test(f"systemctl start -- {shlex.join(names)}", timeout=STOP):
+    if not names or node.test(f"systemctl start -- {shlex.join(names)}", timeout=STOP_TIMEOUT):
         return []
     active = running(node, names)
     return [name for name in names if name not in active]
@@ -102,7 +102,7 @@ class GuardStandby(Step):
         if self._conflicts:
             self.node.run(f"systemctl mask --quiet -- {shlex.join(self._conflicts)}")
         stop(self.node, [*self._listed.guarded, *self._conflicts])
-        self.node.ask(f"systemctl reset-failed -- {shlex.join(self._listed.guarded)}")
+        self.node.query(f"systemctl reset-failed -- {shlex.join(self._listed.guarded)}")
 
 
 class StartOnBoth(Uncommitted):
@@ -120,10 +120,10 @@ class StartOnBoth(Uncommitted):
         # Enable an init script only if the service has no native unit.
         self.node.run(f"SYSTEMCTL_SKIP_SYSV=1 systemctl enable --quiet -- {names} || "
                       f"systemctl enable --quiet -- {names} || :\nsystemctl restart -- {names}",
-                      timeout=STOP)
+                      timeout=STOP_TIMEOUT)
 
 
-def note_running(node: SiteNode, listed: Contents, path: str = STOPPED) -> list[str]:
+def record_running(node: SiteNode, listed: Contents, path: str = STOPPED) -> list[str]:
     """Record the running units in a file for a later restart, and return them.
 
     A running job is left out, but its timer is included.
@@ -140,14 +140,14 @@ def paused(node: SiteNode, listed: Contents) -> Iterator[None]:
     Some services, such as Redis, keep their latest changes in memory. If the caller dies and the
     node does not restart, a timer starts the units again.
     """
-    active = note_running(node, listed, PAUSED)
-    node.ask(f"systemd-run --quiet --collect --unit=mailha-resume --on-active={STOP:.0f} "
-             f"systemctl start -- {shlex.join(active)}")
+    active = record_running(node, listed, PAUSED)
+    node.query(f"systemd-run --quiet --collect --unit=mailha-resume --on-active={STOP_TIMEOUT:.0f} "
+               f"systemctl start -- {shlex.join(active)}")
     try:
         stop(node, active)
         yield
     finally:
-        with contextlib.suppress(Unreachable):
+        with contextlib.suppress(NodeUnreachable):
             resume(node)
 
 

@@ -8,21 +8,20 @@ administrator's maintenance or pause, and needs no record.
 from __future__ import annotations
 
 import contextlib
-import re
 import shlex
 
 from mailha.cluster import pacemaker, quorum
 from mailha.cluster.cib import Cib
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.site.node import SiteNode, Unreachable, in_time, local
+from mailha.site.node import NodeUnreachable, SiteNode, local, wait_until
 from mailha.site.service import MailService
 from mailha.status import remote
 from mailha.steps import cluster
-from mailha.steps.roles import QUESTION, ClusterStep, SetService
+from mailha.steps.roles import QUERY_TIMEOUT, ClusterStep, SetService
 from mailha.steps.step import Step
 from mailha.steps.upgrades import REBOOT_FLAG
-from mailha.sync.settings import Places
+from mailha.sync.settings import SyncPlaces
 
 REASON = "mailha update has not ended"
 
@@ -45,7 +44,8 @@ def is_taken_out(configuration: Cib, node: str) -> bool:
 
 def is_sync_paused(node: SiteNode, resource: str) -> bool:
     """Return True if an update has paused config-sync on a node."""
-    return node.test(f"grep -qsF '{REASON}' {shlex.quote(Places(resource).state_directory)}/paused")
+    return node.test(
+        f"grep -qsF '{REASON}' {shlex.quote(SyncPlaces(resource).state_directory)}/paused")
 
 
 class PauseSync(Step):
@@ -64,7 +64,7 @@ class PauseSync(Step):
     def done(self) -> bool:
         """Return True if config-sync is in that state. The administrator's pause is kept."""
         if self._paused:
-            return self.node.exists(f"{Places(self._resource).state_directory}/paused")
+            return self.node.exists(f"{SyncPlaces(self._resource).state_directory}/paused")
         return not is_sync_paused(self.node, self._resource)
 
     def apply(self) -> None:
@@ -90,7 +90,7 @@ class WaitForSync(ClusterStep):
 
     def apply(self) -> None:
         """Wait. If config-sync stays degraded, it has another reason, which the status shows."""
-        in_time(SYNC_MONITOR, self.done)
+        wait_until(SYNC_MONITOR, self.done)
 
 
 class TakeOut(SetService):
@@ -106,11 +106,11 @@ class TakeOut(SetService):
         command = f"crm_attribute --quiet --node {shlex.quote(self._name)} --name standby"
         self.node.run(f"{command} --delete; {command} --id {shlex.quote(_mark(self._name))} "
                       "--update on")
-        cluster.settle(self.node)
+        cluster.wait_until_idle(self.node)
 
 
 def _require_mail_elsewhere(machine: Machine, service: MailService, name: str) -> None:
-    if service.node(pacemaker.status(machine, QUESTION)) in (None, name):
+    if service.node(pacemaker.status(machine, QUERY_TIMEOUT)) in (None, name):
         raise errors.Failed(f"{name} must stay in service, because the other node is no longer "
                             "active", remedy="'mailha why' shows the cause")
 
@@ -156,9 +156,9 @@ class Reboot(Step):
     def _boot(self) -> str:
         """Return an id of the current boot, or "" while the node does not respond."""
         try:
-            return self.node.ask("cat /proc/sys/kernel/random/boot_id; "
-                                 "systemctl show --property=UserspaceTimestampMonotonic")
-        except Unreachable:
+            return self.node.query("cat /proc/sys/kernel/random/boot_id; "
+                                   "systemctl show --property=UserspaceTimestampMonotonic")
+        except NodeUnreachable:
             return ""
 
     def apply(self) -> None:
@@ -167,14 +167,14 @@ class Reboot(Step):
         _require_mail_elsewhere(self._machine, self._service, self._name)
         require_spare_vote(local(self._machine))        # only this node's votes count afterwards
         before = self._boot()
-        with contextlib.suppress(Unreachable):
+        with contextlib.suppress(NodeUnreachable):
             node.run("systemctl reboot")
-        if not in_time(BOOT, lambda: self._boot() not in ("", before)):
+        if not wait_until(BOOT, lambda: self._boot() not in ("", before)):
             raise errors.Failed(f"{node.name} is not back {BOOT / 60:.0f} minutes after its reboot",
                                 remedy="check its console")
         # In some clusters Pacemaker is not enabled, and the administrator starts it after a boot.
-        node.ask("systemctl start --no-block corosync pacemaker")
-        if not in_time(BOOT, lambda: self._name in pacemaker.status(self._machine,
-                                                                    QUESTION).online):
+        node.query("systemctl start --no-block corosync pacemaker")
+        if not wait_until(BOOT, lambda: self._name in pacemaker.status(self._machine,
+                                                                       QUERY_TIMEOUT).online):
             raise errors.Failed(f"{node.name} has booted, but does not join the cluster",
                                 remedy="see 'journalctl -b -u corosync -u pacemaker' there")

@@ -31,7 +31,7 @@ UNCHECKED, READY = 1800, 60
 """Promise: the monitors pause for at most UNCHECKED seconds while apt runs on the active node, and
 for at most READY seconds afterwards, until the services are ready."""
 
-QUESTION = 600.0
+QUERY_TIMEOUT = 600.0
 
 # Ubuntu would offer a phased update to only one of two nodes.
 _APT = shlex.join(["apt-get", *apt.OPTIONS, "--fix-broken",
@@ -85,7 +85,7 @@ class InstalledVersion(NamedTuple):
 
 
 @dataclass
-class Offer:
+class UpgradeOffer:
     """The packages of one node, and what `apt upgrade` would do there.
 
     pending: the version of each package to upgrade, to add or to finish. kept_back: upgrades that
@@ -96,7 +96,7 @@ class Offer:
     pending: dict[str, str]
     kept_back: list[str] = field(default_factory=list)
     system: str = ""
-    asks_for_reboot: bool = False
+    requires_reboot: bool = False
 
     def source(self, name: str) -> str:
         """Return the source package of a package, or its name if it is new."""
@@ -129,7 +129,7 @@ def installed(node: SiteNode) -> dict[str, InstalledVersion]:
             if state not in ("not-installed", "config-files")}
 
 
-def offer(node: SiteNode) -> Offer:
+def offer(node: SiteNode) -> UpgradeOffer:
     """Return what apt offers to a node. Changes nothing. Raises errors.Failed."""
     packages = installed(node)
     output = _apt(node, "plan the update", f"{_APT} --simulate --no-remove --with-new-pkgs upgrade")
@@ -137,10 +137,10 @@ def offer(node: SiteNode) -> Offer:
                   if not package.is_complete}
     kept_back = re.search(r"(?m)kept back:\n((?: .*\n)+)", output)
     system = re.search(r"Candidate: (\d\S*)", node.run("apt-cache policy base-files",
-                                                       timeout=QUESTION))
-    return Offer(packages, {**unfinished, **_changes(output)},
-                 kept_back[1].split() if kept_back else [], system[1] if system else "",
-                 node.exists(REBOOT_FLAG))
+                                                       timeout=QUERY_TIMEOUT))
+    return UpgradeOffer(packages, {**unfinished, **_changes(output)},
+                        kept_back[1].split() if kept_back else [], system[1] if system else "",
+                        node.exists(REBOOT_FLAG))
 
 
 def with_dependencies(node: SiteNode, versions: Mapping[str, str]) -> dict[str, str]:
@@ -161,7 +161,7 @@ def _command(versions: Mapping[str, str]) -> str:
         f"{name}={version}" for name, version in sorted(versions.items()))
 
 
-def _apt(node: SiteNode, action: str, command: str, timeout: float = QUESTION) -> str:
+def _apt(node: SiteNode, action: str, command: str, timeout: float = QUERY_TIMEOUT) -> str:
     output, _, code = node.run(f"{command} 2>&1 && echo 0 || echo 1",
                                timeout=timeout).rpartition("\n")
     if code != "0":
@@ -243,8 +243,8 @@ class Install(Step):
             f"--description='mailha update' sh {DIRECTORY}/install", timeout=apt.TIMEOUT)
         missing = self._missing()
         if missing or not has_passed:
-            cause = apt.cause(node.ask(f"cat {LOG}"))
+            cause = apt.cause(node.query(f"cat {LOG}"))
             raise errors.Failed(
                 f"apt has failed on {node.name}"
-                f"{f' at {errors.listed(missing)}' if missing else ''}: {cause}",
+                f"{f' at {errors.join_names(missing)}' if missing else ''}: {cause}",
                 remedy=f"see {LOG} on that node")

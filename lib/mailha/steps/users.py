@@ -143,7 +143,7 @@ def plan(source: SiteNode, standby: SiteNode) -> UserPlan:
         if blockers:
             raise errors.Failed(
                 f"accounts on {standby.name} need another uid or gid, but have processes outside "
-                f"any service: {errors.listed(blockers)}",
+                f"any service: {errors.join_names(blockers)}",
                 remedy=f"on {standby.name}: end these processes and their login sessions, and log "
                        "in directly as root if you need a shell there")
     return changes

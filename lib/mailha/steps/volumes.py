@@ -28,26 +28,28 @@ class CreateMirror(Step):
 
     def done(self) -> bool:
         """Return True if the disks have the metadata."""
-        return drbd.is_made(self.node, self._disks(self.node))
+        return drbd.has_metadata(self.node, self._disks(self.node))
 
     def apply(self) -> None:
         """Create the logical volumes, erase the disks, and write the metadata."""
         backing, nodes = self._pair.site.backing, self._pair.nodes
         peer = next(node for node in nodes if node is not self.node)
-        is_first = not drbd.is_made(peer, self._disks(peer))
-        self.node.ask(f"drbdadm down {drbd.NAME}")
+        is_first = not drbd.has_metadata(peer, self._disks(peer))
+        self.node.query(f"drbdadm down {drbd.NAME}")
         for number, answer in enumerate(backing[self.node.name]):
             names = [self._disks(node)[number] for node in (self.node, peer)]
             if not answer.startswith("/"):
-                disk.make_volume(self.node, answer, min(disk.room(node, backing[node.name][number])
+                disk.make_volume(self.node, answer,
+                                 min(disk.capacity(node, backing[node.name][number])
                                                         for node in nodes))
             disk.require_free([self.node], names[0])
             # Erase an empty file system, too, or it would reappear on the mirrored disk.
             disk.erase(self.node, names[0])
-            if is_first and disk.exists(peer, names[1]) and disk.is_one([self.node, peer], names):
+            if is_first and disk.exists(peer, names[1]) and disk.is_same_disk([self.node, peer],
+                                                                              names):
                 raise errors.Failed(f"{names[0]} is a shared disk that both machines see",
                                     remedy="it needs no DRBD: enter its name as the mail disk")
-        drbd.make(self.node, self._resource())
+        drbd.create_metadata(self.node, self._resource())
 
     def _disks(self, node: SiteNode) -> list[str]:
         return [disk.device(answer) for answer in self._pair.site.backing[node.name]]
@@ -64,7 +66,7 @@ class StartMirror(Step):
 
     def done(self) -> bool:
         """Return True if the node is the primary."""
-        return self.node.ask(f"drbdadm role {drbd.NAME}").startswith("Primary")
+        return self.node.query(f"drbdadm role {drbd.NAME}").startswith("Primary")
 
     def apply(self) -> None:
         """Start DRBD on both nodes."""
@@ -89,13 +91,13 @@ class FormatDisk(Step):
     def done(self) -> bool:
         """Return True if the disk has the file system of this setup."""
         return disk.exists(self.node, self._device) \
-            and disk.content(self.node, self._device, self._mark) == disk.LABEL
+            and disk.describe_contents(self.node, self._device, self._mark) == disk.LABEL
 
     def apply(self) -> None:
         """Erase the disk, prove that both nodes see the same one, and format it."""
         disk.require_free(self._nodes, self._device)
         disk.erase(self.node, self._device)
-        if not disk.is_one(self._nodes, [self._device] * len(self._nodes)):
+        if not disk.is_same_disk(self._nodes, [self._device] * len(self._nodes)):
             raise errors.Failed(f"{self._device} is not the same disk on both machines",
                                 remedy="name a disk of the SAN; or answer 'drbd' to mirror a "
                                        "local disk of each machine")

@@ -29,7 +29,7 @@ def read(nodes: Sequence[SiteNode], *, strict: bool = False) -> WatchSettings:
     strict: raise errors.Failed for a line that is not understood, which a rewrite would lose.
     """
     for node in nodes:
-        if text := node.ask(f"cat {FILE}"):
+        if text := node.query(f"cat {FILE}"):
             settings, mistakes = watch_settings.parse(os.fsencode(text))
             if strict and mistakes:
                 raise errors.Failed(f"on {node.name}: {mistakes[0]}")
@@ -37,7 +37,7 @@ def read(nodes: Sequence[SiteNode], *, strict: bool = False) -> WatchSettings:
     return WatchSettings()
 
 
-class WriteSettings(Step):
+class WriteWatchSettings(Step):
     """Write the answers into the settings file of a node, and keep its other settings.
 
     peer: its file is copied if this node has none. answers: by the field names of WatchSettings.
@@ -80,16 +80,16 @@ class StartTimer(Step):
         """Start the timer. A failed probe does not fail the step: `mailha status` reports it."""
         self.node.run(f"systemctl enable --quiet --now {TIMER}; sync {os.path.dirname(LINK)}")
         if self._wait:
-            self.node.ask(f"timeout {FIRST_RUN:.0f} systemctl start {SERVICE}",
-                          timeout=FIRST_RUN + 30)
+            self.node.query(f"timeout {FIRST_RUN:.0f} systemctl start {SERVICE}",
+                            timeout=FIRST_RUN + 30)
 
 
 def files(pair: Pair, answers: Mapping[str, str]) -> list[Step]:
     """Return the steps that give both nodes the settings; none if there are no settings."""
     if not answers and read(pair.nodes) == WatchSettings():
         return []
-    return [WriteSettings(pair.standby, pair.active, answers),
-            WriteSettings(pair.active, pair.standby, answers)]
+    return [WriteWatchSettings(pair.standby, pair.active, answers),
+            WriteWatchSettings(pair.active, pair.standby, answers)]
 
 
 def timers(pair: Pair) -> list[Step]:

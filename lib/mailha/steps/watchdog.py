@@ -19,13 +19,13 @@ from mailha.common import errors
 from mailha.services.contents import Contents
 from mailha.site import model, render
 from mailha.site.model import Site
-from mailha.site.node import BEFORE, SiteNode, Unreachable, in_time
+from mailha.site.node import BEFORE, NodeUnreachable, SiteNode, wait_until
 from mailha.steps import cluster, corosync, disk, drbd, fencing, packages, units, witness
 from mailha.steps.step import Step
 
 DEVICE = SbdSettings().device
 
-OURS = "# Made by 'mailha setup'"
+MARKER = "# Made by 'mailha setup'"
 
 PRESET = "/etc/systemd/system-preset/00-mailha-sbd.preset"
 MODULES = "/etc/modules-load.d/mailha-softdog.conf"
@@ -89,8 +89,8 @@ def file_of(node: SiteNode) -> str:
 
 def settings(node: SiteNode) -> SbdSettings | None:
     """Return the settings of sbd if setup has written them."""
-    text = node.ask(f"cat {shlex.join(watchdog.FILES)} 2>/dev/null || :")
-    return watchdog.parse(text) if OURS in text else None
+    text = node.query(f"cat {shlex.join(watchdog.FILES)} 2>/dev/null || :")
+    return watchdog.parse(text) if MARKER in text else None
 
 
 def is_running(node: SiteNode) -> bool:
@@ -100,7 +100,7 @@ def is_running(node: SiteNode) -> bool:
 
 def holders(node: SiteNode) -> list[str]:
     """Return the names of the programs that have a watchdog open."""
-    return sorted(set(node.ask(
+    return sorted(set(node.query(
         f"for link in $(find /proc/[0-9]*/fd -lname '{DEVICE}*' 2>/dev/null); do "
         "cat ${link%/fd/*}/comm; done").splitlines()))
 
@@ -114,18 +114,18 @@ def needs_softdog(node: SiteNode) -> bool:
 
 def require_usable(node: SiteNode) -> None:
     """Raise errors.Failed if another program feeds the watchdog, or if sbd cannot disarm it."""
-    if node.ask("cat /sys/class/watchdog/watchdog0/nowayout") == "1":
+    if node.query("cat /sys/class/watchdog/watchdog0/nowayout") == "1":
         raise errors.Failed(f"the watchdog of {node.name} cannot be disarmed, so each stop of the "
                             "cluster would reset the node",
                             remedy="load its driver with the option nowayout=0")
     if others := [name for name in holders(node) if name != "sbd" or not settings(node)]:
         raise errors.Failed(
-            f"{errors.listed(others)} holds the watchdog of {node.name}, and would keep feeding it",
+            f"{errors.join_names(others)} holds the watchdog of {node.name}, and would keep feeding it",
             remedy="disable that program; for systemd set RuntimeWatchdogSec=0 in "
                    "/etc/systemd/system.conf, and run 'systemctl daemon-reexec'")
 
 
-def trial_trouble(record: str) -> str:
+def trial_error(record: str) -> str:
     """Return why the record of a finished test shows a failure, or "" if the test passed."""
     # A reset can leave zero bytes at the end of a file, or half a line.
     lines = record.replace("\0", "").splitlines()
@@ -178,15 +178,15 @@ class LoadSoftdog(Step):
 
     def apply(self) -> None:
         """Load the module as a boot does, respecting blacklists. Raises errors.Failed."""
-        self.node.write(MODULES, f"{OURS}.\nsoftdog\n")
-        self.node.ask("systemctl restart systemd-modules-load")
-        if not in_time(10, self.done):
+        self.node.write(MODULES, f"{MARKER}.\nsoftdog\n")
+        self.node.query("systemctl restart systemd-modules-load")
+        if not wait_until(10, self.done):
             raise errors.Failed(f"cannot load softdog on {self.node.name}",
                                 remedy="see 'journalctl -u systemd-modules-load'; Ubuntu "
                                        "blacklists the module in /lib/modprobe.d")
 
 
-class CreateDisk(Step):
+class CreateSbdDisk(Step):
     """Erase the disk for sbd, and write its header."""
 
     def __init__(self, nodes: Sequence[SiteNode], device: str) -> None:
@@ -204,7 +204,7 @@ class CreateDisk(Step):
         """Write the header. Raises errors.Failed unless both nodes see the same disk."""
         disk.require_free(self._nodes, self._device)
         disk.erase(self.node, self._device)
-        if not disk.is_one(self._nodes, [self._device] * 2):
+        if not disk.is_same_disk(self._nodes, [self._device] * 2):
             raise errors.Failed(f"{self._device} is not the same disk on both nodes",
                                 remedy="name a disk that both nodes see, such as one in "
                                        "/dev/disk/by-id")
@@ -212,7 +212,7 @@ class CreateDisk(Step):
                       f"-4 {watchdog.MESSAGE_WAIT} create >&2")
 
 
-class WriteSettings(Step):
+class WriteSbdSettings(Step):
     """Write the settings of sbd. name: the node's name in the cluster. device: the disk, or ""."""
 
     title = "write the settings of sbd"
@@ -230,11 +230,11 @@ class WriteSettings(Step):
         """Write the file. It names the node, because the cluster may not use its host name."""
         path = file_of(self.node)
         if settings(self.node) is None:
-            self.node.keep(path)
+            self.node.back_up(path)
         self.node.write(path, f'{self._settings.to_text()}SBD_OPTS="-n {self._name}"\n')
 
 
-class TryWatchdog(Step):
+class VerifyWatchdog(Step):
     """Test the watchdog by a reset. listed: the site list if the site runs there unclustered."""
 
     title = "stop the cluster here, and test that the watchdog resets this node"
@@ -246,14 +246,14 @@ class TryWatchdog(Step):
 
     def _record(self) -> str:
         """Return the record of a test, or "" if the node has not rebooted since."""
-        return self.node.ask(f"[ ! -e {ARMED} ] || exit; cat {TRIAL}")
+        return self.node.query(f"[ ! -e {ARMED} ] || exit; cat {TRIAL}")
 
     def done(self) -> bool:
         """Return True if the node has booted after a reset at the right time."""
-        return not trial_trouble(self._record())
+        return not trial_error(self._record())
 
     def _has_ended(self) -> bool:
-        with contextlib.suppress(Unreachable):
+        with contextlib.suppress(NodeUnreachable):
             return self.node.test(f"[ ! -e {ARMED} ] || ! systemctl is-active --quiet {TRIAL_UNIT}",
                                   timeout=15)
         return False
@@ -270,18 +270,18 @@ class TryWatchdog(Step):
                 node.write(ARMED, _TRIAL, 0o600)
                 node.run(f"mkdir -p {os.path.dirname(TRIAL)}; touch {TRIAL}\n"
                          f"systemd-run --quiet --collect --unit={TRIAL_UNIT} sh {ARMED}")
-            if not in_time(corosync.STOP + fencing.RESTART, self._has_ended):
+            if not wait_until(corosync.STOP_TIMEOUT + fencing.RESTART_TIMEOUT, self._has_ended):
                 raise errors.Failed(f"{node.name} is not back after the test of its watchdog",
                                     remedy="check its console, and run 'mailha setup' again")
         record = self._record()
-        if error := trial_trouble(record):
+        if error := trial_error(record):
             node.run(f"rm -f {TRIAL} {ARMED}")
             raise errors.Failed(
                 f"the watchdog of {node.name} {error}, so it cannot be used",
                 remedy=f"see 'journalctl -u {TRIAL_UNIT}' there and the firmware's settings, and "
                        "run this command again; 'watchdog: none' undoes the changes so far")
         # In some clusters Pacemaker is not enabled, and the administrator starts it after a boot.
-        node.ask("systemctl start --no-block corosync pacemaker")
+        node.query("systemctl start --no-block corosync pacemaker")
         return f"The watchdog has reset {node.name} in time."
 
 
@@ -297,14 +297,14 @@ class _RestartPacemaker(Step):
     def apply(self) -> None:
         """Wait for the script of an earlier run, then run this one. Raises errors.Failed."""
         node = self.node
-        in_time(2 * corosync.STOP,
-                lambda: not node.test(f"systemctl is-active --quiet {RESTART_UNIT}"))
+        wait_until(2 * corosync.STOP_TIMEOUT,
+                   lambda: not node.test(f"systemctl is-active --quiet {RESTART_UNIT}"))
         if self.done():
             return
         self._guard(node)
         node.write(f"/run/{RESTART_UNIT}", f"{self.script}\n", 0o600)
-        node.ask(f"systemd-run --quiet --collect --wait --unit={RESTART_UNIT} sh "
-                 f"/run/{RESTART_UNIT}", timeout=2 * corosync.STOP)
+        node.query(f"systemd-run --quiet --collect --wait --unit={RESTART_UNIT} sh "
+                   f"/run/{RESTART_UNIT}", timeout=2 * corosync.STOP_TIMEOUT)
         if not self.done():
             raise errors.Failed(f"{node.name} cannot {self.title}", remedy="see 'journalctl -u sbd "
                                 f"-u pacemaker -u {RESTART_UNIT}' there")
@@ -365,15 +365,15 @@ class WaitForBoth(Step):
         return False
 
     def _has_copy(self) -> bool:
-        return not any(map(drbd.behind, self._nodes)) and not cluster.has(
+        return not any(map(drbd.behind, self._nodes)) and not cluster.has_element(
             self.node, mirrors.constraint(self._mirror))
 
     def apply(self) -> None:
         """Wait. Raises errors.Failed."""
-        in_time(READY, lambda: corosync.has_both(self._nodes))
+        wait_until(READY, lambda: corosync.both_online(self._nodes))
         corosync.require_both(self._nodes)
-        cluster.settle(self.node)
-        if self._mirror and not in_time(READY, self._has_copy):
+        cluster.wait_until_idle(self.node)
+        if self._mirror and not wait_until(READY, self._has_copy):
             raise errors.Failed("the mirrored disk is not up to date",
                                 remedy="run 'mailha setup' again when 'mailha status' shows that "
                                        "it is synchronised")
@@ -382,13 +382,13 @@ class WaitForBoth(Step):
 def require_armed(nodes: Sequence[SiteNode], *, with_witness: bool) -> None:
     """Raise errors.Failed unless Pacemaker may rely on the watchdog of each node."""
     for node in nodes:
-        if not is_armed(node) or with_witness and not in_time(
-                witness.VOTE, lambda: witness.has_vote(node)):
+        if not is_armed(node) or with_witness and not wait_until(
+                witness.VOTE_TIMEOUT, lambda: witness.has_vote(node)):
             raise errors.Failed(f"{node.name} has lost sbd or the vote of the witness, so its "
                                 "watchdog cannot be used", remedy="run 'mailha setup' again")
 
 
-class RelyOnWatchdog(Step):
+class EnableWatchdogFencing(Step):
     """Make Pacemaker treat a lost node as off after the watchdog timeout. site: the new state."""
 
     title = "enable watchdog fencing in Pacemaker, as the last resort"
@@ -405,18 +405,19 @@ class RelyOnWatchdog(Step):
     def simulate(self) -> render.Patch:
         """Return the patch. Raises errors.Failed if it would touch more than fencing devices."""
         running = model.configuration(self.node)
-        patch = render.with_watchdog(self._site, running, old=cluster.is_old(self.node))
+        patch = render.with_watchdog(self._site, running, old=cluster.is_old_pacemaker(self.node))
         cluster.require_harmless(self.node, patch, devices.devices(running))
         return patch
 
     def apply(self) -> None:
         """Apply the patch in one transaction."""
         require_armed(self._nodes, with_witness=self._site.watchdog == model.WITNESS)
-        self.node.run(cluster.MODIFY, stdin=str(self.simulate()), timeout=cluster.SIMULATION)
-        cluster.settle(self.node)
+        self.node.run(cluster.MODIFY, stdin=str(self.simulate()),
+                      timeout=cluster.SIMULATION_TIMEOUT)
+        cluster.wait_until_idle(self.node)
 
 
-class ForgetWatchdog(Step):
+class DisableWatchdogFencing(Step):
     """Disable watchdog fencing in Pacemaker. This step comes before sbd stops on any node."""
 
     title = "disable watchdog fencing in Pacemaker; the fencing devices stay"
@@ -426,9 +427,9 @@ class ForgetWatchdog(Step):
         return not model.watchdog_of(model.configuration(self.node))[0]
 
     def apply(self) -> None:
-        """Delete in one transaction what RelyOnWatchdog has added."""
-        self.node.run(removal(model.configuration(self.node)), timeout=cluster.SIMULATION)
-        cluster.settle(self.node)
+        """Delete in one transaction what EnableWatchdogFencing has added."""
+        self.node.run(removal(model.configuration(self.node)), timeout=cluster.SIMULATION_TIMEOUT)
+        cluster.wait_until_idle(self.node)
 
 
 def removal(running: Cib) -> str:
@@ -443,7 +444,7 @@ def removal(running: Cib) -> str:
     return f"cibadmin --delete-all --force --xpath {shlex.quote(' | '.join(paths))}"
 
 
-class RemoveSettings(Step):
+class RemoveSbdSettings(Step):
     """Remove the files that setup wrote for sbd. The packages stay, and sbd is disabled."""
 
     title = "remove the settings of sbd, and the result of the test"
@@ -458,7 +459,7 @@ class RemoveSettings(Step):
         path = file_of(self.node)
         self.node.run(f"""[ ! -e {witness.SIGNED_BY} ] || rm -rf {witness.DATABASE}
 rm -f {MODULES} {TRIAL} {ARMED} {witness.SIGNED_BY}
-if grep -qsF "{OURS}" {path}; then
+if grep -qsF "{MARKER}" {path}; then
     if [ -e {path}{BEFORE} ]; then mv {path}{BEFORE} {path}; else rm {path}; fi
 fi; sync""")
 
@@ -467,8 +468,8 @@ def remove(node: SiteNode) -> None:
     """Stop the cluster and remove sbd, if setup configured it. The node must run no resource."""
     if settings(node):
         node.run(f"systemctl stop pacemaker corosync\n{DISABLE}\n{witness.DISABLE}",
-                 timeout=corosync.STOP)
-        RemoveSettings(node).apply()
+                 timeout=corosync.STOP_TIMEOUT)
+        RemoveSbdSettings(node).apply()
 
 
 class StopPacemaker(Step):
@@ -484,4 +485,4 @@ class StopPacemaker(Step):
     def apply(self) -> None:
         """Stop and disable both."""
         self.node.run("SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet pacemaker\n"
-                      f"systemctl stop pacemaker; {DISABLE}", timeout=corosync.STOP)
+                      f"systemctl stop pacemaker; {DISABLE}", timeout=corosync.STOP_TIMEOUT)

@@ -17,7 +17,8 @@ from mailha.cluster import quorum, watchdog
 from mailha.common import errors
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
-from mailha.site.node import KEY, KNOWN_HOSTS, TIMEOUT, SiteNode, in_time, public_key, remote, rsync
+from mailha.site.node import (KEY, KNOWN_HOSTS, TIMEOUT, SiteNode, public_key, remote, rsync,
+                              wait_until)
 from mailha.steps import corosync
 from mailha.steps.step import Step
 
@@ -34,7 +35,7 @@ AUTHORITY, SIGN = "ca", "sign"
 
 CLUSTER_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
 
-VOTE = 90.0
+VOTE_TIMEOUT = 90.0
 """Seconds until both nodes have the vote."""
 
 DISABLE = f"""systemctl stop {UNIT} 2>/dev/null || :
@@ -54,7 +55,7 @@ def address(node: SiteNode) -> str:
 
 def has_vote(node: SiteNode) -> bool:
     """Return True if a witness votes for a node."""
-    return watchdog.witness_votes(node.ask(f"{shlex.join(watchdog.VOTES)} || :"))
+    return watchdog.witness_votes(node.query(f"{shlex.join(watchdog.VOTES)} || :"))
 
 
 def command(machine: Machine, node: SiteNode) -> str:
@@ -86,7 +87,7 @@ def request(machine: Machine, host: str, verb: str, body: str = "") -> str:
 
 
 @remote
-def port_trouble(machine: Machine, host: str) -> str:
+def port_error(machine: Machine, host: str) -> str:
     """Return why this node cannot connect to corosync-qnetd, "" if it can."""
     try:
         socket.create_connection((host, PORT), 10).close()
@@ -97,7 +98,7 @@ def port_trouble(machine: Machine, host: str) -> str:
 
 def with_quorum(text: str, section: str) -> str:
     """Return a corosync.conf with another section "quorum". Raises errors.Failed without one."""
-    before, _, after = corosync.around(text, "quorum")
+    before, _, after = corosync.split_section(text, "quorum")
     return before + section + after
 
 
@@ -132,7 +133,7 @@ class GetCertificate(Step):
 
     def done(self) -> bool:
         """Return True if both nodes have a certificate of this CA."""
-        return all(node.ask(f"cat {SIGNED_BY}") == self._digest for node in self._nodes)
+        return all(node.query(f"cat {SIGNED_BY}") == self._digest for node in self._nodes)
 
     def apply(self) -> None:
         """Create a new database, have its request signed, and copy it to the other node."""
@@ -156,7 +157,7 @@ def copy_certificate(source: SiteNode, target: SiteNode) -> None:
     target.run(f"mkdir -p {DATABASE}")
     rsync(source, target, ["--archive", "--delete", "--ignore-times"], f"{DATABASE}/",
           f"{DATABASE}/")
-    target.write(SIGNED_BY, source.ask(f"cat {SIGNED_BY}") + "\n")
+    target.write(SIGNED_BY, source.query(f"cat {SIGNED_BY}") + "\n")
 
 
 class AddVote(Step):
@@ -181,13 +182,13 @@ class AddVote(Step):
         """Reload Corosync. Without a vote, remove a first witness and raise errors.Failed."""
         _reload(self._nodes, self._section)
         for node in self._nodes:
-            node.ask(f"{ENABLE}\nsystemctl start {UNIT}")
-        if in_time(VOTE, self.done):
+            node.query(f"{ENABLE}\nsystemctl start {UNIT}")
+        if wait_until(VOTE_TIMEOUT, self.done):
             return
         if not any(node.test("systemctl is-active --quiet sbd") for node in self._nodes):
             _reload(self._nodes, corosync.TWO_NODES)
         raise errors.Failed(
-            f"the witness {self._host} does not vote within {VOTE:.0f} s",
+            f"the witness {self._host} does not vote within {VOTE_TIMEOUT:.0f} s",
             remedy=f"see 'journalctl -u {UNIT}' on the nodes, and 'journalctl -u corosync-qnetd' "
                    "on the witness")
 
@@ -207,7 +208,7 @@ class RemoveVote(Step):
 
     def done(self) -> bool:
         """Return True if no node has the witness, in its file or in the running Corosync."""
-        return not any(address(node) or watchdog.HEURISTIC in node.ask(
+        return not any(address(node) or watchdog.HEURISTIC in node.query(
             "corosync-cmapctl quorum.device.heuristics") for node in self._nodes)
 
     def apply(self) -> None:

@@ -28,11 +28,11 @@ from mailha.node.machine import Machine
 from mailha.node.systemd import Unit
 from mailha.services import contents
 from mailha.sync import accounts, control, hooks, selection, settings
-from mailha.sync.cluster import NONE, settings_of, withdraw
-from mailha.sync.generation import SyncState, raise_in_cluster, raise_in_file
+from mailha.sync.cluster import NONE, delete_attributes, settings_of
+from mailha.sync.generation import SyncState, increment_in_cluster, increment_in_file
 from mailha.sync.profiles import PROFILES, SITE
 from mailha.sync.selection import Selection
-from mailha.sync.settings import STATE_DIRECTORY, Places, SyncSettings
+from mailha.sync.settings import STATE_DIRECTORY, SyncPlaces, SyncSettings
 
 PARAMETERS = (
     Parameter("profile", Choice(*PROFILES, SITE, NONE), required=True,
@@ -74,25 +74,25 @@ If true, the standby applies a change of /etc/sysctl.conf or /etc/sysctl.d immed
 (sysctl --system). Otherwise the change takes effect at its next boot."""),
 )
 
-LONGEST_QUESTION = 20.0
-SHARE = 0.4
+MAX_CIB_TIMEOUT = 20.0
+TIME_SHARE = 0.4
 """The share of the remaining time for one step of a start: a query of the cluster, a write to the
 shared disk, or the pending hooks. A table that cannot be built must not fail the start.
 """
 
-SHORT_QUESTION = 2.0
+SHORT_CIB_TIMEOUT = 2.0
 """Seconds for a query of the cluster whose result is optional."""
 
-LEAST = 3.0
+MIN_TIME_LEFT = 3.0
 """Seconds that must remain for the sender after all other steps."""
 
 KILL_AFTER = 8.0
 """Seconds until the sender gets SIGKILL. It normally exits within 5 (sending.FLUSH)."""
 
-LONGEST_ANSWER = 30.0
+MAX_REPLY_TIMEOUT = 30.0
 """Seconds that a monitor waits for the sender, but at most 70% of the remaining time."""
 
-PAUSE = 0.05
+POLL_INTERVAL = 0.05
 
 
 def contradictions(values: Mapping[str, Any]) -> Iterable[str]:
@@ -110,8 +110,8 @@ def start(call: Call, machine: Machine) -> None:
     start.
     """
     _require_unit(call, machine)
-    places = Places(call.resource)
-    if control.holder(machine, call.resource):
+    places = SyncPlaces(call.resource)
+    if control.sender_pid(machine, call.resource):
         # systemd may have restarted it a moment ago, after a crash.
         _wait_for_sender(call, machine)
         call.log.info("the sender is already running")
@@ -125,8 +125,8 @@ def start(call: Call, machine: Machine) -> None:
     _run_pending_hooks(call, machine, new_settings, selected)
     new_settings.write(machine)
     machine.files.remove(places.ended)
-    machine.systemd.reset_failed(places.unit, timeout=call.left() / 4)
-    machine.systemd.start(places.unit, timeout=call.left() / 4)
+    machine.systemd.reset_failed(places.unit, timeout=call.time_left() / 4)
+    machine.systemd.start(places.unit, timeout=call.time_left() / 4)
     try:
         _wait_for_sender(call, machine)
     except errors.MailhaError:
@@ -159,25 +159,25 @@ def stop(call: Call, machine: Machine) -> None:
     prevents a new sender from starting.
     """
     try:
-        machine.files.remove(Places(call.resource).settings)
+        machine.files.remove(SyncPlaces(call.resource).settings)
     except errors.MailhaError as error:
         call.log.warning(f"{error}; until this is fixed, the sender's unit can be started by hand")
-    kill_at = machine.clock.monotonic() + min(KILL_AFTER, call.left() / 2)
+    kill_at = machine.clock.monotonic() + min(KILL_AFTER, call.time_left() / 2)
     sent = None
     while True:
-        sender = machine.processes.read(control.holder(machine, call.resource))
+        sender = machine.processes.read(control.sender_pid(machine, call.resource))
         if sender is None:
             break
-        if call.left() < LEAST:
+        if call.time_left() < MIN_TIME_LEFT:
             raise errors.Failed(f"the sender (process {sender.pid}) survives SIGKILL",
                                 remedy=f"see where it hangs: cat /proc/{sender.pid}/stack")
         signal_number = signal.SIGTERM if machine.clock.monotonic() < kill_at else signal.SIGKILL
         if (sender.pid, signal_number) != sent:
             sent = sender.pid, signal_number
             machine.processes.signal(sender, signal_number)
-        machine.clock.sleep(PAUSE)
+        machine.clock.sleep(POLL_INTERVAL)
     if call.in_cluster:
-        withdraw(machine, call.resource)
+        delete_attributes(machine, call.resource)
 
 
 def monitor(call: Call, machine: Machine) -> None:
@@ -187,14 +187,14 @@ def monitor(call: Call, machine: Machine) -> None:
     errors.Failed if the sender has died.
     """
     if call.is_probe:
-        if not control.holder(machine, call.resource):
+        if not control.sender_pid(machine, call.resource):
             raise errors.NotRunning("no sender of this resource runs on this node")
         return
-    journal = f"see journalctl -u '{Places(call.resource).unit}'"
+    journal = f"see journalctl -u '{SyncPlaces(call.resource).unit}'"
     try:
-        code, reason = control.verdict(machine, call.resource,
-                                       min(LONGEST_ANSWER, call.left() * 0.7))
-    except control.SilentSender as error:
+        code, reason = control.query_monitor(machine, call.resource,
+                                             min(MAX_REPLY_TIMEOUT, call.time_left() * 0.7))
+    except control.SenderUnresponsive as error:
         raise errors.Degraded(error.reason,
                               remedy=f"systemd restarts it if it hangs; {journal}") from None
     except control.NoSender:
@@ -202,7 +202,7 @@ def monitor(call: Call, machine: Machine) -> None:
         if unit is not None and unit.active in ("active", "activating"):
             raise errors.Degraded("the sender has exited, and systemd is restarting it",
                                   remedy=journal) from None
-        if not machine.files.exists(Places(call.resource).settings):
+        if not machine.files.exists(SyncPlaces(call.resource).settings):
             raise errors.NotRunning("the sender is stopped") from None
         raise errors.Failed("the sender is dead", remedy=journal) from None
     if call.in_cluster:
@@ -228,14 +228,14 @@ def next_generation(call: Call, machine: Machine, node: str) -> int:
     The result is higher than any generation that this node has seen, even if the disk was restored
     from a backup. Raises errors.Failed.
     """
-    minimum = SyncState(machine, Places(call.resource)).generation + 1
+    minimum = SyncState(machine, SyncPlaces(call.resource)).generation + 1
     directory = call.parameters["generation_dir"]
-    timeout = call.left() * SHARE
+    timeout = call.time_left() * TIME_SHARE
     if directory:
         _require_mount(machine, directory)
-        return raise_in_file(machine, directory, call.resource, node, minimum, timeout)
+        return increment_in_file(machine, directory, call.resource, node, minimum, timeout)
     if call.in_cluster:
-        return raise_in_cluster(machine, call.resource, minimum, timeout)
+        return increment_in_cluster(machine, call.resource, minimum, timeout)
     return minimum          # outside a cluster, no other node can be active
 
 
@@ -256,7 +256,7 @@ def _require_unit(call: Call, machine: Machine) -> None:
 
     Raises errors.WrongParameter if the resource name is not valid in a unit name.
     """
-    if not Places(call.resource).has_unit():
+    if not SyncPlaces(call.resource).has_unit():
         raise errors.WrongParameter(
             f"the resource name '{call.resource}' is not valid in a systemd unit name, which "
             "allows only A-Z a-z 0-9 : _ . - and at most 255 characters",
@@ -277,14 +277,14 @@ def _configuration(call: Call, machine: Machine) -> Cib | None:
     """Return the CIB, or None outside a cluster. Raises errors.Failed."""
     if not call.in_cluster:
         return None
-    return read(machine, min(LONGEST_QUESTION, call.left() * SHARE))
+    return read(machine, min(MAX_CIB_TIMEOUT, call.time_left() * TIME_SHARE))
 
 
 def _follow_cluster(call: Call, machine: Machine) -> None:
     """Pass the cluster's current nodes and floating addresses to the sender."""
     try:
         old_settings = settings.read(machine, call.resource)
-        current = settings_of(call, read(machine, SHORT_QUESTION),
+        current = settings_of(call, read(machine, SHORT_CIB_TIMEOUT),
                               generation=old_settings.generation)
         new_settings = replace(old_settings, peers=current.peers, floating=current.floating)
         if new_settings != old_settings:
@@ -299,7 +299,7 @@ def _apply_settings(call: Call, machine: Machine, old_settings: SyncSettings,
     """Make the sender load new settings. Raises like reload()."""
     new_settings.write(machine)
     try:
-        control.ask(machine, call.resource, {"do": "reload"}, call.left() / 2)
+        control.query(machine, call.resource, {"do": "reload"}, call.time_left() / 2)
     except errors.MailhaError:
         old_settings.write(machine)
         raise
@@ -323,7 +323,7 @@ def _run_pending_hooks(call: Call, machine: Machine, new_settings: SyncSettings,
     try:
         failures = hooks.run_due(
             machine, call.resource, selected, list(profile.services) if profile else [],
-            sysctl=new_settings.apply_sysctl, timeout=call.left() * SHARE)
+            sysctl=new_settings.apply_sysctl, timeout=call.time_left() * TIME_SHARE)
         for name, reason in failures.items():
             call.log.warning(f"{name}: {reason}")
     except errors.MailhaError as error:
@@ -337,28 +337,29 @@ def _wait_for_sender(call: Call, machine: Machine) -> None:
     """
     while True:
         try:
-            control.ask(machine, call.resource, {"do": "status"}, call.left() / 3)
+            control.query(machine, call.resource, {"do": "status"}, call.time_left() / 3)
             return
         except errors.MailhaError:
             unit = _unit(call, machine)
         active = unit.active if unit else ""
-        if (active in ("failed", "inactive") and unit and not unit.job) or call.left() < LEAST:
+        if (active in ("failed", "inactive") and unit
+            and not unit.job) or call.time_left() < MIN_TIME_LEFT:
             try:
                 # systemd keeps exit codes only.
-                reason = os.fsdecode(machine.files.read(Places(call.resource).ended))
+                reason = os.fsdecode(machine.files.read(SyncPlaces(call.resource).ended))
             except (OSError, errors.MailhaError):
                 reason = f"its unit is {active}"
             raise errors.Failed(f"the sender does not start: {reason}", remedy="see journalctl -u "
-                                f"'{Places(call.resource).unit}'")
-        machine.clock.sleep(PAUSE)
+                                f"'{SyncPlaces(call.resource).unit}'")
+        machine.clock.sleep(POLL_INTERVAL)
 
 
 def _unit(call: Call, machine: Machine) -> Unit | None:
     """Return the state of the sender's unit, or None if systemd is not running."""
     if not machine.systemd.running():
         return None
-    name = Places(call.resource).unit
-    return machine.systemd.units([name], timeout=call.left() / 4)[name]
+    name = SyncPlaces(call.resource).unit
+    return machine.systemd.units([name], timeout=call.time_left() / 4)[name]
 
 
 AGENT = Agent(

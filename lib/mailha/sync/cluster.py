@@ -7,7 +7,7 @@ import os
 from typing import Mapping
 
 from mailha.agent.declaration import Call
-from mailha.cluster.cib import Cib, every
+from mailha.cluster.cib import Cib, all_resources
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.sync.settings import SyncSettings
@@ -25,7 +25,7 @@ ADDRESS_AGENTS = {"ocf:heartbeat:IPaddr2": "ip", "ocf:heartbeat:IPaddr": "ip",
 ATTRIBUTES = ("state", "lag", "differing", "conflicts")
 """The node attributes mailha-sync-RESOURCE-NAME, which crm_mon -A shows for the sender's node."""
 
-LONGEST_UPDATE = 5.0
+UPDATE_TIMEOUT = 5.0
 """Seconds for the update of one attribute. The sender ignores a timeout."""
 
 
@@ -51,15 +51,16 @@ def settings_of(call: Call, cib: Cib | None, *, generation: int) -> SyncSettings
 def addresses(cib: Cib) -> tuple[str, ...]:
     """Return all floating addresses in the CIB, including those that depend on a rule."""
     floating: set[str] = set()
-    for resource in every(cib):
+    for resource in all_resources(cib):
         parameter = ADDRESS_AGENTS.get(resource.agent)
         if parameter:
             floating.update(value.split("/")[0] for value in resource.values(parameter) if value)
     return tuple(sorted(floating))
 
 
-def show(machine: Machine, resource: str, attributes: Mapping[str, str], shown: dict[str, str]
-         ) -> None:
+def set_attributes(machine: Machine, resource: str, attributes: Mapping[str, str],
+                   shown: dict[str, str]
+                   ) -> None:
     """Set the attributes that have changed. shown: their current values, which this updates."""
     for name, value in attributes.items():
         # Each change makes Pacemaker run its scheduler.
@@ -69,7 +70,7 @@ def show(machine: Machine, resource: str, attributes: Mapping[str, str], shown: 
             shown[name] = value
 
 
-def withdraw(machine: Machine, resource: str) -> None:
+def delete_attributes(machine: Machine, resource: str) -> None:
     """Delete the attributes of a resource. Stop at the first error."""
     for name in ATTRIBUTES:
         if not _update(machine, resource, name, "-D"):
@@ -79,7 +80,7 @@ def withdraw(machine: Machine, resource: str) -> None:
 def _update(machine: Machine, resource: str, name: str, *change: str) -> bool:
     try:
         machine.children.run(["/usr/sbin/attrd_updater", "-n", f"mailha-sync-{resource}-{name}",
-                              *change], timeout=LONGEST_UPDATE)
+                              *change], timeout=UPDATE_TIMEOUT)
         return True
     except errors.MailhaError:
         return False

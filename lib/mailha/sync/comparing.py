@@ -27,12 +27,12 @@ from mailha.node.machine import Machine
 from mailha.sync import accounts, ownership, settings
 from mailha.sync.generation import SyncState
 from mailha.sync.kept import CONFLICT, UNDELETED, UNSENT
-from mailha.sync.link import Order, within
+from mailha.sync.link import SyncRequest, within
 from mailha.sync.manifest import RECENT, Manifest
 from mailha.sync.node_identity import TEMPORARY
 from mailha.sync.scanning import SYMLINK, Scanner, SyncEntry, account_names
 from mailha.sync.selection import CONFIGURATION, Selection, ancestors, select, with_own_rules
-from mailha.sync.settings import RUN_DIRECTORY, Places
+from mailha.sync.settings import RUN_DIRECTORY, SyncPlaces
 from mailha.sync.withheld import identifying_files
 
 DIFFERS, ONLY_HERE, ONLY_THERE = "differs", "only here", "only there"
@@ -49,15 +49,15 @@ EMPTIED, TOO_MANY = "emptied", "too-many-deletions"
 WITHHELD = "withheld"
 """The code of a file that stays because it identifies this node."""
 
-ALWAYS_DELETED = 10
+MIN_DELETION_LIMIT = 10
 """This many paths may always be deleted within RECENT seconds."""
-MOST_DELETED = 100
+MAX_DELETION_LIMIT = 100
 """The upper limit for deletions. LARGEST_SHARE of all replicated paths is a second limit."""
 LARGEST_SHARE = 0.2
 FORCE = "'mailha sync push --force'"
 
 
-class Comparison:
+class TreeComparison:
     """The differences between this node and a request.
 
     present: the local entries, by path. changed: the entries to install. gone: the paths to delete,
@@ -69,7 +69,7 @@ class Comparison:
     WITHHELD differs.
     """
 
-    def __init__(self, machine: Machine, request: Order, state: SyncState, manifest: Manifest
+    def __init__(self, machine: Machine, request: SyncRequest, state: SyncState, manifest: Manifest
                  ) -> None:
         self._machine = machine
         self._request = request
@@ -189,7 +189,7 @@ class Comparison:
         unshared = [path for path in (*self.changed, *self.gone, *self.foreign)
                     if path in self.present
                     and self.present[path].fingerprint not in self._manifest.fingerprints(path)]
-        words = identifying_files(self._machine, Places(self._request.resource), selection,
+        words = identifying_files(self._machine, SyncPlaces(self._request.resource), selection,
                                   unshared)
         for path, word in words.items():
             if self.changed.pop(path, None):
@@ -230,8 +230,8 @@ class Comparison:
                 self.lost.append(path)
         before = manifest.recently_deleted()
         recent, total = before + len(self.lost), before + len(manifest)
-        if self.lost and recent > ALWAYS_DELETED and (recent > MOST_DELETED
-                                                      or recent > LARGEST_SHARE * total):
+        if self.lost and recent > MIN_DELETION_LIMIT and (recent > MAX_DELETION_LIMIT
+                                                          or recent > LARGEST_SHARE * total):
             reason = (f"{recent} of {total} paths would be deleted within {RECENT:g} s; if that is "
                       f"intended, run {FORCE}")
             self.problems.update((path, (TOO_MANY, reason)) for path in gone)
@@ -255,7 +255,7 @@ def _local_senders(machine: Machine, resource: str) -> dict[str, Selection]:
     for name in machine.files.names(RUN_DIRECTORY):
         try:
             if not name.startswith(".") and name != resource \
-                    and files.holder(machine.root + Places(name).sender_lock) is not None:
+                    and files.lock_holder(machine.root + SyncPlaces(name).sender_lock) is not None:
                 selections[name] = select(machine, settings.read(machine, name))
         except (OSError, errors.MailhaError):
             pass                # the sender has just exited, or the directory is not a sender's

@@ -19,9 +19,9 @@ from typing import Any, Callable, Iterator, Mapping, Union
 from mailha.common import errors
 from mailha.node import files, sockets
 from mailha.node.machine import Machine
-from mailha.sync.settings import Places
+from mailha.sync.settings import SyncPlaces
 
-LONGEST_REQUEST = 1 << 20
+MAX_REQUEST = 1 << 20
 REQUEST_TIMEOUT = 10.0
 """Seconds in which a client has to send its request."""
 
@@ -32,11 +32,11 @@ class NoSender(errors.Failed):
     """No sender of this resource runs on this node."""
 
 
-class SilentSender(errors.Failed):
+class SenderUnresponsive(errors.Failed):
     """The sender accepted the request but did not reply in time."""
 
 
-class Server:
+class ControlServer:
     """The sender's end of the socket. It serves each connection in a separate thread.
 
     handlers: by request name; each gets the request and returns the reply, or raises
@@ -80,7 +80,7 @@ class Server:
         try:
             with connection, connection.makefile("rb") as lines:
                 connection.settimeout(REQUEST_TIMEOUT)
-                answer = self._answer(lines.readline(LONGEST_REQUEST))
+                answer = self._answer(lines.readline(MAX_REQUEST))
                 connection.sendall(answer.encode() if isinstance(answer, str) else _encode(answer))
         except OSError:
             pass            # the client has disconnected
@@ -97,8 +97,8 @@ class Server:
                     "remedy": "restart the resource after an upgrade"}
 
 
-def ask(machine: Machine, resource: str, request: Mapping[str, Any], timeout: float
-        ) -> dict[str, Any]:
+def query(machine: Machine, resource: str, request: Mapping[str, Any], timeout: float
+          ) -> dict[str, Any]:
     """Send a request to the local sender of a resource, and return its reply.
 
     Raises NoSender, SenderUnresponsive, and errors.Failed with the sender's error.
@@ -112,12 +112,12 @@ def ask(machine: Machine, resource: str, request: Mapping[str, Any], timeout: fl
     raise NoSender(f"the sender of {resource} has just exited")
 
 
-def verdict(machine: Machine, resource: str, timeout: float) -> tuple[int, str]:
+def query_monitor(machine: Machine, resource: str, timeout: float) -> tuple[int, str]:
     """Return a monitor's exit code and its reason. Raises NoSender and SenderUnresponsive."""
     for line in _lines(machine, resource, {"do": "monitor", "timeout": timeout * 0.8}, timeout):
         code, _, reason = os.fsdecode(line).strip().partition(" ")
         if not code.isdigit():
-            raise SilentSender("the sender's reply is invalid")
+            raise SenderUnresponsive("the sender's reply is invalid")
         return int(code), reason
     raise NoSender("the sender has just exited")
 
@@ -128,7 +128,7 @@ def _lines(machine: Machine, resource: str, request: Mapping[str, Any], timeout:
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC) as connection:
         connection.settimeout(timeout)
         try:
-            sockets.connect_unix(connection, machine.root + Places(resource).control)
+            sockets.connect_unix(connection, machine.root + SyncPlaces(resource).control)
             connection.sendall(_encode(request))
         except OSError as error:
             raise NoSender(f"no sender of {resource} runs on this node: {error.strerror}",
@@ -138,21 +138,21 @@ def _lines(machine: Machine, resource: str, request: Mapping[str, Any], timeout:
             with connection.makefile("rb") as lines:
                 yield from lines
         except socket.timeout:
-            raise SilentSender(
+            raise SenderUnresponsive(
                 f"the sender of {resource} did not respond within {timeout:g} s") from None
         except OSError:
             return              # the sender has exited; the caller reports that
 
 
-def holder(machine: Machine, resource: str) -> int:
+def sender_pid(machine: Machine, resource: str) -> int:
     """Return the pid of the sender of a resource, or 0 if none runs.
 
     The kernel reports which process holds the sender's lock. Raises errors.Failed if that query
     fails.
     """
-    path = Places(resource).sender_lock
+    path = SyncPlaces(resource).sender_lock
     try:
-        return files.holder(machine.root + path) or 0
+        return files.lock_holder(machine.root + path) or 0
     except OSError as error:
         raise errors.Failed(f"cannot query the lock {path}: {error.strerror}") from None
 

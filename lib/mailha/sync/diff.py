@@ -17,10 +17,10 @@ from mailha.common.errors import printable
 from mailha.node.machine import Machine
 from mailha.sync import cluster, node_identity, peers, restoring
 from mailha.sync.comparing import DIFFERS, FOREIGN, ONLY_HERE, ONLY_THERE, WITHHELD
-from mailha.sync.link import Order, PeerLink
+from mailha.sync.link import PeerLink, SyncRequest
 from mailha.sync.scanning import DIRECTORY, FILE, Scanner, SyncEntry
 from mailha.sync.selection import select
-from mailha.sync.settings import Places, SyncSettings
+from mailha.sync.settings import SyncPlaces, SyncSettings
 
 LARGEST_TEXT = 1 << 20
 """The largest file, in bytes, that is compared line by line."""
@@ -40,7 +40,8 @@ class SyncDiff:
         self._machine = machine
         self._settings = settings
         self._selection = selection = select(machine, settings)
-        identity = None if selection.site else node_identity.gather(machine, settings.floating)
+        identity = None if selection.site else node_identity.read_identity(machine,
+                                                                           settings.floating)
         self.scan = Scanner(machine, selection, identity).scan([path])
 
     def peer_names(self) -> list[str]:
@@ -50,9 +51,9 @@ class SyncDiff:
 
     def differences(self, node: str) -> list[dict[str, str]]:
         """Return how a peer differs; see mailha.sync.comparing. Raises errors.Failed."""
-        request = Order(self._settings.resource, self._settings.node, self._selection,
-                        whole=frozenset([self.path]))
-        request.take(self.scan)
+        request = SyncRequest(self._settings.resource, self._settings.node, self._selection,
+                              whole=frozenset([self.path]))
+        request.set_entries(self.scan)
         link = PeerLink(self._machine, peers.find(self._machine, node))
         return list(link.compare(request, restoring.REPLY_TIMEOUT)["differing"])
 
@@ -71,7 +72,7 @@ class SyncDiff:
     def details(self, node: str) -> list[str]:
         """Fetch the peer's version of the file, and return the lines of a diff."""
         machine, path = self._machine, self.path
-        with restoring.fetched(machine, Places(self._settings.resource), path, node) as top:
+        with restoring.fetched(machine, SyncPlaces(self._settings.resource), path, node) as top:
             remote = Scanner(machine, self._selection, below=top).scan([path]).entries[path]
             return list(_diff_lines(self.scan.entries[path], machine.root + path, remote,
                                     top + path, self._settings.node, node))

@@ -19,10 +19,10 @@ from mailha.sync.settings import RUN_DIRECTORY
 FILE = f"{RUN_DIRECTORY}/.digests"
 LARGEST = 64 << 20
 
-SMALLEST = 64 << 10
+MIN_SIZE = 64 << 10
 """Bytes. Smaller files are always read."""
 
-QUIET = 5.0
+MIN_AGE = 5.0
 """Seconds that a file must be unchanged, because two quick writes may leave the same ctime."""
 
 
@@ -42,7 +42,7 @@ class DigestCache:
 
     def put(self, status: os.stat_result, digest: str) -> None:
         """Cache the digest of a file, if the file is large and has not changed recently."""
-        if status.st_size >= SMALLEST and time.time() - status.st_ctime > QUIET:
+        if status.st_size >= MIN_SIZE and time.time() - status.st_ctime > MIN_AGE:
             self._new[_key(status)] = digest
 
     def save(self) -> None:

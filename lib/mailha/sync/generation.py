@@ -26,7 +26,7 @@ from mailha.node.commands import ChildFailed
 from mailha.node.files import write_atomic
 from mailha.node.machine import Machine
 from mailha.sync.protocol import Refused
-from mailha.sync.settings import Places
+from mailha.sync.settings import SyncPlaces
 
 NAME = ".mailha-sync-generation"
 PROPERTY = "mailha-sync-generation"
@@ -42,8 +42,8 @@ LOCK_TIMEOUT = 15.0
 """Seconds to wait until another process of the same resource has installed its files."""
 
 
-def raise_in_file(machine: Machine, directory: str, resource: str, node: str, minimum: int,
-                  timeout: float) -> int:
+def increment_in_file(machine: Machine, directory: str, resource: str, node: str, minimum: int,
+                      timeout: float) -> int:
     """Increment the generation on the shared disk, to at least `minimum`, and return it.
 
     The new value is synced to disk. Symbolic links are not followed, because the mail software may
@@ -92,7 +92,7 @@ def raise_in_file(machine: Machine, directory: str, resource: str, node: str, mi
     return int(answer)
 
 
-def raise_in_cluster(machine: Machine, resource: str, minimum: int, timeout: float) -> int:
+def increment_in_cluster(machine: Machine, resource: str, minimum: int, timeout: float) -> int:
     """Increment the generation in a cluster property, which Pacemaker stores on all nodes.
 
     timeout: seconds for each of the two calls.
@@ -115,7 +115,7 @@ class StateDamaged(errors.Failed):
 
 
 @contextmanager
-def locked(machine: Machine, places: Places) -> Iterator[None]:
+def locked(machine: Machine, places: SyncPlaces) -> Iterator[None]:
     """Lock a resource's state, manifest and kept copies, and create their directory.
 
     The lock is held only while files are installed, and the kernel releases it when the process
@@ -129,7 +129,7 @@ def locked(machine: Machine, places: Places) -> Iterator[None]:
             break
         if machine.clock.monotonic() > deadline:
             raise errors.Failed(
-                f"process {files.holder(machine.root + places.lock)} held {places.lock} for "
+                f"process {files.lock_holder(machine.root + places.lock)} held {places.lock} for "
                 f"{LOCK_TIMEOUT:g} s",
                 remedy="check why the process hangs, or kill it, which is safe")
         machine.clock.sleep(_PAUSE)
@@ -151,7 +151,7 @@ class SyncState:
     is then an unsent change.
     """
 
-    def __init__(self, machine: Machine, places: Places) -> None:
+    def __init__(self, machine: Machine, places: SyncPlaces) -> None:
         self._machine = machine
         self._path = places.state
         try:
@@ -232,7 +232,7 @@ class SyncState:
         self._machine.files.write_atomic(self._path, (json.dumps(record) + "\n").encode(), 0o600)
 
 
-def accept_generation(machine: Machine, places: Places, generation: int) -> None:
+def accept_generation(machine: Machine, places: SyncPlaces, generation: int) -> None:
     """Record a generation as the newest seen, even if it is older. Raises errors.Failed.
 
     The administrator needs this after restoring the shared disk from a backup.

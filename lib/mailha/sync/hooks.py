@@ -22,7 +22,7 @@ from mailha.sync.profile import ReloadedService
 from mailha.sync.profiles import PROFILES
 from mailha.sync.scanning import Scanner
 from mailha.sync.selection import Selection
-from mailha.sync.settings import Places
+from mailha.sync.settings import SyncPlaces
 
 TIMEOUT = 60.0
 """Seconds for one command."""
@@ -140,7 +140,7 @@ def run_due(machine: Machine, resource: str, selection: Selection, services: Seq
 
     timeout: seconds for all hooks; a hook that is skipped stays pending. Raises errors.Failed.
     """
-    places = Places(resource)
+    places = SyncPlaces(resource)
     # The sender also needs this, because its unit can write only to existing directories.
     places.make(machine)
     manifest = Manifest(machine, places)

@@ -30,7 +30,7 @@ _EVENT = struct.Struct("iIII")
 _BUFFER = 1 << 20
 
 
-class Watching:
+class DirectoryWatcher:
     """Watches directories. Raises errors.Failed if no inotify instance is available.
 
     prefix: prepended to every path for the kernel. trouble: why some directories are not watched,

@@ -18,12 +18,12 @@ from typing import Iterator
 from mailha.common import errors
 from mailha.node.files import failure
 from mailha.node.machine import Machine
-from mailha.sync.comparing import Comparison
+from mailha.sync.comparing import TreeComparison
 from mailha.sync.hooks import Hooks
-from mailha.sync.kept import DELETED, OPEN, REPLACED, UNDELETED, Kept
-from mailha.sync.link import Order
+from mailha.sync.kept import DELETED, OPEN, REPLACED, UNDELETED, KeptCopies
+from mailha.sync.link import SyncRequest
 from mailha.sync.manifest import Manifest
-from mailha.sync.safe_paths import LABEL, clone, parent, temporary_name, write_out
+from mailha.sync.safe_paths import LABEL, clone, parent, sync_to_disk, temporary_name
 from mailha.sync.scanning import DIRECTORY, Scanner, SyncEntry
 
 UNSTABLE = "unstable"
@@ -36,8 +36,9 @@ class Installation:
     wanted: the paths that the sender must still send. problems: (code, reason) by path.
     """
 
-    def __init__(self, machine: Machine, request: Order, comparison: Comparison, manifest: Manifest,
-                 kept: Kept, staging: str) -> None:
+    def __init__(self, machine: Machine, request: SyncRequest, comparison: TreeComparison,
+                 manifest: Manifest,
+                 kept: KeptCopies, staging: str) -> None:
         self._machine = machine
         self._root = machine.root
         self._request = request
@@ -76,7 +77,7 @@ class Installation:
             for path, name in prepared.items():
                 with self._catch_errors(path):
                     self._rename(name, path)
-            write_out(self._root, self._done)
+            sync_to_disk(self._root, self._done)
         self._manifest.agree({**self._comparison.equal, **self._done},
                              confirmed=self._request.force,
                              deleted=sum(path in self._done for path in self._comparison.lost))
@@ -121,8 +122,8 @@ class Installation:
                     name = temporary_name()
                     clone(self._staging + path, directory, name, labelled=self._labelled)
                     prepared[path] = name
-        write_out(self._root, [f"{os.path.dirname(path)}/{name}"
-                               for path, name in prepared.items()])
+        sync_to_disk(self._root, [f"{os.path.dirname(path)}/{name}"
+                                  for path, name in prepared.items()])
         return prepared
 
     def _make_parents(self, path: str) -> None:

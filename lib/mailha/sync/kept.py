@@ -25,40 +25,40 @@ from typing import Iterable, Iterator, NamedTuple
 
 from mailha.node.files import failure
 from mailha.node.machine import Machine
-from mailha.sync.safe_paths import clone, parent, write_out
-from mailha.sync.settings import Places
+from mailha.sync.safe_paths import clone, parent, sync_to_disk
+from mailha.sync.settings import SyncPlaces
 
 REPLACED, DELETED = "replaced", "deleted"
 CONFLICT, UNSENT, UNDELETED = "conflict", "unsent", "undeleted"
 OPEN = (CONFLICT, UNSENT, UNDELETED)
 """The reasons for which the administrator must review a copy."""
 
-WORDS = {REPLACED: "replaced", DELETED: "deleted",
-         CONFLICT: "changed on the standby",
-         UNSENT: "changed on the active node, but not sent before the failover",
-         UNDELETED: "deleted on the active node, but not sent before the failover, so it is back"}
+DESCRIPTIONS = {REPLACED: "replaced", DELETED: "deleted",
+                CONFLICT: "changed on the standby",
+                UNSENT: "changed on the active node, but not sent before the failover",
+                UNDELETED: "deleted on the active node, but not sent before the failover, so it is back"}
 """The text for each reason. It describes a copy, or a file that still differs."""
 
-GENERATIONS = 10
-MOST_OPEN = 100
+MAX_PER_PATH = 10
+MAX_OPEN = 100
 """The limit for the copies of one path that need review. The newest are kept."""
 
-MOST_BYTES = 1 << 30
-MOST_COPIES = 20000
-LONGEST_DAYS = 366
+MAX_BYTES = 1 << 30
+MAX_COPIES = 20000
+MAX_DAYS = 366
 SAFE_DAYS = 14
 
-RULE = (f"The ten newest copies of each path are kept. The overall limits are {MOST_COPIES} "
-        f"copies, {MOST_BYTES >> 20} MiB and {LONGEST_DAYS} days. These limits never remove a copy "
+RULE = (f"The ten newest copies of each path are kept. The overall limits are {MAX_COPIES} "
+        f"copies, {MAX_BYTES >> 20} MiB and {MAX_DAYS} days. These limits never remove a copy "
         f"that is younger than {SAFE_DAYS} days or needs review.")
 
 _NAME = re.compile(r"(?P<name>.*)~(?P<when>[0-9]{8}T[0-9]{6}\.[0-9]{6}Z)~"
-                   rf"(?P<why>{'|'.join(WORDS)})", re.DOTALL)
+                   rf"(?P<why>{'|'.join(DESCRIPTIONS)})", re.DOTALL)
 _LONGEST = 255
 _CANNOT_LINK = (errno.EXDEV, errno.EPERM, errno.EMLINK, errno.ENOTSUP)
 
 
-class Copy(NamedTuple):
+class KeptCopy(NamedTuple):
     """A kept copy.
 
     path: the original path. when: the time in UTC. why: the reason. place: the path of the copy.
@@ -72,10 +72,10 @@ class Copy(NamedTuple):
     size: int
 
 
-class Kept:
+class KeptCopies:
     """The kept copies of a resource on this node. Hold the lock to change them."""
 
-    def __init__(self, machine: Machine, places: Places) -> None:
+    def __init__(self, machine: Machine, places: SyncPlaces) -> None:
         self._machine = machine
         self._root = machine.root
         self._directory = places.kept
@@ -114,7 +114,7 @@ class Kept:
                         if error.errno not in _CANNOT_LINK:
                             raise
                         clone(f"/proc/self/fd/{directory}/{name}", copies, copy_name)
-                        write_out(self._root + self._directory, [place[len(self._directory):]])
+                        sync_to_disk(self._root + self._directory, [place[len(self._directory):]])
         except OSError as error:
             raise failure("keep a copy as", place, error) from None
         return place
@@ -130,7 +130,7 @@ class Kept:
             except OSError:
                 pass        # an extra copy is harmless, and a directory that is not empty stays
 
-    def listing(self, path: str = "") -> list[Copy]:
+    def listing(self, path: str = "") -> list[KeptCopy]:
         """Return the copies of a path, or all copies for "", newest first."""
         folder, _, name = path.rpartition("/")
         copies = (copy for copy in self._copies_in(folder)
@@ -138,7 +138,7 @@ class Kept:
             if path else self._copies_below("")
         return sorted(copies, key=lambda copy: copy.when, reverse=True)
 
-    def seen(self, copies: Iterable[Copy]) -> None:
+    def mark_seen(self, copies: Iterable[KeptCopy]) -> None:
         """Mark copies as reviewed, so that they expire like other copies. Raises errors.Failed."""
         for copy in copies:
             try:
@@ -150,32 +150,32 @@ class Kept:
             except OSError as error:
                 raise failure("rename", copy.place, error) from None
 
-    def thin_out(self, copies: Iterable[Copy]) -> str:
+    def expire(self, copies: Iterable[KeptCopy]) -> str:
         """Remove the copies that exceed the limits. Return a warning if too many remain, or "".
 
         copies: all copies, newest first.
         """
         counts: Counter[tuple[str, bool]] = Counter()
-        expired: list[Copy] = []
-        remaining: list[Copy] = []
+        expired: list[KeptCopy] = []
+        remaining: list[KeptCopy] = []
         for copy in copies:
             kind = copy.path, copy.why in OPEN
             counts[kind] += 1
-            too_many = counts[kind] > (MOST_OPEN if copy.why in OPEN else GENERATIONS)
+            too_many = counts[kind] > (MAX_OPEN if copy.why in OPEN else MAX_PER_PATH)
             (expired if too_many else remaining).append(copy)
         number, size = len(remaining), sum(copy.size for copy in remaining)
         now = self._machine.clock.wall()
-        oldest, safe = _timestamp(now - LONGEST_DAYS * 86400), _timestamp(
+        oldest, safe = _timestamp(now - MAX_DAYS * 86400), _timestamp(
             now - SAFE_DAYS * 86400)
         old = [copy for copy in reversed(remaining) if copy.when < safe and copy.why not in OPEN]
         for copy in old:
-            if copy.when < oldest or number > MOST_COPIES or size > MOST_BYTES:
+            if copy.when < oldest or number > MAX_COPIES or size > MAX_BYTES:
                 expired.append(copy)
                 number, size = number - 1, size - copy.size
         self.remove(copy.place for copy in expired)
-        if number > MOST_COPIES or size > MOST_BYTES:
-            return (f"{number} kept copies with {size >> 20} MiB exceed the limit of {MOST_COPIES} "
-                    f"copies or {MOST_BYTES >> 20} MiB, but all are younger than {SAFE_DAYS} days "
+        if number > MAX_COPIES or size > MAX_BYTES:
+            return (f"{number} kept copies with {size >> 20} MiB exceed the limit of {MAX_COPIES} "
+                    f"copies or {MAX_BYTES >> 20} MiB, but all are younger than {SAFE_DAYS} days "
                     "or need review; run 'mailha sync kept' on that node")
         return ""
 
@@ -186,12 +186,12 @@ class Kept:
             self._latest[folder] = {match["name"]: match["when"] for match in names if match}
         return self._latest[folder]
 
-    def _copies_below(self, folder: str) -> Iterator[Copy]:
+    def _copies_below(self, folder: str) -> Iterator[KeptCopy]:
         top = len(self._root + self._directory)
         for directory, _, _ in os.walk(self._root + self._directory + folder):
             yield from self._copies_in(directory[top:])
 
-    def _copies_in(self, folder: str) -> Iterator[Copy]:
+    def _copies_in(self, folder: str) -> Iterator[KeptCopy]:
         """Yield the copies of the files in one directory."""
         for copy_name in self._machine.files.names(self._directory + folder):
             match = _NAME.fullmatch(copy_name)
@@ -201,7 +201,8 @@ class Kept:
                     size = os.lstat(self._root + place).st_size
                 except OSError:
                     continue
-                yield Copy(f"{folder}/{match['name']}", match["when"], match["why"], place, size)
+                yield KeptCopy(f"{folder}/{match['name']}", match["when"], match["why"], place,
+                               size)
 
 
 def format_time(when: str) -> str:

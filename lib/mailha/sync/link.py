@@ -28,14 +28,14 @@ from dataclasses import dataclass, field, fields
 from typing import Any, Container, Iterable, Mapping
 
 from mailha.common import errors
-from mailha.node.commands import Finished
+from mailha.node.commands import ChildResult
 from mailha.node.machine import Machine
 from mailha.sync import protocol
 from mailha.sync.peers import KEY, KNOWN_HOSTS, SSH_PORT, Peer
 from mailha.sync.protocol import ANSWER, CALL, OLD_REQUEST, PREAMBLE, Members
 from mailha.sync.scanning import EVERYTHING, Scan, SyncEntry
-from mailha.sync.selection import Selection, check_path
-from mailha.sync.settings import RUN_DIRECTORY, Places
+from mailha.sync.selection import Selection, is_valid_path
+from mailha.sync.settings import RUN_DIRECTORY, SyncPlaces
 from mailha.sync.ssh import CONNECT_TIMEOUT, USER, command
 
 OPTIONS = ["--links", "--perms", "--times", "--owner", "--group", "--acls", "--xattrs",
@@ -56,7 +56,7 @@ HIGHEST_GENERATION = 2 ** 53
 
 
 @dataclass
-class Order:
+class SyncRequest:
     """The required state of a peer: at and below each path in `whole`, exactly `entries` exist.
 
     unknown: the paths whose state is unknown, including everything below them. generation: the
@@ -89,13 +89,13 @@ class Order:
                 "entries": [entry._asdict() for entry in self.entries.values()]}
 
     @classmethod
-    def of(cls, message: Any) -> Order:
+    def from_message(cls, message: Any) -> SyncRequest:
         """Parse a request from a JSON object. Raises errors.Failed if it is invalid."""
         try:
-            entries = [SyncEntry.of(item) for item in message.get("entries", ())]
+            entries = [SyncEntry.from_message(item) for item in message.get("entries", ())]
             values: dict[str, Any] = {
                 **protocol.known_members((member.name for member in fields(cls)), message),
-                "selection": Selection.of(message.get("selection")),
+                "selection": Selection.from_message(message.get("selection")),
                 "entries": {entry.path: entry for entry in entries},
                 "whole": frozenset(message.get("whole", ())),
                 "unknown": frozenset(message.get("unknown", ()))}
@@ -103,7 +103,7 @@ class Order:
             texts = [request.resource, request.node, *request.patterns, *request.packages,
                      *request.packages.values(), *request.services, *request.needed]
             is_valid = all(isinstance(text, str) and text for text in texts) \
-                and all(path == EVERYTHING or check_path(path)
+                and all(path == EVERYTHING or is_valid_path(path)
                         for path in (*request.whole, *request.unknown)) \
                 and all(isinstance(number, int) and 0 <= number <= HIGHEST_GENERATION
                         for number in (request.generation, request.session))
@@ -121,7 +121,7 @@ class Order:
             return protocol.COMPARED
         return protocol.APPLIED_ALL if EVERYTHING in self.whole else protocol.APPLIED
 
-    def take(self, scan: Scan) -> None:
+    def set_entries(self, scan: Scan) -> None:
         """Set the entries from the result of a scan."""
         self.entries = scan.entries
         self.unknown = scan.unknown
@@ -158,13 +158,13 @@ class PeerLink:
         name = hashlib.sha256(f"{shared} {peer.node}".encode()).hexdigest()[:16]
         self._socket = f"{machine.root}{RUN_DIRECTORY}/.ssh-{name}" if shared else ""
 
-    def compare(self, request: Order, timeout: float) -> dict[str, Any]:
+    def compare(self, request: SyncRequest, timeout: float) -> dict[str, Any]:
         """Let the peer compare itself with a request, and return its reply. Raises like query()."""
-        return self.ask("compare", request.resource, request.to_message(), request.answer_members,
-                        timeout)
+        return self.query("compare", request.resource, request.to_message(), request.answer_members,
+                          timeout)
 
-    def ask(self, verb: str, resource: str, message: Mapping[str, Any], members: Members,
-            timeout: float) -> dict[str, Any]:
+    def query(self, verb: str, resource: str, message: Mapping[str, Any], members: Members,
+              timeout: float) -> dict[str, Any]:
         """Send one request to the peer and return its reply, which must have `members`.
 
         Raises Refused if the peer refuses this sender, PeerFailed and errors.Failed.
@@ -174,10 +174,10 @@ class PeerLink:
             stdin=json.dumps(message).encode(), timeout=timeout, environment=ENVIRONMENT,
             accept=range(256)), members)
 
-    def carry(self, places: Places, request: Order, paths: Iterable[str], timeout: float
-              ) -> dict[str, Any]:
+    def send(self, places: SyncPlaces, request: SyncRequest, paths: Iterable[str], timeout: float
+             ) -> dict[str, Any]:
         """Send a request and some of its files, and return the reply. Raises like query()."""
-        file = order_file(places, self.peer.node)
+        file = request_file(places, self.peer.node)
         self._machine.files.write_atomic(file, json.dumps(request.to_message()).encode(), 0o600)
         # Prefix "./", because rsync treats a name that begins with "#" or ";" as a comment.
         names = b"".join(b"." + os.fsencode(path) + b"\0" for path in (file, *paths))
@@ -186,7 +186,7 @@ class PeerLink:
             [*LISTED, self._machine.root + "/", f"{self.peer.node}:incoming"], names, timeout),
                  request.answer_members)
 
-    def fetch(self, places: Places, path: str, target: str, timeout: float) -> None:
+    def fetch(self, places: SyncPlaces, path: str, target: str, timeout: float) -> None:
         """Copy one file from the peer to `target`, with all attributes. Raises like query()."""
         name = base64.urlsafe_b64encode(os.fsencode(path)).decode()
         result = self._rsync(["fetch", places.resource, name],
@@ -194,37 +194,37 @@ class PeerLink:
         if self._parse_reply(result, protocol.FETCHED)["code"] != 0 or not os.path.lexists(target):
             raise errors.Failed(f"{path} does not exist on {self.peer.node}")
 
-    def greets(self) -> errors.Failed | None:
+    def probe(self) -> errors.Failed | None:
         """Test the connection with a request that all releases answer. Return the error or None."""
         result = self._machine.children.run(
             [*command(self.peer), self.peer.node, OLD_REQUEST], timeout=3 * CONNECT_TIMEOUT,
             environment=ENVIRONMENT, accept=range(256))
         if PREAMBLE in result.stdout:
             return None
-        return explain(self.peer, (result.stderr + result.stdout).decode("utf-8", "replace"))
+        return ssh_error(self.peer, (result.stderr + result.stdout).decode("utf-8", "replace"))
 
     def _rsync(self, call: Iterable[str], arguments: Iterable[str], names: bytes, timeout: float
-               ) -> Finished:
+               ) -> ChildResult:
         return self._machine.children.run(
             ["rsync", "--rsh=" + " ".join(command(self.peer, self._socket)),
              "--rsync-path=" + " ".join([*CALL, *call]), *OPTIONS, *arguments],
             stdin=names, timeout=timeout, environment=ENVIRONMENT, accept=range(256))
 
-    def _parse_reply(self, result: Finished, members: Members) -> dict[str, Any]:
+    def _parse_reply(self, result: ChildResult, members: Members) -> dict[str, Any]:
         """Return the peer's reply, or raise the error of the peer, of ssh or of rsync."""
         node, stderr = self.peer.node, result.stderr.decode("utf-8", "replace")
         for line in stderr.splitlines():
             if line.startswith(ANSWER):
                 return protocol.unpack(node, line, members)
-        raise protocol.unknown_request(node, result.stdout) or explain(self.peer, stderr)
+        raise protocol.unknown_request(node, result.stdout) or ssh_error(self.peer, stderr)
 
 
-def order_file(places: Places, node: str) -> str:
+def request_file(places: SyncPlaces, node: str) -> str:
     """Return the path of the file that holds the request for a peer."""
     return f"{places.run_directory}/order-{node}"
 
 
-def explain(peer: Peer, stderr: str) -> errors.Failed:
+def ssh_error(peer: Peer, stderr: str) -> errors.Failed:
     """Return the error, with a remedy, for an ssh call that ended before mailha replied.
 
     ssh exits with 255 for every error, so only its messages show the cause. The messages matched

@@ -19,7 +19,7 @@ from typing import Any, Iterable, Mapping
 from mailha.common import errors
 from mailha.node.files import failure
 from mailha.node.machine import Machine
-from mailha.sync.settings import Places
+from mailha.sync.settings import SyncPlaces
 
 FORMAT = 1
 LARGEST = 1 << 30
@@ -36,7 +36,7 @@ class Manifest:
     hooks: the commands that are pending after the installed changes.
     """
 
-    def __init__(self, machine: Machine, places: Places) -> None:
+    def __init__(self, machine: Machine, places: SyncPlaces) -> None:
         """Read the manifest. A missing file is an empty manifest. Raises errors.Failed."""
         self._machine = machine
         self._path = places.manifest

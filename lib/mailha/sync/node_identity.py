@@ -181,7 +181,7 @@ NEVER_IN_SITE: tuple[NeverRule, ...] = (
 )
 """The rules that profile=site uses in place of NEVER."""
 
-LINKS_OF_UNITS = "/etc/systemd/system/"
+UNIT_DIRECTORY = "/etc/systemd/system/"
 LINK_REASON = "it is a link that enables, renames or masks a systemd unit on this node only"
 """A copied mask would also mask the unit on the active node."""
 
@@ -223,7 +223,7 @@ class Identity:
         return ""
 
 
-def gather(machine: Machine, floating: Collection[str]) -> Identity:
+def read_identity(machine: Machine, floating: Collection[str]) -> Identity:
     """Return this node's identity.
 
     floating: the floating addresses. All other local addresses are fixed, except loopback and

@@ -18,7 +18,7 @@ import mailha
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.sync import link, peers
-from mailha.sync.peers import Offer
+from mailha.sync.peers import PairingOffer
 from mailha.sync.settings import RUN_DIRECTORY
 
 INSTALLED = "/usr/sbin/mailha"
@@ -38,12 +38,12 @@ class PairingResult(NamedTuple):
     errors of the connection test, by direction ("alice to bob").
     """
 
-    offer: Offer
+    offer: PairingOffer
     was_paired: bool
     failures: dict[str, errors.Failed]
 
 
-def pair_by_login(machine: Machine, own: Offer, node: str, address: str, port: int, *,
+def pair_by_login(machine: Machine, own: PairingOffer, node: str, address: str, port: int, *,
                   own_address: str = "", ssh_options: Sequence[str] = ()) -> PairingResult:
     """Exchange the offers over an SSH login, and test both directions. Raises errors.Failed.
 
@@ -59,7 +59,8 @@ def pair_by_login(machine: Machine, own: Offer, node: str, address: str, port: i
         output = _run_remote(login, f"echo {FROM} $SSH_CONNECTION; timeout 5 getent ahosts "
                              f"{own.node}; {program} sync pair --offer").splitlines()
         # The shell's startup files on the other node may print other lines.
-        offer = Offer.of("".join(line for line in output if line.startswith('{"mailha-pair"')))
+        offer = PairingOffer.from_line("".join(line for line in output
+                                               if line.startswith('{"mailha-pair"')))
         if offer.node != own.node:      # accept() has a better message for this node itself
             _require_same_node(node, offer.node)
         was_paired = peers.accept(machine, own.node, offer, address, port, program)
@@ -80,9 +81,9 @@ def pair_by_login(machine: Machine, own: Offer, node: str, address: str, port: i
     return PairingResult(offer, was_paired, failures)
 
 
-def accept_offer(machine: Machine, line: str, node: str, address: str, port: int) -> Offer:
+def accept_offer(machine: Machine, line: str, node: str, address: str, port: int) -> PairingOffer:
     """Accept the offer of `node` that the administrator has copied. Raises errors.Failed."""
-    offer = Offer.of(line)
+    offer = PairingOffer.from_line(line)
     if offer.node != node:
         raise errors.Failed(f"the offer is from {offer.node}, not from {node}",
                             remedy="if that is the correct node, run 'mailha sync pair "
@@ -94,12 +95,12 @@ def accept_offer(machine: Machine, line: str, node: str, address: str, port: int
 def probe(machine: Machine, node: str) -> errors.Failed | None:
     """Connect to a peer as the sender does. Return the error, or None on success."""
     try:
-        return link.PeerLink(machine, peers.find(machine, node)).greets()
+        return link.PeerLink(machine, peers.find(machine, node)).probe()
     except errors.MailhaError as error:
         return errors.Failed(f"{node}: {error.reason}", remedy=error.remedy)
 
 
-def own_offer(machine: Machine) -> Offer:
+def own_offer(machine: Machine) -> PairingOffer:
     """Return this node's offer. Raises errors.Failed."""
     return peers.offer(machine, peers.node_name(machine), mailha.__version__)
 

@@ -18,7 +18,7 @@ from typing import Sequence
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.services.updating import LOCKS
-from mailha.sync.settings import RUN_DIRECTORY, Places
+from mailha.sync.settings import RUN_DIRECTORY, SyncPlaces
 
 FORMAT = 1
 
@@ -32,7 +32,7 @@ RPM_TIMEOUT = 20.0
 class Pause:
     """The pause of one resource on this node."""
 
-    def __init__(self, machine: Machine, places: Places) -> None:
+    def __init__(self, machine: Machine, places: SyncPlaces) -> None:
         self._machine = machine
         self._places = places
         self._path = places.state_directory + "/paused"
@@ -42,7 +42,7 @@ class Pause:
         """Return why replication is paused, or "" if it is not."""
         if self._reason:
             return self._reason
-        working = busy(self._machine)
+        working = running_package_manager(self._machine)
         return f"paused on this node: {working}" if working else ""
 
     def begin(self, reason: str) -> None:
@@ -69,7 +69,7 @@ class Pause:
             return f"paused by the administrator ({self._path} cannot be read)"
 
 
-def busy(machine: Machine) -> str:
+def running_package_manager(machine: Machine) -> str:
     """Return which package manager is running ("dpkg is running on this node"), or "".
 
     Raises nothing: a lock that cannot be queried counts as free.

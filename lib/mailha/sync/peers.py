@@ -48,12 +48,12 @@ ALLOWED_TYPES = ("ssh-ed25519", "ecdsa-sha2-nistp256", "ecdsa-sha2-nistp384", "e
                  "ssh-rsa")
 """The key types that an offer may contain. ssh-rsa is only for the host keys of old servers."""
 
-MOST_HOST_KEYS = 16
+MAX_HOST_KEYS = 16
 LARGEST_FILE = 1 << 20
-KEYGEN_LIMIT = 30.0
+KEYGEN_TIMEOUT = 30.0
 """Seconds for ssh-keygen. A node that has just booted may lack entropy."""
 
-NODE_NAME_LIMIT = 5.0
+NODE_NAME_TIMEOUT = 5.0
 
 
 class Peer(NamedTuple):
@@ -129,7 +129,7 @@ def _path(node: str) -> str:
     return f"{PEERS}/{check_node(node)}"
 
 
-class Offer(NamedTuple):
+class PairingOffer(NamedTuple):
     """The data that a node passes to its peer for the pairing.
 
     node: its name. key: its public replication key. host_keys: the keys of its SSH server. Each key
@@ -146,7 +146,7 @@ class Offer(NamedTuple):
         return json.dumps({"mailha-pair": FORMAT, **self._asdict()})
 
     @classmethod
-    def of(cls, line: str) -> Offer:
+    def from_line(cls, line: str) -> PairingOffer:
         """Parse an offer. Raises errors.Failed.
 
         Every field is validated, because it is written to files that control the login as root.
@@ -160,7 +160,7 @@ class Offer(NamedTuple):
             raise errors.Failed("the input is not an offer from this release of mailha",
                                 remedy="install the same release of mailha on both nodes")
         host_keys = record.get("host_keys")
-        if not isinstance(host_keys, list) or not 0 < len(host_keys) <= MOST_HOST_KEYS:
+        if not isinstance(host_keys, list) or not 0 < len(host_keys) <= MAX_HOST_KEYS:
             raise errors.Failed("the offer contains no host key",
                                 remedy="check /etc/ssh/ssh_host_*_key.pub on that node")
         return cls(check_node(str(record.get("node", ""))), checked_key(record.get("key")),
@@ -170,7 +170,7 @@ class Offer(NamedTuple):
 def node_name(machine: Machine) -> str:
     """Return this node's name in the cluster, or the host name if Pacemaker does not respond."""
     try:
-        output = machine.children.run(["crm_node", "--name"], timeout=NODE_NAME_LIMIT).stdout
+        output = machine.children.run(["crm_node", "--name"], timeout=NODE_NAME_TIMEOUT).stdout
         name = output.decode("utf-8", "replace").strip()
         if name:
             return check_node(name)
@@ -179,12 +179,13 @@ def node_name(machine: Machine) -> str:
     return check_node(os.uname().nodename)
 
 
-def offer(machine: Machine, node: str, release: str) -> Offer:
+def offer(machine: Machine, node: str, release: str) -> PairingOffer:
     """Return this node's offer, and create its key if necessary. Raises errors.Failed."""
-    return Offer(node, _own_key(machine), _own_host_keys(machine), release)
+    return PairingOffer(node, _own_key(machine), _own_host_keys(machine), release)
 
 
-def accept(machine: Machine, node: str, peer_offer: Offer, address: str, port: int, program: str,
+def accept(machine: Machine, node: str, peer_offer: PairingOffer, address: str, port: int,
+           program: str,
            ) -> bool:
     """Accept the offer of another node. Return True if that node was already paired.
 
@@ -227,7 +228,7 @@ def _own_key(machine: Machine) -> str:
         for kind in KEY_TYPES:
             try:
                 machine.children.run(["ssh-keygen", "-q", "-N", "", "-C", "mailha-sync",
-                                      "-f", KEY, "-t", *kind], timeout=KEYGEN_LIMIT)
+                                      "-f", KEY, "-t", *kind], timeout=KEYGEN_TIMEOUT)
                 break
             except errors.MailhaError as error:
                 failures.append(error)

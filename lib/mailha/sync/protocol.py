@@ -105,7 +105,7 @@ def known_members(names: Iterable[str], message: Mapping[str, Any]) -> dict[str,
     return {name: message[name] for name in names if name in message}
 
 
-def greeting() -> bytes:
+def banner() -> bytes:
     """Return the banner: the reply to an unknown request, in the format of release 0.1.0."""
     body = json.dumps({"type": "hello", "oldest": PROTOCOL, "newest": PROTOCOL, "boot": "",
                        "release": mailha.__version__, "node": os.uname().nodename}).encode()

@@ -22,32 +22,32 @@ import sys
 from contextlib import contextmanager
 from typing import Any, Iterator, Sequence
 
-from mailha.agent import defect
+from mailha.agent import internal_error
 from mailha.common import errors
 from mailha.node import files
 from mailha.node.files import failure
 from mailha.node.machine import Machine
 from mailha.sync import pause, protocol, ssh
-from mailha.sync.comparing import Comparison
+from mailha.sync.comparing import TreeComparison
 from mailha.sync.generation import SyncState, locked
 from mailha.sync.hooks import Hooks, run_due
 from mailha.sync.installing import Installation
-from mailha.sync.kept import CONFLICT, OPEN, Kept
-from mailha.sync.link import Order, order_file, require_rsync
+from mailha.sync.kept import CONFLICT, OPEN, KeptCopies
+from mailha.sync.link import SyncRequest, request_file, require_rsync
 from mailha.sync.manifest import Manifest
 from mailha.sync.protocol import CALL, Refused
 from mailha.sync.safe_paths import clone, parent
 from mailha.sync.scanning import EVERYTHING
-from mailha.sync.selection import Selection, check_path
-from mailha.sync.settings import Places
+from mailha.sync.selection import Selection, is_valid_path
+from mailha.sync.settings import SyncPlaces
 
-MOST_COPIES = 3000
+MAX_LISTED_COPIES = 3000
 """The limit for the kept copies in one reply. The newest are listed."""
 
-MOST_NAMED = 10
+MAX_LISTED_PATHS = 10
 """The limit for the paths in one reply whose copies need review."""
 
-LARGEST_ORDER = 256 << 20
+MAX_REQUEST_SIZE = 256 << 20
 
 OPTIONS = re.compile(r"-[ldWogtpAXR]+(e[0-9]*\.[0-9]*[a-zA-Z]*)?|--timeout=\d+|--sender")
 """The options that any rsync client passes to its server for mailha.sync.link.OPTIONS. Other
@@ -58,7 +58,7 @@ options could make the server read its arguments from stdin (-s) or follow links
 def main(machine: Machine) -> None:
     """Serve the SSH command of a peer: a replication request, or another allowed command."""
     command = os.environ.get("SSH_ORIGINAL_COMMAND", "")
-    if command in ssh.QUESTIONS:
+    if command in ssh.ALLOWED_COMMANDS:
         program = sys.argv[0]
         os.execv(program, [program, *command.split()[1:]])
     serve(machine, command)
@@ -68,7 +68,7 @@ def serve(machine: Machine, command: str) -> None:
     """Serve one request and reply. command: SSH_ORIGINAL_COMMAND. Raises nothing."""
     words = shlex.split(command)
     if words[:len(CALL)] != CALL:
-        os.write(1, protocol.greeting())
+        os.write(1, protocol.banner())
         return
     try:
         answer = _dispatch(machine, words[len(CALL):])
@@ -79,7 +79,7 @@ def serve(machine: Machine, command: str) -> None:
     # Catch everything and report it to the sender, because a traceback on this node would be lost.
     except Exception as error:
         answer = {"error": f"internal error in the receiver: {type(error).__name__} at "
-                           f"{defect.place_of(error)}: {error}",
+                           f"{internal_error.location_of(error)}: {error}",
                   "remedy": "report it to the authors of mailha"}
     try:
         print(protocol.pack(answer), file=sys.stderr, flush=True)
@@ -95,43 +95,43 @@ def _dispatch(machine: Machine, words: Sequence[str]) -> dict[str, Any]:
         raise invalid
     verb, resource, *arguments = words
     if verb in ("carry", "fetch") and len(arguments) > 1:
-        return (_receive_files if verb == "carry" else _fetch)(machine, Places(resource),
+        return (_receive_files if verb == "carry" else _fetch)(machine, SyncPlaces(resource),
                                                                *arguments)
     if verb not in ("kept", "hooks", "compare"):
         raise invalid
     try:
-        message = dict(json.loads(sys.stdin.buffer.read(LARGEST_ORDER)))
+        message = dict(json.loads(sys.stdin.buffer.read(MAX_REQUEST_SIZE)))
     except (ValueError, TypeError):
         raise invalid from None
     if verb == "kept":
-        copies = Kept(machine, Places(resource)).listing(str(message.get("path", "")))
-        return {"copies": [copy._asdict() for copy in copies[:MOST_COPIES]]}
-    request = Order.of(message)
+        copies = KeptCopies(machine, SyncPlaces(resource)).listing(str(message.get("path", "")))
+        return {"copies": [copy._asdict() for copy in copies[:MAX_LISTED_COPIES]]}
+    request = SyncRequest.from_message(message)
     if verb == "hooks":
         return {"hooks": run_due(machine, resource, request.selection, request.services,
                                  sysctl=request.sysctl)}
     return apply(machine, request)
 
 
-def _receive_files(machine: Machine, places: Places, node: str, *words: str) -> dict[str, Any]:
+def _receive_files(machine: Machine, places: SyncPlaces, node: str, *words: str) -> dict[str, Any]:
     """Receive files by rsync, and apply the request that comes with them."""
     places.make(machine)
     remove_abandoned(machine, places)
     with _staging(machine, places) as staging:
         code = _rsync(words, f"{machine.root}{staging}/", sender=False)
         try:
-            request = Order.of(json.loads(machine.files.read(
-                staging + order_file(places, node), LARGEST_ORDER)))
+            request = SyncRequest.from_message(json.loads(machine.files.read(
+                staging + request_file(places, node), MAX_REQUEST_SIZE)))
         except (OSError, ValueError):
             raise errors.Failed(f"the transfer is incomplete: rsync exited with {code}",
                                 remedy="free space in /var/lib/mailha") from None
         return apply(machine, request, machine.root + staging)
 
 
-def _fetch(machine: Machine, places: Places, name: str, *words: str) -> dict[str, Any]:
+def _fetch(machine: Machine, places: SyncPlaces, name: str, *words: str) -> dict[str, Any]:
     """Send one file by rsync: a kept copy, or a file that may be replicated."""
     path = os.fsdecode(base64.urlsafe_b64decode(name))
-    if not check_path(path) or not path.startswith(places.kept + "/") \
+    if not is_valid_path(path) or not path.startswith(places.kept + "/") \
             and Selection([os.path.dirname(path)]).why_not(path):
         raise errors.Failed(f"{path} must not be copied to another node")
     with _staging(machine, places) as staging, \
@@ -145,7 +145,7 @@ def _fetch(machine: Machine, places: Places, name: str, *words: str) -> dict[str
 
 
 @contextmanager
-def _staging(machine: Machine, places: Places) -> Iterator[str]:
+def _staging(machine: Machine, places: SyncPlaces) -> Iterator[str]:
     """Yield a staging directory for the transfer, and remove it afterwards."""
     staging = f"{places.state_directory}/incoming-{os.getpid()}"
     machine.files.make_directory(staging, 0o700)
@@ -166,13 +166,13 @@ def _rsync(words: Sequence[str], path: str, *, sender: bool) -> int:
     return subprocess.run(["rsync", "--server", *options, ".", path], check=False).returncode
 
 
-def apply(machine: Machine, request: Order, staging: str = "") -> dict[str, Any]:
+def apply(machine: Machine, request: SyncRequest, staging: str = "") -> dict[str, Any]:
     """Compare this node with a request, and install the files that are in `staging`."""
-    places = Places(request.resource)
+    places = SyncPlaces(request.resource)
     if not request.generation:
         # A read-only comparison stores nothing, because the resource may never be created.
-        comparison = Comparison(machine, request, SyncState(machine, places),
-                                Manifest(machine, places))
+        comparison = TreeComparison(machine, request, SyncState(machine, places),
+                                    Manifest(machine, places))
         return {"differing": comparison.differences()}
     _admit(machine, places, request)
     with locked(machine, places):
@@ -181,8 +181,8 @@ def apply(machine: Machine, request: Order, staging: str = "") -> dict[str, Any]
             state.check(request.generation, request.session)
         else:
             state.admit(request.generation, request.node)
-        manifest, kept = Manifest(machine, places), Kept(machine, places)
-        comparison = Comparison(machine, request, state, manifest)
+        manifest, kept = Manifest(machine, places), KeptCopies(machine, places)
+        comparison = TreeComparison(machine, request, state, manifest)
         installation = Installation(machine, request, comparison, manifest, kept, staging)
         installation.run(Hooks(machine, request.selection, manifest, request.services,
                                sysctl=request.sysctl))
@@ -201,18 +201,18 @@ def apply(machine: Machine, request: Order, staging: str = "") -> dict[str, Any]
             conflicts = sum(copy.why == CONFLICT for copy in waiting)
             answer.update(
                 conflicts=conflicts, unsent=len(waiting) - conflicts,
-                waiting=sorted({copy.path for copy in waiting})[:MOST_NAMED],
-                crowded=kept.thin_out(copies), missing=[
+                waiting=sorted({copy.path for copy in waiting})[:MAX_LISTED_PATHS],
+                crowded=kept.expire(copies), missing=[
                     path for path in request.needed if not os.path.lexists(machine.root + path)])
     return answer
 
 
-def _admit(machine: Machine, places: Places, request: Order) -> None:
+def _admit(machine: Machine, places: SyncPlaces, request: SyncRequest) -> None:
     """Check that a sender may change files on this node. Raises Refused and errors.Failed."""
     require_rsync()
     node = os.uname().nodename
     try:
-        active = files.holder(machine.root + places.sender_lock) is not None
+        active = files.lock_holder(machine.root + places.sender_lock) is not None
     except OSError as error:
         raise errors.Failed(f"cannot check whether a sender runs on {node}: {error.strerror}"
                             ) from None
@@ -221,7 +221,7 @@ def _admit(machine: Machine, places: Places, request: Order) -> None:
         raise Refused(f"{node} also runs a sender of '{places.resource}'",
                       code="replaced" if replaced else "active",
                       remedy="only one node may send: check where the cluster runs the resource")
-    busy = pause.busy(machine)
+    busy = pause.running_package_manager(machine)
     if busy:
         raise Refused(f"{node}: {busy}", code="busy", remedy="replication resumes automatically")
     differences = pause.difference(request.packages, pause.versions(machine, request.patterns))
@@ -232,7 +232,7 @@ def _admit(machine: Machine, places: Places, request: Order) -> None:
                                               "pair: 'mailha update'")
 
 
-def remove_abandoned(machine: Machine, places: Places) -> None:
+def remove_abandoned(machine: Machine, places: SyncPlaces) -> None:
     """Remove the staging directories of killed receivers."""
     for name in machine.files.names(places.state_directory):
         if name.startswith("incoming-") and not os.path.exists(f"/proc/{name[9:]}"):

@@ -14,16 +14,16 @@ import time
 from dataclasses import replace
 from typing import Any, Collection, Mapping
 
-from mailha.agent import defect
+from mailha.agent import internal_error
 from mailha.common import errors
 from mailha.sync.comparing import FOREIGN, WITHHELD
-from mailha.sync.link import Order, PeerLink, require_rsync
+from mailha.sync.link import PeerLink, SyncRequest, require_rsync
 from mailha.sync.peers import Peer
 from mailha.sync.protocol import HOOKS, PeerFailed, Refused
 from mailha.sync.scanning import EVERYTHING
 from mailha.sync.source import SyncSource
 
-EVERY = 30.0
+COMPARE_INTERVAL = 30.0
 """Promise: the nodes are compared at this interval in seconds, with or without inotify events.
 This is also the longest delay between two failed attempts.
 """
@@ -31,10 +31,10 @@ This is also the longest delay between two failed attempts.
 RETRY = 1.0
 """Seconds to wait after the first failed attempt. The delay doubles after each further failure."""
 
-COLLECT = 0.05
+BATCH_DELAY = 0.05
 """Seconds to wait for more changes, because a call costs more than an additional file."""
 
-SETTLED = 1.0
+HOOK_DELAY = 1.0
 """Seconds without a change after which the peer runs its hooks, such as a reload."""
 
 ANSWER_TIMEOUT = 180.0
@@ -128,7 +128,7 @@ class Replica(threading.Thread):
                 reachable and not self.connected), timeout)
             return pending.isdisjoint(self._changes())
 
-    def wait_begun(self, timeout: float) -> None:
+    def wait_for_first_attempt(self, timeout: float) -> None:
         """Wait until the first connection attempt has succeeded or failed."""
         with self._changed:
             self._changed.wait_for(lambda: self.state != CONNECTING, timeout)
@@ -173,11 +173,11 @@ class Replica(threading.Thread):
             # Catch bugs too: if the thread ended, this peer would get no more changes.
             except Exception as error:
                 self._fail(error if isinstance(error, errors.MailhaError) else errors.Failed(
-                    f"internal error: {type(error).__name__} at {defect.place_of(error)}: "
+                    f"internal error: {type(error).__name__} at {internal_error.location_of(error)}: "
                     f"{error}", remedy="report it to the authors of mailha"))
                 with self._changed:
                     self._changed.wait_for(lambda: self._retry_now or self._stopping, pause)
-                pause = min(EVERY, 2 * pause)
+                pause = min(COMPARE_INTERVAL, 2 * pause)
 
     def _step(self) -> None:
         """Wait for the next task and run it. Raises errors.MailhaError."""
@@ -185,12 +185,12 @@ class Replica(threading.Thread):
             self._retry_now = False
             if not self._waiting and not self._changed.wait_for(
                     lambda: self._waiting or self._stopping,
-                    SETTLED if self._due else self._compare_at - time.monotonic()):
+                    HOOK_DELAY if self._due else self._compare_at - time.monotonic()):
                 if self._due:
                     self._run_hooks()
                     return
                 self._waiting[EVERYTHING] = time.monotonic()
-        time.sleep(COLLECT)
+        time.sleep(BATCH_DELAY)
         self._source.drain()
         reason = self._source.pause.reason()
         if reason:
@@ -200,10 +200,10 @@ class Replica(threading.Thread):
             files = self._waiting.keys() - {EVERYTHING} if self._session else set()
             self._in_flight = {path: self._waiting.pop(path) for path in files or [*self._waiting]}
         if not self._stopping:
-            self._send(self._source.order(
+            self._send(self._source.make_request(
                 files or [EVERYTHING], self._session), compare=not files)
 
-    def _send(self, request: Order, *, compare: bool) -> None:
+    def _send(self, request: SyncRequest, *, compare: bool) -> None:
         """Apply a request to the peer. compare: first query which files the peer needs."""
         places, paths = self._source.places, list(request.entries)
         if compare:
@@ -212,12 +212,12 @@ class Replica(threading.Thread):
             answer = self._link.compare(request, ANSWER_TIMEOUT)
             request, paths = replace(request, session=answer["session"]), answer["wanted"]
         if paths:
-            answer = self._link.carry(places, request, paths, ANSWER_TIMEOUT)
+            answer = self._link.send(places, request, paths, ANSWER_TIMEOUT)
         elif not compare:
             answer = self._link.compare(request, ANSWER_TIMEOUT)
         self._process_reply(request, answer)
 
-    def _process_reply(self, request: Order, answer: Mapping[str, Any]) -> None:
+    def _process_reply(self, request: SyncRequest, answer: Mapping[str, Any]) -> None:
         """Update the state from the peer's reply to a request."""
         self._session, self._due = answer["session"], answer["due"]
         problems = {item["path"]: (item["code"], item["reason"]) for item in answer["problems"]}
@@ -231,7 +231,7 @@ class Replica(threading.Thread):
             self.waiting = answer["waiting"]
             self.crowded, self.missing = answer["crowded"], answer["missing"]
             self.differing = [item for item in answer["differing"] if item["known"] == FOREIGN]
-            self._compare_at = time.monotonic() + EVERY
+            self._compare_at = time.monotonic() + COMPARE_INTERVAL
             if not self.problems and not self.differing:
                 self.verified = time.time()
         with self._changed:
@@ -242,9 +242,9 @@ class Replica(threading.Thread):
     def _run_hooks(self) -> None:
         """Let the peer run its pending hooks. A hook that fails stays pending."""
         self._due = []
-        request = self._source.order([], self._session)
-        self.failed_hooks = self._link.ask("hooks", request.resource, request.to_message(), HOOKS,
-                                           ANSWER_TIMEOUT)["hooks"]
+        request = self._source.make_request([], self._session)
+        self.failed_hooks = self._link.query("hooks", request.resource, request.to_message(), HOOKS,
+                                             ANSWER_TIMEOUT)["hooks"]
 
     def _fail(self, error: errors.MailhaError) -> None:
         """Record why the peer accepts no changes, and request a full comparison."""

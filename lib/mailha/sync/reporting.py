@@ -14,7 +14,7 @@ from typing import Any, Iterable, Mapping
 
 import mailha
 from mailha.common import errors
-from mailha.sync.cluster import show
+from mailha.sync.cluster import set_attributes
 from mailha.sync.comparing import WITHHELD
 from mailha.sync.control import Handler
 from mailha.sync.replica import IN_STEP, UNREACHABLE, Replica
@@ -23,16 +23,16 @@ from mailha.sync.source import SyncSource
 LAG = 5.0
 """Seconds after which an unacknowledged change is reported."""
 
-CONNECTED = 5.0
+CONNECT_WAIT = 5.0
 """Seconds that a monitor waits for the first connection to a peer."""
 
-AGAIN = 2.0
+RETRY_WAIT = 2.0
 """Seconds that a monitor waits for a new attempt to reach an unreachable peer. It is short,
 because a stop must wait for the monitor, and a dead peer uses up the whole time.
 """
 
 SHOWN = 3
-MOST_LISTED = 1000
+MAX_LISTED = 1000
 
 
 class SyncReport:
@@ -139,18 +139,18 @@ class SyncReport:
 
         An unreachable peer is tried again first, because it may be back.
         """
-        deadline = time.monotonic() + min(CONNECTED, float(request.get("timeout", CONNECTED)))
+        deadline = time.monotonic() + min(CONNECT_WAIT, float(request.get("timeout", CONNECT_WAIT)))
         for replica in self.replicas:
             remaining = max(0.0, deadline - time.monotonic())
             if replica.state == UNREACHABLE:
                 with contextlib.suppress(errors.Failed):        # the attempt continues
-                    replica.compare(min(AGAIN, remaining))
+                    replica.compare(min(RETRY_WAIT, remaining))
             else:
-                replica.wait_begun(remaining)
+                replica.wait_for_first_attempt(remaining)
         code, reason = self.verdict()
         if self._source.settings.in_cluster:
-            show(self._source.machine, self._source.places.resource, self._attributes(),
-                 self._shown)
+            set_attributes(self._source.machine, self._source.places.resource, self._attributes(),
+                           self._shown)
         return f"{code} {' '.join(reason.split())}\n"
 
     def _flush(self, request: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -199,9 +199,9 @@ def _status(replica: Replica) -> dict[str, Any]:
     unsent = replica.unsent()
     return {"node": replica.node, "state": replica.state,
             "reason": trouble.reason, "remedy": trouble.remedy,
-            "unsent": len(unsent), "oldest": replica.age(), "waiting": unsent[:MOST_LISTED],
+            "unsent": len(unsent), "oldest": replica.age(), "waiting": unsent[:MAX_LISTED],
             "conflicts": replica.conflicts, "set_aside": replica.set_aside,
-            "differing": replica.differing[:MOST_LISTED],
+            "differing": replica.differing[:MAX_LISTED],
             "problems": [{"path": path, "code": code, "reason": reason}
                          for path, (code, reason) in replica.problems.items()],
             "hooks": dict(replica.failed_hooks), "crowded": replica.crowded,

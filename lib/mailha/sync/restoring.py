@@ -13,28 +13,30 @@ from mailha.node.files import failure
 from mailha.node.machine import Machine
 from mailha.sync import control, peers, protocol
 from mailha.sync.generation import SyncState, locked
-from mailha.sync.kept import OPEN, REPLACED, UNDELETED, Copy, Kept, format_time
+from mailha.sync.kept import OPEN, REPLACED, UNDELETED, KeptCopies, KeptCopy, format_time
 from mailha.sync.link import PeerLink
-from mailha.sync.safe_paths import clone, parent, temporary_name, write_out
-from mailha.sync.settings import Places
+from mailha.sync.safe_paths import clone, parent, sync_to_disk, temporary_name
+from mailha.sync.settings import SyncPlaces
 
 REPLY_TIMEOUT = 180.0
 """Seconds to wait for the reply of a peer."""
 
 
-def list_copies(machine: Machine, places: Places, path: str, node: str | None) -> list[Copy]:
+def list_copies(machine: Machine, places: SyncPlaces, path: str,
+                node: str | None) -> list[KeptCopy]:
     """Return the copies of a path, or all copies for "", newest first.
 
     node: the peer that keeps them, None for this node. Raises errors.Failed.
     """
     if node is None:
-        return Kept(machine, places).listing(path)
-    answer = PeerLink(machine, peers.find(machine, node)).ask(
+        return KeptCopies(machine, places).listing(path)
+    answer = PeerLink(machine, peers.find(machine, node)).query(
         "kept", places.resource, {"path": path}, protocol.COPIES, REPLY_TIMEOUT)
-    return [Copy(**protocol.known_members(Copy._fields, copy)) for copy in answer["copies"]]
+    return [KeptCopy(**protocol.known_members(KeptCopy._fields, copy)) for copy in answer["copies"]]
 
 
-def choose_copy(copies: list[Copy], selector: str | None, path: str, node: str | None) -> Copy:
+def choose_copy(copies: list[KeptCopy], selector: str | None, path: str,
+                node: str | None) -> KeptCopy:
     """Return the copy with a given time or location, or the newest. Raises errors.Failed."""
     where = f"on {node}" if node else "on this node"
     deletions = [copy for copy in copies if copy.why == UNDELETED]
@@ -55,24 +57,24 @@ def choose_copy(copies: list[Copy], selector: str | None, path: str, node: str |
     return matches[0]
 
 
-def mark_seen(machine: Machine, places: Places, path: str) -> int:
+def mark_seen(machine: Machine, places: SyncPlaces, path: str) -> int:
     """Mark the copies of a path, or all copies for "", as reviewed, and return their number.
 
     Raises errors.Failed if no copy needs review.
     """
-    copies = Kept(machine, places)
+    copies = KeptCopies(machine, places)
     waiting = [copy for copy in copies.listing(path) if copy.why in OPEN]
     if not waiting:
         raise errors.Failed(f"no copy{' of ' + path if path else ''} needs review on this node",
                             remedy="'mailha sync kept --open' lists the copies that do")
     with locked(machine, places):
-        copies.seen(waiting)
+        copies.mark_seen(waiting)
     return len(waiting)
 
 
-def refuse_on_standby(machine: Machine, places: Places) -> None:
+def refuse_on_standby(machine: Machine, places: SyncPlaces) -> None:
     """Raise errors.Failed on the standby, where the sender would overwrite a restored file."""
-    if control.holder(machine, places.resource):
+    if control.sender_pid(machine, places.resource):
         return
     state = SyncState(machine, places)
     if state.node and not state.was_sender:
@@ -83,7 +85,7 @@ def refuse_on_standby(machine: Machine, places: Places) -> None:
 
 
 @contextmanager
-def fetched(machine: Machine, places: Places, path: str, node: str | None) -> Iterator[str]:
+def fetched(machine: Machine, places: SyncPlaces, path: str, node: str | None) -> Iterator[str]:
     """Fetch a peer's file with its attributes, and yield the directory that has it as DIR/path.
 
     node: None for a local file, which is not copied; the machine's root is yielded. Raises
@@ -103,7 +105,7 @@ def fetched(machine: Machine, places: Places, path: str, node: str | None) -> It
         shutil.rmtree(top, ignore_errors=True)
 
 
-def restore(machine: Machine, places: Places, source: str, path: str) -> str:
+def restore(machine: Machine, places: SyncPlaces, source: str, path: str) -> str:
     """Restore a file or link from a copy, sync it to disk, and keep the current file.
 
     source: the path of the copy on this machine. Returns the location where the current file is
@@ -114,12 +116,12 @@ def restore(machine: Machine, places: Places, source: str, path: str) -> str:
         try:
             with parent(machine.root, path) as (directory, name):
                 if os.path.lexists(machine.root + path):
-                    previous = Kept(machine, places).keep(path, REPLACED)
+                    previous = KeptCopies(machine, places).keep(path, REPLACED)
                 temporary = temporary_name()
                 clone(source, directory, temporary)
-                write_out(machine.root, [f"{os.path.dirname(path)}/{temporary}"])
+                sync_to_disk(machine.root, [f"{os.path.dirname(path)}/{temporary}"])
                 os.rename(temporary, name, src_dir_fd=directory, dst_dir_fd=directory)
-            write_out(machine.root, [path])
+            sync_to_disk(machine.root, [path])
         except OSError as error:
             raise failure("restore", path, error) from None
     return previous

@@ -86,7 +86,7 @@ def clone(source: str, directory: int, name: str, *, labelled: bool = True) -> N
         os.close(copy)
 
 
-def write_out(root: str, paths: Iterable[str]) -> None:
+def sync_to_disk(root: str, paths: Iterable[str]) -> None:
     """Sync the given files and their directory entries to disk. Raises OSError.
 
     syncfs(2) waits for the disk only once, for any number of files.
@@ -101,7 +101,7 @@ def write_out(root: str, paths: Iterable[str]) -> None:
             synced.add(device)
 
 
-def is_carried(attribute: str) -> bool:
+def is_replicated_attribute(attribute: str) -> bool:
     """Return True if an extended attribute is replicated.
 
     The other attributes belong to the file system, or are signatures.
@@ -112,8 +112,8 @@ def is_carried(attribute: str) -> bool:
 
 def _copy_attributes(original: int, copy: int, labelled: bool) -> None:
     """Copy the extended attributes and ACLs from one open file to another."""
-    names = set(filter(is_carried, os.listxattr(original)))
-    for name in filter(is_carried, os.listxattr(copy)):
+    names = set(filter(is_replicated_attribute, os.listxattr(original)))
+    for name in filter(is_replicated_attribute, os.listxattr(copy)):
         if name != LABEL and name not in names:
             os.removexattr(copy, name)
     for name in names:

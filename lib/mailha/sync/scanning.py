@@ -28,8 +28,8 @@ from mailha.node.machine import Machine
 from mailha.sync.digests import DigestCache
 from mailha.sync.node_identity import Identity
 from mailha.sync.protocol import known_members
-from mailha.sync.safe_paths import LABEL, OPEN_DIRECTORY, is_carried, parent
-from mailha.sync.selection import Selection, check_path
+from mailha.sync.safe_paths import LABEL, OPEN_DIRECTORY, is_replicated_attribute, parent
+from mailha.sync.selection import Selection, is_valid_path
 
 FILE, DIRECTORY, SYMLINK = "file", "directory", "symlink"
 
@@ -39,7 +39,7 @@ EVERYTHING = "/"
 LARGEST_FILE = 64 << 20
 """The size limit in bytes. A larger file is not configuration."""
 
-WRITTEN = 10.0
+WRITE_GRACE = 10.0
 """Seconds after its last change for which a file that is open for writing is skipped. The time is
 limited because some files stay open for months.
 """
@@ -79,11 +79,11 @@ class SyncEntry(NamedTuple):
         return hashlib.sha256("\0".join(parts).encode("utf-8", "surrogateescape")).hexdigest()
 
     @classmethod
-    def of(cls, message: Any) -> SyncEntry:
+    def from_message(cls, message: Any) -> SyncEntry:
         """Parse an entry from the result of _asdict(). Raises errors.Failed."""
         try:
             entry = cls(**known_members(cls._fields, message))
-            if check_path(entry.path) and entry.kind in (FILE, DIRECTORY, SYMLINK) \
+            if is_valid_path(entry.path) and entry.kind in (FILE, DIRECTORY, SYMLINK) \
                     and all(isinstance(text, str) for text in (
                         entry.owner, entry.group, entry.digest, entry.target,
                         *entry.attributes, *entry.attributes.values())) \
@@ -104,7 +104,7 @@ class Scan:
     """
 
     def __init__(self) -> None:
-        self.homeless: set[str] = set()
+        self.parent_missing: set[str] = set()
         self.entries: dict[str, SyncEntry] = {}
         self.identifying: dict[str, str] = {}
         self.left_out: dict[str, str] = {}
@@ -119,7 +119,7 @@ class Scan:
     @property
     def unknown(self) -> frozenset[str]:
         """The paths whose state is unknown to the peer, including everything below them."""
-        return frozenset({*self.identifying, *self.left_out, *self.unstable, *self.homeless})
+        return frozenset({*self.identifying, *self.left_out, *self.unstable, *self.parent_missing})
 
 
 class Scanner:
@@ -157,8 +157,8 @@ class Scanner:
                 with parent(self._root, path) as (directory, name):
                     self._walk(result, directory, name, path, deep, path in self._selection.roots)
             except FileNotFoundError:
-                if self._selection.named(path):
-                    result.homeless.add(path)
+                if self._selection.is_listed(path):
+                    result.parent_missing.add(path)
             except OSError as error:
                 self._record_unreachable(result, path, error)
         if digests is not None:
@@ -187,7 +187,7 @@ class Scanner:
             reason = self._selection.why_not(path, link=stat.S_ISLNK(status.st_mode))
             if not reason and path in self._mounted and not is_root:
                 reason = "another file system is mounted there"
-            if reason and not (is_directory and self._selection.leads_on(path)):
+            if reason and not (is_directory and self._selection.is_ancestor(path)):
                 result.left_out[path] = reason
                 return
             if not reason:
@@ -213,8 +213,8 @@ class Scanner:
             result.left_out[path] = "it is a socket, a FIFO or a device"
         elif kind == FILE and status.st_size > LARGEST_FILE:
             result.left_out[path] = f"it is larger than {LARGEST_FILE >> 20} MiB"
-        elif self._sending and kind == FILE and abs(time.time() - status.st_mtime) < WRITTEN \
-                and is_written(self._root + path):
+        elif self._sending and kind == FILE and abs(time.time() - status.st_mtime) < WRITE_GRACE \
+                and is_open_for_writing(self._root + path):
             result.unstable[path] = "a process is writing it"
         else:
             entry, content = self._read(directory, name, path, kind)
@@ -222,7 +222,7 @@ class Scanner:
                 result.unstable[path] = "it changed while it was read"
                 return
             identifier = ""
-            if self._identity is not None and not self._selection.named(path):
+            if self._identity is not None and not self._selection.is_listed(path):
                 identifier = self._identity.found_in(content)
             if identifier:
                 result.identifying[path] = identifier
@@ -267,7 +267,7 @@ class Scanner:
         attributes = {}
         try:
             for name in os.listxattr(descriptor):
-                if is_carried(name):
+                if is_replicated_attribute(name):
                     value = os.getxattr(descriptor, name)
                     attributes[name] = (self._acl_with_names(value) if name in _ACLS
                                         else value).hex()
@@ -289,7 +289,7 @@ class Scanner:
             "utf-8", "surrogateescape")
 
 
-def is_written(path: str) -> bool:
+def is_open_for_writing(path: str) -> bool:
     """Return True if a process has the regular file open for writing.
 
     The kernel grants a read lease only on a file without writers. The lease is released

@@ -31,7 +31,7 @@ from mailha.node.machine import Machine
 from mailha.services import contents as site_contents
 from mailha.services.contents import Contents
 from mailha.sync import accounts
-from mailha.sync.node_identity import LINK_REASON, LINKS_OF_UNITS, NEVER, NEVER_IN_SITE, NeverRule
+from mailha.sync.node_identity import LINK_REASON, NEVER, NEVER_IN_SITE, UNIT_DIRECTORY, NeverRule
 from mailha.sync.profile import ConfigurationProfile
 from mailha.sync.profiles import PROFILES, SITE
 from mailha.sync.settings import SyncSettings
@@ -50,7 +50,7 @@ SITE_DIRECTORIES = ("/etc", "/usr/local", accounts.DIRECTORY)
 
 CONFIGURATION = "/etc/"
 LARGEST = 1 << 20
-MOST = 1000
+MAX_REFERENCES = 1000
 """The limit for followed references. A site with more included files generates them by a
 program."""
 
@@ -113,11 +113,11 @@ class Selection:
         reason = self._overridable.reason(path)
         if reason:
             return reason
-        if link and path.startswith(LINKS_OF_UNITS) and path.count("/") == 4:
+        if link and path.startswith(UNIT_DIRECTORY) and path.count("/") == 4:
             return LINK_REASON
         return NOT_SELECTED if self._outside(path) else ""
 
-    def named(self, path: str) -> bool:
+    def is_listed(self, path: str) -> bool:
         """Return True if a file is listed explicitly."""
         return path in self._files
 
@@ -125,7 +125,7 @@ class Selection:
         """Return False where the standby may have files of its own, from its operating system."""
         return not self.site or (path + "/").startswith(self._below_owned)
 
-    def leads_on(self, directory: str) -> bool:
+    def is_ancestor(self, directory: str) -> bool:
         """Return True if a directory is a parent of a selected path."""
         return directory in self._ancestors
 
@@ -136,7 +136,7 @@ class Selection:
                 **({"owned": self.owned} if self.site else {})}
 
     @classmethod
-    def of(cls, message: Any) -> Selection:
+    def from_message(cls, message: Any) -> Selection:
         """Parse a selection from a JSON object. Raises errors.Failed if it is invalid."""
         try:
             directories, files, exclude = ([str(text) for text in message[name]]
@@ -146,8 +146,8 @@ class Selection:
         except (KeyError, TypeError, ValueError):
             raise errors.Failed("the other node sent an invalid list of replicated paths") from None
         for path in directories + files:
-            if not check_path(path) or (path in TOO_WIDE
-                                        and not (site and path in SITE_DIRECTORIES)):
+            if not is_valid_path(path) or (path in TOO_WIDE
+                                           and not (site and path in SITE_DIRECTORIES)):
                 raise errors.Failed(f"{path} cannot be replicated as a whole")
         return cls(directories, files, exclude, never, site=site, owned=owned)
 
@@ -178,7 +178,7 @@ def select(machine: Machine, settings: SyncSettings) -> Selection:
     absolute = _Rules(rule for rule in NEVER if rule.absolute)
     for text in settings.include:
         path = text.rstrip("/")
-        if not check_path(path):
+        if not is_valid_path(path):
             raise errors.WrongParameter(f"include: {path!r} is not a valid path")
         if path in TOO_WIDE:
             raise errors.WrongParameter(f"include: {path} cannot be replicated as a whole",
@@ -188,20 +188,21 @@ def select(machine: Machine, settings: SyncSettings) -> Selection:
             raise errors.WrongParameter(f"include: {path} is never replicated: {reason}")
         (directories if text.endswith("/") or _is_directory(machine, path) else files).append(path)
     if settings.profile == SITE:
-        site = of_site(machine, site_contents.read(machine))
+        site = select_site(machine, site_contents.read(machine))
         return Selection([*site.directories, *directories], [*site.files, *files], settings.exclude,
                          site.never, site=True, owned=site.owned, packages=site.packages)
     never = [*(NeverRule(*pair) for pair in (product.never if product else ())),
              *_aliases(machine, NEVER)]
     base = Selection(directories, files, settings.exclude, never)
-    references = named_in(machine, product.referrers) if product else {}
+    references = find_references(machine, product.referrers) if product else {}
     # Referenced files are added as directories, so that the built-in list still applies to them.
-    referenced = [path for path in references if goes_along(machine, path) and base.why_not(path)]
+    referenced = [path
+                  for path in references if follows_reference(machine, path) and base.why_not(path)]
     return Selection([*directories, *referenced], files, settings.exclude, never, references,
                      packages=product.packages if product else ())
 
 
-def of_site(machine: Machine, contents: Contents) -> Selection:
+def select_site(machine: Machine, contents: Contents) -> Selection:
     """Return the selection of profile=site. Raises errors.Failed for an invalid path."""
     never = _site_rules(machine, contents)
     # Unlike the parameter "include", the list does not override a rule.
@@ -212,7 +213,7 @@ def of_site(machine: Machine, contents: Contents) -> Selection:
         path = text.rstrip("/")
         if rules.reason(path):
             continue
-        if not check_path(path) or (path in TOO_WIDE and path not in SITE_DIRECTORIES):
+        if not is_valid_path(path) or (path in TOO_WIDE and path not in SITE_DIRECTORIES):
             raise errors.Failed(f"config-sync cannot copy {text!r}, which {site_contents.FILE} "
                                 "lists", remedy="list the files or directories below it")
         if not path.startswith(tuple(top + "/" for top in SITE_DIRECTORIES)):
@@ -253,7 +254,7 @@ def _site_rules(machine: Machine, contents: Contents) -> list[NeverRule]:
         *_aliases(machine, NEVER_IN_SITE)]
 
 
-def check_path(path: Any) -> bool:
+def is_valid_path(path: Any) -> bool:
     """Return True for a normalized absolute path, without "//", "." and ".."."""
     return isinstance(path, str) and path != "/" and path[:1] == "/" and path[1:2] != "/" \
         and "\0" not in path and os.path.normpath(path) == path
@@ -313,7 +314,7 @@ def _is_directory(machine: Machine, path: str) -> bool:
         return False
 
 
-def named_in(machine: Machine, patterns: Iterable[str]) -> dict[str, str]:
+def find_references(machine: Machine, patterns: Iterable[str]) -> dict[str, str]:
     """Return the referenced files, and directories in /etc, each with the file that refers to it.
 
     patterns: glob(7) patterns of the configuration files to start with; these files are returned
@@ -326,7 +327,7 @@ def named_in(machine: Machine, patterns: Iterable[str]) -> dict[str, str]:
                     if os.path.exists(root + candidate)})
     references = dict.fromkeys(queue, "")
     disks = {os.stat(root + disk).st_dev for disk in _SYSTEM_MOUNTS if os.path.isdir(root + disk)}
-    while queue and len(references) < MOST:
+    while queue and len(references) < MAX_REFERENCES:
         file = queue.pop()
         try:
             text = _COMMENT.sub(b"", machine.files.read(file, LARGEST))
@@ -337,12 +338,12 @@ def named_in(machine: Machine, patterns: Iterable[str]) -> dict[str, str]:
             for candidate in (path, _target(root, path), table):
                 if candidate not in references and _is_expected(root, candidate, disks):
                     references[candidate] = file
-                    if goes_along(machine, candidate):
+                    if follows_reference(machine, candidate):
                         queue.append(candidate)
     return references
 
 
-def goes_along(machine: Machine, path: str) -> bool:
+def follows_reference(machine: Machine, path: str) -> bool:
     """Return True if a reference is enough to replicate a path: it is a file in /etc."""
     return path.startswith(CONFIGURATION) and os.path.isfile(machine.root + path)
 

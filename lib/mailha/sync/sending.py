@@ -18,30 +18,30 @@ from mailha.node.files import FileLock
 from mailha.node.machine import Machine
 from mailha.node.systemd import notify, watchdog_interval
 from mailha.sync import peers
-from mailha.sync.control import Server
+from mailha.sync.control import ControlServer
 from mailha.sync.replica import Replica
 from mailha.sync.reporting import SyncReport
-from mailha.sync.settings import Places
+from mailha.sync.settings import SyncPlaces
 from mailha.sync.source import SyncSource
 
 FLUSH = 5.0
 """Seconds that a stop waits for unacknowledged changes. A switchover is delayed by this time."""
 
-LOOK = 1.0
+POLL_INTERVAL = 1.0
 """Seconds between two checks for a changed pairing."""
 
 
 def main(machine: Machine, resource: str) -> None:
     """Send until SIGTERM. An errors.MailhaError is also written to a file for the agent."""
     try:
-        send(machine, resource, Stopping())
+        send(machine, resource, StopSignal())
     except errors.MailhaError as error:
-        machine.files.write_atomic(Places(resource).ended, str(error).encode(
+        machine.files.write_atomic(SyncPlaces(resource).ended, str(error).encode(
             "utf-8", "surrogateescape")[:4096], 0o600)
         raise
 
 
-class Stopping:
+class StopSignal:
     """True after SIGTERM or SIGINT. Its descriptor then becomes readable."""
 
     def __init__(self) -> None:
@@ -61,14 +61,14 @@ class Stopping:
         os.write(self._writer, b"!")
 
 
-def send(machine: Machine, resource: str, stopping: Stopping) -> None:
+def send(machine: Machine, resource: str, stopping: StopSignal) -> None:
     """Send until the stop is requested. Raises errors.MailhaError if the sender cannot start."""
-    lock = _lock(machine, Places(resource))
+    lock = _lock(machine, SyncPlaces(resource))
     try:
         source = SyncSource(machine, resource)
         report = SyncReport(source)
         paired = _follow_pairing(source, report)
-        server = Server(machine.root + source.places.control, report.handlers())
+        server = ControlServer(machine.root + source.places.control, report.handlers())
         notify("READY=1")
         next_keepalive = 0.0
         while not stopping:
@@ -78,7 +78,7 @@ def send(machine: Machine, resource: str, stopping: Stopping) -> None:
                 next_keepalive = time.monotonic() + (watchdog_interval() or 60.0) / 2
             if _pairing(source) != paired:
                 paired = _follow_pairing(source, report)
-            select.select([source, stopping.reader], [], [], LOOK)
+            select.select([source, stopping.reader], [], [], POLL_INTERVAL)
             source.export_accounts()
             source.drain()
             for replica in report.replicas:
@@ -139,7 +139,7 @@ def _flush(source: SyncSource, report: SyncReport) -> None:
         replica.stop()
 
 
-def _lock(machine: Machine, places: Places) -> FileLock:
+def _lock(machine: Machine, places: SyncPlaces) -> FileLock:
     """Take the lock that shows a receiver on this node that a sender runs."""
     machine.files.make_directory(places.run_directory, 0o700)
     lock = machine.files.lock(places.sender_lock)

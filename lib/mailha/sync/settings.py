@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Sequence
 
 from mailha.common import errors
-from mailha.node.files import of_resource
+from mailha.node.files import resource_path
 from mailha.node.machine import Machine
 
 STATE_DIRECTORY = "/var/lib/mailha/sync"
@@ -28,7 +28,7 @@ _IN_UNITS = frozenset("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz01234
 _LONGEST_UNIT = 255
 
 
-class Places:
+class SyncPlaces:
     """The paths of one resource. Raises errors.Failed for an invalid resource name.
 
     state: the newest generation seen. manifest: the files that both nodes have agreed on. kept: the
@@ -39,8 +39,8 @@ class Places:
 
     def __init__(self, resource: str) -> None:
         self.resource = resource
-        self.state_directory = of_resource(STATE_DIRECTORY, resource)
-        self.run_directory = of_resource(RUN_DIRECTORY, resource)
+        self.state_directory = resource_path(STATE_DIRECTORY, resource)
+        self.run_directory = resource_path(RUN_DIRECTORY, resource)
         self.state = self.state_directory + "/state"
         self.manifest = self.state_directory + "/manifest"
         self.kept = self.state_directory + "/kept"
@@ -87,7 +87,7 @@ class SyncSettings:
 
     def write(self, machine: Machine) -> None:
         """Write the settings file for the sender. Raises errors.Failed."""
-        places = Places(self.resource)
+        places = SyncPlaces(self.resource)
         machine.files.make_directory(RUN_DIRECTORY, 0o755)
         machine.files.make_directory(places.run_directory, 0o700)
         machine.files.write_atomic(places.settings, json.dumps(
@@ -96,7 +96,7 @@ class SyncSettings:
 
 def read(machine: Machine, resource: str) -> SyncSettings:
     """Read the settings file. Raises errors.Failed if it is missing or damaged."""
-    path = Places(resource).settings
+    path = SyncPlaces(resource).settings
     try:
         record = json.loads(machine.files.read(path, LARGEST))
         if record.pop("format") != FORMAT:

@@ -12,12 +12,12 @@ from mailha.node.machine import Machine
 from mailha.sync import node_identity, pause, selection, settings, withheld
 from mailha.sync.exporting import AccountExporter
 from mailha.sync.generation import SyncState, locked
-from mailha.sync.inotify import Watching
-from mailha.sync.link import Order
+from mailha.sync.inotify import DirectoryWatcher
+from mailha.sync.link import SyncRequest
 from mailha.sync.manifest import Manifest
 from mailha.sync.pause import Pause
 from mailha.sync.scanning import EVERYTHING, Scanner
-from mailha.sync.settings import Places, SyncSettings
+from mailha.sync.settings import SyncPlaces, SyncSettings
 
 Listener = Callable[[Collection[str]], None]
 
@@ -34,7 +34,7 @@ class SyncSource:
 
     def __init__(self, machine: Machine, resource: str) -> None:
         self.machine = machine
-        self.places = Places(resource)
+        self.places = SyncPlaces(resource)
         self.settings = settings.read(machine, resource)
         self.pause = Pause(machine, self.places)
         self.listeners: dict[str, Listener] = {}
@@ -47,7 +47,7 @@ class SyncSource:
             SyncState(machine, self.places).become_sender(self.settings.generation,
                                                           self.settings.node)
         self.due = sorted(Manifest(machine, self.places).hooks)
-        self._watcher = Watching(machine.root)
+        self._watcher = DirectoryWatcher(machine.root)
         self._changing = threading.Lock()
         self._recording = threading.Lock()
         self._agreed: dict[str, dict[str, str | None]] = {}
@@ -79,16 +79,17 @@ class SyncSource:
     def _select(self, current: SyncSettings) -> None:
         """Compute the selection again, because the configuration may refer to other files now."""
         selected = selection.select(self.machine, current)
-        identity = None if selected.site else node_identity.gather(self.machine, current.floating)
+        identity = None if selected.site else node_identity.read_identity(self.machine,
+                                                                          current.floating)
         scanner = Scanner(self.machine, selected, identity, sending=True)
         with self._changing:
             if identity is not None:
-                withheld.remember(self.machine, self.places, identity)
+                withheld.record_addresses(self.machine, self.places, identity)
             self.settings, self.selection, self._scanner = current, selected, scanner
             self._watcher.watch(selected.roots, self._is_selected)
 
     def _is_selected(self, path: str) -> bool:
-        return not self.selection.why_not(path) or self.selection.leads_on(path)
+        return not self.selection.why_not(path) or self.selection.is_ancestor(path)
 
     def drain(self) -> None:
         """Pass the pending inotify events to the listeners."""
@@ -103,7 +104,7 @@ class SyncSource:
         for listener in list(self.listeners.values()):
             listener(changes)
 
-    def order(self, paths: Iterable[str], session: int) -> Order:
+    def make_request(self, paths: Iterable[str], session: int) -> SyncRequest:
         """Scan some paths and return the request for a peer. Raises errors.Failed."""
         whole = frozenset(paths)
         if EVERYTHING in whole:
@@ -115,12 +116,12 @@ class SyncSource:
             current, selected, scanner = self.settings, self.selection, self._scanner
         profile = selection.profile(current)
         patterns = list(selected.packages)
-        request = Order(current.resource, current.node, selected, current.generation, session,
-                        patterns, pause.versions(self.machine, patterns),
-                        list(profile.services) if profile else [], current.apply_sysctl,
-                        whole=whole)
+        request = SyncRequest(current.resource, current.node, selected, current.generation, session,
+                              patterns, pause.versions(self.machine, patterns),
+                              list(profile.services) if profile else [], current.apply_sysctl,
+                              whole=whole)
         scan = scanner.scan(whole)
-        request.take(scan)
+        request.set_entries(scan)
         if EVERYTHING in whole:
             self.withheld, self.files = scan.withheld, len(scan.entries)
             reasons = ((path, self.withheld.get(path) or selected.why_not(path))
@@ -129,7 +130,7 @@ class SyncSource:
             request.needed = sorted(self.not_sent)
         return request
 
-    def agree(self, node: str, request: Order, failed: set[str], skipped: Collection[str] = ()
+    def agree(self, node: str, request: SyncRequest, failed: set[str], skipped: Collection[str] = ()
               ) -> None:
         """Record the files that all peers have, so that unsent changes can be found later.
 

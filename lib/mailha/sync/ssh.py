@@ -39,7 +39,7 @@ PUSH = "mailha sync push"
 JOIN = "mailha setup --join-task"
 """Accepts the key of a task if the cluster has its hash; see mailha.site.access."""
 
-QUESTIONS = (PUSH, FACTS, VISIT, RECORD, STATUS, PROBE, ALERT, JOIN)
+ALLOWED_COMMANDS = (PUSH, FACTS, VISIT, RECORD, STATUS, PROBE, ALERT, JOIN)
 """The commands that the key of config-sync may run, in addition to replication."""
 
 PROGRAM = "/usr/bin/ssh"
@@ -49,10 +49,10 @@ CONNECT_TIMEOUT = 10
 ALIVE_INTERVAL, ALIVE_COUNT = 5, 3
 """ssh closes a connection after 3 unanswered keepalives, 5 seconds apart."""
 
-KEPT_OPEN = 90
+CONTROL_PERSIST = 90
 """Seconds for which the shared connection stays open after the last call."""
 
-ASK = ("ssh", "-T", "-o", "BatchMode=yes", "-o", "ConnectTimeout=2", "-l", "root")
+ROOT_LOGIN = ("ssh", "-T", "-o", "BatchMode=yes", "-o", "ConnectTimeout=2", "-l", "root")
 """The login with root's key, for nodes that are not paired. It never prompts for a password, and
 never trusts an unknown host.
 """
@@ -80,15 +80,16 @@ def command(peer: Peer, shared: str = "") -> list[str]:
         "CheckHostIP=no",
         f"ControlMaster={'auto' if shared else 'no'}",
         f"ControlPath={shared or 'none'}",
-        f"ControlPersist={KEPT_OPEN if shared else 'no'}",
+        f"ControlPersist={CONTROL_PERSIST if shared else 'no'}",
         "LogLevel=ERROR",
     )
     return [PROGRAM, "-F", "none", "-T", *(f"-o{option}" for option in options),
             "-p", str(peer.port), "-l", USER]
 
 
-def ask(machine: Machine, node: str, remote_command: str, timeout: float, stdin: bytes = b"", *,
-        accept: Sequence[int] = (0,)) -> Iterator[bytes]:
+def run_remote(machine: Machine, node: str, remote_command: str, timeout: float,
+               stdin: bytes = b"", *,
+               accept: Sequence[int] = (0,)) -> Iterator[bytes]:
     """Run a mailha command on another node, and yield its output for each login that works.
 
     The key of config-sync is tried first, then a key of root. After both it raises ChildTimedOut if
@@ -99,7 +100,7 @@ def ask(machine: Machine, node: str, remote_command: str, timeout: float, stdin:
     failure = None
     environment = {**ENVIRONMENT, **{name: os.environ[name] for name in ("HOME", "SSH_AUTH_SOCK")
                                      if name in os.environ}}
-    logins = [[*ASK, "--", node, remote_command]]
+    logins = [[*ROOT_LOGIN, "--", node, remote_command]]
     try:
         logins.insert(0, [*command(peers.find(machine, node)), node, remote_command])
     except errors.MailhaError:

@@ -13,10 +13,10 @@ from mailha.node.mounts import overlap
 from mailha.sync import control, settings
 from mailha.sync.control import NoSender
 from mailha.sync.generation import SyncState
-from mailha.sync.kept import OPEN, Kept
+from mailha.sync.kept import OPEN, KeptCopies
 from mailha.sync.pause import Pause
 from mailha.sync.selection import select
-from mailha.sync.settings import RUN_DIRECTORY, STATE_DIRECTORY, Places
+from mailha.sync.settings import RUN_DIRECTORY, STATE_DIRECTORY, SyncPlaces
 
 ANSWER_TIMEOUT = 10.0
 
@@ -37,11 +37,11 @@ def resource_names(machine: Machine) -> list[str]:
     return sorted(name for name in names if not name.startswith("."))
 
 
-def resource_status(machine: Machine, places: Places) -> dict[str, Any]:
+def resource_status(machine: Machine, places: SyncPlaces) -> dict[str, Any]:
     """Return the status of a resource on this node, as a JSON object."""
     status: dict[str, Any] = {"resource": places.resource, "sender": None}
     try:
-        status["sender"] = control.ask(machine, places.resource, {"do": "status"}, ANSWER_TIMEOUT)
+        status["sender"] = control.query(machine, places.resource, {"do": "status"}, ANSWER_TIMEOUT)
     except NoSender:
         pass
     except errors.MailhaError as error:
@@ -53,7 +53,7 @@ def resource_status(machine: Machine, places: Places) -> dict[str, Any]:
         status["received"] = {"error": str(error)}
     # The pause is stored in a file, so it is known even if the sender does not respond.
     status["paused"] = (status["sender"] or {}).get("paused") or Pause(machine, places).reason()
-    copies = Kept(machine, places).listing()
+    copies = KeptCopies(machine, places).listing()
     status["kept"] = len(copies)
     status["open"] = [{"path": copy.path, "when": copy.when, "why": copy.why, "place": copy.place}
                       for copy in copies if copy.why in OPEN]
@@ -61,7 +61,7 @@ def resource_status(machine: Machine, places: Places) -> dict[str, Any]:
     return status
 
 
-def _other_tools(machine: Machine, places: Places) -> list[str]:
+def _other_tools(machine: Machine, places: SyncPlaces) -> list[str]:
     """Describe the other tools that replicate the same paths. Only the sender knows its paths."""
     try:
         roots = select(machine, settings.read(machine, places.resource)).roots

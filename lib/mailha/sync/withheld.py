@@ -18,13 +18,14 @@ from mailha.node.sockets import canonical
 from mailha.sync import cluster, node_identity
 from mailha.sync.scanning import Scanner
 from mailha.sync.selection import Selection
-from mailha.sync.settings import Places
+from mailha.sync.settings import SyncPlaces
 
 CIB_TIMEOUT = 2.0
 """Seconds for the query of the CIB. After a timeout, every local address counts as fixed."""
 
 
-def remember(machine: Machine, places: Places, identity: node_identity.Identity) -> None:
+def record_addresses(machine: Machine, places: SyncPlaces,
+                     identity: node_identity.Identity) -> None:
     """Record the sender's fixed addresses. As the standby it may lack some, e.g. after a boot."""
     if identity.addresses != _remembered(machine, places):
         with suppress(errors.Failed):       # a full disk must not stop the sender
@@ -32,21 +33,21 @@ def remember(machine: Machine, places: Places, identity: node_identity.Identity)
                 f"{address}\n" for address in sorted(identity.addresses)).encode(), 0o600)
 
 
-def _remembered(machine: Machine, places: Places) -> set[str]:
+def _remembered(machine: Machine, places: SyncPlaces) -> set[str]:
     try:
         return set(os.fsdecode(machine.files.read(places.addresses)).split())
     except OSError:
         return set()
 
 
-def identifying_files(machine: Machine, places: Places, selection: Selection,
+def identifying_files(machine: Machine, places: SyncPlaces, selection: Selection,
                       paths: Collection[str]) -> dict[str, str]:
     """Return the paths that contain this node's name or a fixed address, each with the match.
 
     Raises errors.Failed.
     """
     def search(floating: Collection[str]) -> dict[str, str]:
-        current = node_identity.gather(machine, floating)
+        current = node_identity.read_identity(machine, floating)
         earlier = _remembered(machine, places).difference(map(canonical, floating))
         identity = node_identity.Identity(current.name, current.addresses | earlier)
         return Scanner(machine, selection, identity).scan(paths, deep=False).identifying

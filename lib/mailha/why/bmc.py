@@ -14,7 +14,7 @@ from datetime import datetime
 from typing import Any, Iterator, Mapping, NamedTuple
 
 from mailha.cluster import fence_agents
-from mailha.cluster.cib import Cib, every
+from mailha.cluster.cib import Cib, all_resources
 from mailha.cluster.devices import devices
 from mailha.common import errors
 from mailha.fencing import secrets
@@ -71,12 +71,12 @@ def events(machine: Machine, cib: Cib, node: str) -> list[BmcEvent]:
 def read(machine: Machine, cib: Cib, node: str) -> BmcReading:
     """Read the BMC of a node. It forks, so do not call it from a thread. Raises errors.Failed."""
     device = next((device for device in devices(cib).values()
-                   if device.method.kind == fence_agents.CONTROLLER and device.may_fence(node)
+                   if device.method.kind == fence_agents.BMC_DEVICE and device.may_fence(node)
                    and device.node in ("", node.lower())), None)
     if device is None:
         raise errors.Failed(f"no fence device uses the BMC of {node}",
                             remedy="read its event log with the vendor's tools")
-    parameters = next(resource.parameters() for resource in every(cib)
+    parameters = next(resource.parameters() for resource in all_resources(cib)
                       if resource.identifier == device.name)
     connect, read_log, read_faults = (
         (_redfish, _redfish_log, _redfish_faults) if device.agent in _REDFISH

@@ -18,7 +18,7 @@ from mailha.node.commands import Children
 from mailha.prove.scheduler import Scheduler, SchedulerFailed
 from mailha.why.changes import QUORUM, CibChange, Effect, Key, assumed_healthy, changes, revert
 from mailha.why.inputs import SchedulerInput
-from mailha.why.record import moment
+from mailha.why.record import parse_time
 
 VISIBLE_OPERATIONS = frozenset(("start", "stop", "promote", "demote", "migrate_to",
                                 "migrate_from", "stonith",
@@ -167,6 +167,6 @@ def _due(step: InputAnalysis, effects: frozenset[Effect], when: int) -> Cause:
                 text = f"the failure of {name} on {node} expired after its failure-timeout"
     for rule in step.before.root.iter("date_expression"):
         for side in ("start", "end"):
-            if step.before.when - 60 <= moment(rule.get(side, "")) <= when + 60:
+            if step.before.when - 60 <= parse_time(rule.get(side, "")) <= when + 60:
                 text = f"the date rule {rule.get('id')} took effect ({side} {rule.get(side)})"
     return Cause(CibChange(TIME, None, text), when, effects)

@@ -8,8 +8,9 @@ from typing import Any, Iterable, Iterator, NamedTuple, Sequence
 from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
 
-from mailha.cluster.status import (COMING, COUNTERS, DEAF, LEFT, LOST, ONLINE, PAIRS, attributes,
-                                   failures, heal, histories, membership, revive)
+from mailha.cluster.status import (COUNTERS, JOINING, LEFT, LOST, ONLINE, PAIRS, UNRESPONSIVE,
+                                   attributes, failures, histories, mark_online, membership,
+                                   remove_failures)
 from mailha.why.inputs import SchedulerInput
 
 Effect = tuple[str, str, str]
@@ -87,7 +88,7 @@ def _node_changes(node: str, before: Element | None, now: Element | None, fenced
     state = before if now is None else now
     place = ["status", f"node_state[@id='{'' if state is None else state.get('id')}']"]
     was_expected = new_membership == LEFT and (old_membership == LOST or fenced)
-    if old_membership != new_membership and new_membership != COMING and not was_expected:
+    if old_membership != new_membership and new_membership != JOINING and not was_expected:
         yield CibChange((NODE, node), old_membership, new_membership, [place])
     if before is None or now is None or not old_membership == new_membership == ONLINE:
         return                      # the other changes only follow from the node's absence
@@ -141,11 +142,11 @@ def revert(now: SchedulerInput, before: SchedulerInput, undone: Iterable[CibChan
             cib.set("have-quorum", str(int(change.was)))
         for place in change.places:
             current, previous = cib.find("/".join(place)), before.root.find("/".join(place))
-            if change.now in (LOST, DEAF) and current is not None \
+            if change.now in (LOST, UNRESPONSIVE) and current is not None \
                     and current.find("lrm") is not None:
-                revive(current)
+                mark_online(current)
             elif change.now and current is not None and current.tag == "lrm_resource":
-                heal(current, [] if previous is None else list(previous))
+                remove_failures(current, [] if previous is None else list(previous))
             else:
                 _restore(cib, before.root, place)
     return cib
@@ -173,10 +174,10 @@ def assumed_healthy(now: SchedulerInput) -> SchedulerInput:
     if any(True for state in now.states.values() for _ in histories(state)):
         root.set("have-quorum", "1")    # a cluster that has run something had quorum
     for state in root.iterfind("status/node_state"):
-        if membership(state) in (LOST, DEAF):
-            revive(state)
+        if membership(state) in (LOST, UNRESPONSIVE):
+            mark_online(state)
         for history in histories(state):
-            heal(history)
+            remove_failures(history)
         for pairs in state.iterfind(PAIRS):
             pairs[:] = [pair for pair in pairs if not pair.get("name", "").startswith(COUNTERS)]
     return SchedulerInput(now.name, ElementTree.tostring(root))

@@ -44,7 +44,7 @@ def _fetch(machine: Machine, node: str) -> NodeRecord | None:
     """Return the record of another node, or None if the node does not send one."""
     for command in REMOTE_COMMANDS:
         try:
-            for output in ssh.ask(machine, node, command, SSH_TIMEOUT):
+            for output in ssh.run_remote(machine, node, command, SSH_TIMEOUT):
                 return NodeRecord.from_json(output)
         except errors.MailhaError:
             pass

@@ -11,7 +11,7 @@ from typing import Iterator, Mapping, NamedTuple, Sequence
 from xml.etree import ElementTree
 
 from mailha.why.logs import Logs
-from mailha.why.record import FENCINGS, NodeRecord, moment
+from mailha.why.record import FENCINGS, NodeRecord, parse_time
 
 _TERMINATED = re.compile(r"Peer (\S+) was terminated \((?:reboot|off)\) by (\S+) "
                          r"(?:on behalf of|for) ([^\s@]+)(?:@(\S+))?: OK")
@@ -62,7 +62,7 @@ def _from_history(records: Sequence[NodeRecord], clocks: Mapping[str, int]) -> I
         for event in history.iterfind(".//fence_event[@completed]"):
             yield Fencing(
                 event.get("target", ""),
-                moment(event.get("completed", "")) - clocks.get(record.node, 0),
+                parse_time(event.get("completed", "")) - clocks.get(record.node, 0),
                 event.get("status") == "success", event.get("client", ""), event.get("origin", ""),
                 event.get("delegate", ""), event.get("exit-reason", ""))
 

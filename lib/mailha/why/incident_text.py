@@ -12,8 +12,8 @@ from typing import Iterator, NamedTuple, Sequence
 from mailha.cluster.cib import INFINITY, boolean
 from mailha.cluster.devices import has_watchdog
 from mailha.cluster.mail_pair import is_mail_pair
-from mailha.cluster.status import COMING, DEAF, LEFT, LOST, ONLINE, fail_counts, membership
-from mailha.common.errors import listed
+from mailha.cluster.status import JOINING, LEFT, LOST, ONLINE, UNRESPONSIVE, fail_counts, membership
+from mailha.common.errors import join_names
 from mailha.prove.agent_traits import MAIL, PING, PINGD, matches
 from mailha.why.causes import RESTART, TIME, Cause
 from mailha.why.changes import (ATTRIBUTE, CONFIGURATION, FAILURE, HISTORY, PROMOTION, QUORUM,
@@ -92,7 +92,7 @@ def explain(cause: Cause, incident: Incident, losses: LossAnalyzer) -> Explanati
         return Explanation("fenced-by-hand", f"an administrator fenced {node}",
                            f"The request came from stonith_admin on {manual_fencing.origin}, at "
                            f"{time_of_day(manual_fencing.when)}.")
-    if change.now == DEAF:
+    if change.now == UNRESPONSIVE:
         return Explanation("pacemaker-died", f"Pacemaker died on {node}", "Corosync was still "
                            f"running there. See 'journalctl -u pacemaker' on {node}.")
     if change.now != LOST and not any(fencing.target == node for fencing in incident.fencing):
@@ -195,7 +195,7 @@ def _describe_author(pe_input: SchedulerInput) -> str:
 
 def headline(incident: Incident, losses: LossAnalyzer) -> str:
     """Return the first sentence of an incident: what was down, for how long, and why."""
-    causes = listed(list(dict.fromkeys(
+    causes = join_names(list(dict.fromkeys(
         explain(cause, incident, losses).text for cause in incident.causes)))
     # A later failback, as after the return of a node, is a separate short outage.
     until = min((cause.when for cause in incident.consequences
@@ -261,7 +261,7 @@ def _format_names(names: set[str], pe_input: SchedulerInput) -> str:
     for name, resource in pe_input.resources.items():
         tops.setdefault((*resource.containers, name)[0], set()).add(name)
     whole = {top: members for top, members in tops.items() if members <= names}
-    return listed(sorted({*whole, *names.difference(*whole.values())}))
+    return join_names(sorted({*whole, *names.difference(*whole.values())}))
 
 
 def timeline(incident: Incident, losses: LossAnalyzer) -> list[tuple[float, str]]:
@@ -349,7 +349,7 @@ def open_items(now: SchedulerInput, fencings: Sequence[Fencing],
                            "elsewhere. Verify that it has no power, and only then run",
                            TAKEOVER if is_pair
                            else shlex.join(["stonith_admin", "--confirm", node]))
-        elif membership(state) not in (ONLINE, COMING):
+        elif membership(state) not in (ONLINE, JOINING):
             yield OpenItem(node, f"{node} is not in the cluster, so it cannot take over")
         for resource in sorted(fail_counts(state)):
             until = _expiry(resource, node, now)
@@ -373,11 +373,11 @@ def _without_quorum(now: SchedulerInput) -> OpenItem:
     """Return the item for a cluster that waits for quorum, with the way to end the wait."""
     names = [member.name for member in now.cib.nodes()]
     absent = [name for name in names if membership(now.states.get(name)) in (LOST, LEFT)]
-    present = listed([name for name in names if name not in absent])
+    present = join_names([name for name in names if name not in absent])
     text = f"Nothing starts on {present} without quorum"
     if not absent:
         return OpenItem("quorum", f"{text}. To see the votes, run", "corosync-quorumtool")
-    text += (f". These records do not show what runs on {listed(absent)}: start the cluster there, "
+    text += (f". These records do not show what runs on {join_names(absent)}: start the cluster there, "
              "or repair the network")
     if len(names) == 2 and membership(now.states.get(absent[0])) == LEFT:
         return OpenItem("quorum",

@@ -17,8 +17,8 @@ from functools import cached_property
 from typing import Iterable, Mapping, Sequence
 from xml.etree.ElementTree import Element
 
-from mailha.cluster.cib import Cib, Resource, boolean, document, every, property_values
-from mailha.cluster.status import LOST, ONLINE, membership, number, use_old_words
+from mailha.cluster.cib import Cib, Resource, all_resources, boolean, document, property_values
+from mailha.cluster.status import LOST, ONLINE, membership, normalize_membership, number
 from mailha.why.record import FENCINGS, MAX_SIZE, NOW, NodeRecord
 
 CLOCK_TOLERANCE = 5
@@ -87,7 +87,7 @@ class SchedulerInput:
         for element in root.iter():
             element.text = element.tail = None      # Python joins text lazily, not thread-safely
         for state in root.iterfind("status/node_state"):
-            use_old_words(state)
+            normalize_membership(state)
             ahead = self._clocks.get(state.get("uname", ""), 0)
             for operation in state.iter("lrm_rsc_op") if ahead else ():
                 operation.set("last-rc-change",
@@ -134,7 +134,7 @@ class SchedulerInput:
     @cached_property
     def resources(self) -> dict[str, Resource]:
         """All resources by name."""
-        return {resource.identifier: resource for resource in every(self.cib)}
+        return {resource.identifier: resource for resource in all_resources(self.cib)}
 
 
 def _values(tag: bytes) -> dict[str, str]:

@@ -8,7 +8,7 @@ import re
 import time
 from typing import Iterable, Iterator, Mapping, NamedTuple, Sequence
 
-from mailha.why.record import BOOTS, LOGS, NodeRecord, moment
+from mailha.why.record import BOOTS, LOGS, NodeRecord, parse_time
 
 _ZONED = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)[.\d]*(Z|[+-]\d\d:?\d\d)")
 _DATE = re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d")
@@ -43,7 +43,7 @@ class Logs:
             self._lines[node] = [Line(when - ahead, text) for when, text in _parse(
                 b"\n".join(files.get(name, b"") for name in LOGS), now)]
             self._boots[node] = [
-                Boot(moment(dates[0]) - ahead, moment(dates[-1]) - ahead)
+                Boot(parse_time(dates[0]) - ahead, parse_time(dates[-1]) - ahead)
                 for dates in map(_DATE.findall, files.get(BOOTS, b"").decode(
                     "utf-8", "replace").splitlines()) if dates]
 
@@ -77,7 +77,7 @@ def _parse(log: bytes, now: int) -> list[Line]:
     A report has most lines twice, with and without a time zone. Those with a zone are preferred.
     """
     lines = log.decode("utf-8", "replace").splitlines()
-    zoned = [Line(moment(match[1] + match[2]), match.string[match.end():])
+    zoned = [Line(parse_time(match[1] + match[2]), match.string[match.end():])
              for match in map(_ZONED.match, lines) if match]
     return sorted(zoned or _in_local_time(lines, now), key=lambda line: line.when)
 

@@ -7,7 +7,7 @@ import re
 import shlex
 from typing import NamedTuple, Sequence
 
-from mailha.common.errors import listed
+from mailha.common.errors import join_names
 from mailha.why import watchdogs
 from mailha.why.logs import Logs
 from mailha.why.record import STARTED, time_of_day
@@ -138,7 +138,7 @@ class LossAnalyzer:
         stopped = [node for node, end in ends.items() if end and end.orderly]
         unknown = [node for node, end in ends.items() if not end]
         if not crashed and not unknown:
-            return Explanation("shutdown", f"Corosync was stopped on {listed(stopped)}")
+            return Explanation("shutdown", f"Corosync was stopped on {join_names(stopped)}")
         for node in crashed:
             reset = watchdogs.reset(self._logs, node, since, until)
             if reset:
@@ -147,18 +147,18 @@ class LossAnalyzer:
         more = [self._describe_crash(node, end, since) for node, end in ends.items()
                 if end and not end.orderly]
         if stopped:
-            more.append(f"Corosync was stopped on {listed(stopped)}.")
+            more.append(f"Corosync was stopped on {join_names(stopped)}.")
         if unknown:
             more.append(
-                f"No record shows what happened on {listed(unknown)} after {time_of_day(since)}.")
+                f"No record shows what happened on {join_names(unknown)} after {time_of_day(since)}.")
         guess = "The cause may be a power failure, a reset or a crash" if crashed \
             else "The cause may be a power failure"
         more.append(f"{guess}. Check the BMC with --bmc {shlex.quote([*crashed, *unknown][0])}.")
-        text = f"{listed(crashed)} stopped without a shutdown"
+        text = f"{join_names(crashed)} stopped without a shutdown"
         if not crashed:
             text = "the cluster stopped for a reason that these records do not show"
         elif unknown:
-            text += f", and no record shows that {listed(unknown)} took over"
+            text += f", and no record shows that {join_names(unknown)} took over"
         return Explanation("restart" if unknown else "blackout", text, " ".join(more))
 
     def last_entry(self, nodes: Sequence[str], since: int, until: int) -> int:

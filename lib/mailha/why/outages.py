@@ -8,7 +8,7 @@ from xml.etree.ElementTree import Element
 
 from mailha.cluster.cib import Resource
 from mailha.cluster.pacemaker import DEGRADED
-from mailha.cluster.status import COMING, ONLINE, has_failed, histories, membership, number
+from mailha.cluster.status import JOINING, ONLINE, has_failed, histories, membership, number
 from mailha.why.fencings import Fencing
 from mailha.why.inputs import SchedulerInput
 
@@ -135,7 +135,7 @@ def _events(series: Sequence[SchedulerInput], fencings: Sequence[Fencing],
                     role = role_of(pe_input.resources[name])
                     events.setdefault(name, set(logged.get(name, ()))).update(
                         filter(None, (_event(operation, node, role) for operation in history)))
-            if membership(state) in (ONLINE, COMING):
+            if membership(state) in (ONLINE, JOINING):
                 lost.discard(node)
             elif node not in lost:
                 lost.add(node)

@@ -92,7 +92,7 @@ def collect(machine: Machine) -> NodeRecord:
     files = _newest(Path(machine.root + PENGINE_DIRECTORY))
     for name, command in COMMANDS.items():
         try:
-            files[name] = pacemaker.ask(machine, command, QUERY_TIMEOUT)
+            files[name] = pacemaker.run_tool(machine, command, QUERY_TIMEOUT)
         except errors.MailhaError:
             continue
         if name in LOGS:
@@ -129,7 +129,7 @@ def time_of_day(when: float) -> str:
     return time.strftime("%H:%M:%S", time.localtime(when))
 
 
-def moment(text: str) -> int:
+def parse_time(text: str) -> int:
     """Parse a time such as "2026-12-24 02:47:41 +01:00" or with Z. Return 0 if it is invalid."""
     try:
         return int(datetime.fromisoformat(

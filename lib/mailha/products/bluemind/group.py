@@ -7,7 +7,7 @@ from typing import Mapping
 
 from mailha.agent.declaration import Call
 from mailha.common import errors
-from mailha.node.cgroups import usual
+from mailha.node.cgroups import default_path
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.node.systemd import SystemdUnavailable
@@ -47,7 +47,7 @@ def unrecorded_group(call: Call, machine: Machine) -> Group:
             for entry in group.services])
     return group._replace(services=[
         entry for entry in group.services if not is_disabled(call, machine, entry.unit)
-        or machine.cgroups.populated(usual(entry.unit))])
+        or machine.cgroups.populated(default_path(entry.unit))])
 
 
 def version(call: Call, machine: Machine) -> Version:
@@ -93,10 +93,10 @@ def service(template: Service, unit: str, *, lmtp_apart: bool = False) -> Servic
 
     lmtp_apart: True if bm-lmtpd exists, so that bm-core does not serve LMTP.
     """
-    addresses = [address for address in template.asked
+    addresses = [address for address in template.extra_banners
                  if not (lmtp_apart and template.name == profile.CORE
                          and address.protocol == "lmtp")]
-    return template._replace(unit=unit, asked=addresses, settle=profile.SETTLE)
+    return template._replace(unit=unit, extra_banners=addresses, min_uptime=profile.MIN_UPTIME)
 
 
 def marker(call: Call, unit: str) -> str:
@@ -148,4 +148,4 @@ def with_programs(call: Call, machine: Machine, group: Group) -> Group:
 def _running_unit(machine: Machine, template: Service) -> str:
     """Return the unit name that has processes, for use when systemd does not respond."""
     names = units.candidates(machine, template)
-    return next((name for name in names if machine.cgroups.populated(usual(name))), names[0])
+    return next((name for name in names if machine.cgroups.populated(default_path(name))), names[0])

@@ -12,11 +12,11 @@ from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.products.bluemind import group as bluemind_group
 from mailha.products.bluemind import monitor, profile, state, units
-from mailha.products.bluemind.validation import BlueMindExamination
+from mailha.products.bluemind.validation import BlueMindValidation
 from mailha.products.cyrus import damaged_mailboxes
 from mailha.services import banners, managers, synchronous, updating
-from mailha.services.banners import BadGreeting
-from mailha.services.evidence import Health
+from mailha.services.banners import BadBanner
+from mailha.services.health import Health
 from mailha.services.mailserver import MailServer
 from mailha.services.parameters import disk_timeout
 from mailha.services.release import VersionCheck
@@ -60,10 +60,10 @@ class BlueMind(MailServer):
         named = self.call.parameters["services"]
         return not named or recorded == set(named)
 
-    def examine(self) -> Group:
+    def validate(self) -> Group:
         """Return the group as this node would run it."""
-        validation = BlueMindExamination(self.call, self.machine)
-        group = validation.examine()
+        validation = BlueMindValidation(self.call, self.machine)
+        group = validation.validate()
         self._version = validation.version
         return group
 
@@ -76,7 +76,7 @@ class BlueMind(MailServer):
 
     # Start
 
-    def make_room(self, group: Group) -> None:
+    def prepare_start(self, group: Group) -> None:
         """Prepare the message directories and the JVM memory sizes if bm-core is in the group."""
         if any(service.name == profile.CORE for service in group.services):
             self._make_messages_synchronous()
@@ -86,7 +86,7 @@ class BlueMind(MailServer):
         """Keep a power cut from emptying recent messages. A failure is only logged."""
         for path in profile.of_release(self._version.release).unsynced if self._version else ():
             try:
-                synchronous.write_at_once(self.machine, path, _LEVELS, disk_timeout(self.call))
+                synchronous.enable(self.machine, path, _LEVELS, disk_timeout(self.call))
             except errors.MailhaError as error:
                 self.call.log.warning(str(error))
 
@@ -104,14 +104,14 @@ class BlueMind(MailServer):
                 return
             systemd.reset_failed(profile.PIMP, timeout=timeout)
             job = systemd.start(profile.PIMP, timeout=timeout)
-            end = clock.monotonic() + min(_PIMP_TIMEOUT, self.call.left() / 4)
+            end = clock.monotonic() + min(_PIMP_TIMEOUT, self.call.time_left() / 4)
             while systemd.job_state(job, timeout=timeout) and clock.monotonic() < end:
                 clock.sleep(_PAUSE)
         except errors.MailhaError as error:
             self.call.log.warning(f"{profile.PIMP} did not set the memory sizes of the JVMs: "
                                   f"{error.reason}")
 
-    def ask(self, service: Service, timeout: float) -> None:
+    def check_ready(self, service: Service, timeout: float) -> None:
         """Raise errors.Failed if the service is not ready yet.
 
         This checks the state of bm-core and the banners of all services. In an administrative
@@ -120,29 +120,29 @@ class BlueMind(MailServer):
         machine = self.machine
         without: tuple[str, ...] = ()
         if service.name == profile.CORE:
-            self._state = state.ask(machine, timeout)
+            self._state = state.query(machine, timeout)
             if self._state in state.ADMINISTRATIVE:
-                without = monitor.REFUSED_MEANWHILE
+                without = monitor.REFUSED_UNLESS_RUNNING
             elif self._state == state.NOT_INSTALLED:
                 self._refuse_to_initialise()
             if self._state not in ("", state.RUNNING, *state.ADMINISTRATIVE):
                 raise errors.Failed(f"bm-core is in the state {self._state}")
         elif self._state in state.ADMINISTRATIVE:
-            without = monitor.REFUSED_MEANWHILE
+            without = monitor.REFUSED_UNLESS_RUNNING
         try:
             banners.check(machine, service, timeout, without)
-        except BadGreeting:
+        except BadBanner:
             if service.name == profile.CORE or without:
                 raise
             # bm-core may be in another resource, or have changed its state since.
             try:
-                current = state.ask(machine, timeout)
-            except state.Mute:
+                current = state.query(machine, timeout)
+            except state.CoreUnresponsive:
                 current = ""
             if current not in state.ADMINISTRATIVE:
                 raise
             self._state = current
-            banners.check(machine, service, timeout, monitor.REFUSED_MEANWHILE)
+            banners.check(machine, service, timeout, monitor.REFUSED_UNLESS_RUNNING)
         state.require_saslauthd(machine, service)
 
     def _refuse_to_initialise(self) -> None:
@@ -160,7 +160,7 @@ class BlueMind(MailServer):
                 remedy=f"compare {self.call.parameters['config_dir']}/mcast.id with the file on "
                        "the last active node, and check which database bm-core uses")
 
-    def explain(self, service: Service, release: VersionCheck | None) -> str:
+    def explain_exit(self, service: Service, release: VersionCheck | None) -> str:
         """Return the last log message of a dead service, or why systemd did not start it."""
         try:
             unit = self.machine.systemd.units(
@@ -179,12 +179,12 @@ class BlueMind(MailServer):
             return f"{message} (systemd: {unit.result})" if message else f"systemd: {unit.result}"
         return message
 
-    def end(self, group: Group) -> None:
+    def after_start(self, group: Group) -> None:
         """Start the repair of damaged Cyrus mailboxes.
 
         Also warn of an administrative state, and of unknown members of bluemind.target.
         """
-        damaged_mailboxes.start_mending(self.call, self.machine, group)
+        damaged_mailboxes.start_repair(self.call, self.machine, group)
         if self._state in state.ADMINISTRATIVE:
             self.call.log.warning(monitor.administrative(self._state).reason)
         if all(service.name != profile.CORE for service in group.services):
@@ -203,12 +203,12 @@ class BlueMind(MailServer):
         """Return an error if bm-core is in the group and its state is degraded."""
         return monitor.check_state(self.call, self.machine, states)
 
-    def check_answers(self, group: Group, states: list[Health]) -> None:
+    def check_responses(self, group: Group, states: list[Health]) -> None:
         """Check the banners, the index and the mailboxes, and record the running version."""
         monitor.deep_check(self.call, self.machine, group, states)
-        damaged_mailboxes.require_open(self.machine, group, disk_timeout(self.call))
+        damaged_mailboxes.require_undamaged(self.machine, group, disk_timeout(self.call))
 
-    def excuse(self, group: Group, states: list[Health]) -> errors.Degraded | None:
+    def tolerate_outage(self, group: Group, states: list[Health]) -> errors.Degraded | None:
         """Return an error that describes a running package update, or None if there is none.
 
         This also reports heap dumps, before a recovery kills the processes that wrote them. And it
@@ -217,16 +217,16 @@ class BlueMind(MailServer):
         call, machine = self.call, self.machine
         monitor.report_heap_dumps(call, machine, states)
         monitor.record_version(call, machine, states)
-        update = updating.excuse(machine, group.resource, _PACKAGES,
-                                 longest=call.parameters["update_timeout"],
-                                 timeout=max(1.0, call.left() / 4))
+        update = updating.describe_running_update(machine, group.resource, _PACKAGES,
+                                                  longest=call.parameters["update_timeout"],
+                                                  timeout=max(1.0, call.time_left() / 4))
         if not update:
             return None
-        missing = ", ".join(status.service.name for status in states if not status.serves)
+        missing = ", ".join(status.service.name for status in states if not status.is_ready)
         return errors.Degraded(f"{missing} is not available while {update}")
 
     # Stop
 
     def group_to_stop(self) -> Group:
         """Return the group with the mailbox repair unit, which stops before Cyrus."""
-        return damaged_mailboxes.with_mending(self.bare_group())
+        return damaged_mailboxes.with_repair_unit(self.bare_group())

@@ -14,15 +14,15 @@ from mailha.node.machine import Machine
 from mailha.products.bluemind import configuration, group, state
 from mailha.products.bluemind.profile import CORE, SOFTWARE
 from mailha.services import banners, release, restarts
-from mailha.services.banners import BadGreetings
-from mailha.services.evidence import Health
+from mailha.services.banners import BadBanners
+from mailha.services.health import Health
 from mailha.services.service import Group, Service
 
-REFUSED_MEANWHILE = ("imap", "pop3", "lmtp", "sieve", "ping", "http")
+REFUSED_UNLESS_RUNNING = ("imap", "pop3", "lmtp", "sieve", "ping", "http")
 """Protocols that BlueMind refuses or ignores in every state except RUNNING."""
 # Services that keep new connections waiting when they reach their process limit, and the number of
 # processes at which that is assumed. A flood of spam must not restart everything.
-CROWDED, CROWD = ("postfix", "cyrus"), 10
+LIMITED_SERVICES, BUSY_PROCESS_COUNT = ("postfix", "cyrus"), 10
 # The timeout for querying the state of bm-core: in seconds, and as a fraction of the remaining
 # time. A JVM does not respond for some seconds during garbage collection.
 STATE_TIMEOUT, STATE_SHARE = 20.0, 0.4
@@ -37,18 +37,18 @@ def check_state(call: Call, machine: Machine, states: list[Health]) -> errors.De
 
     Raises errors.Failed for any other state in which bm-core does not work.
     """
-    core = next((status for status in states if status.service.name == CORE and status.serves),
+    core = next((status for status in states if status.service.name == CORE and status.is_ready),
                 None)
     if core is None:
         return None
     try:
-        core_state = state.ask(machine, min(STATE_TIMEOUT, call.left() * STATE_SHARE))
-    except state.Mute:
+        core_state = state.query(machine, min(STATE_TIMEOUT, call.time_left() * STATE_SHARE))
+    except state.CoreUnresponsive:
         # If bm-core has exited since its processes were listed, the second attempt fails.
-        if call.left() < 2.0:
+        if call.time_left() < 2.0:
             raise
         machine.clock.sleep(1.0)
-        core_state = state.ask(machine, min(STATE_TIMEOUT, call.left() * STATE_SHARE))
+        core_state = state.query(machine, min(STATE_TIMEOUT, call.time_left() * STATE_SHARE))
     if core_state == state.RUNNING:
         return None
     if not core_state:
@@ -80,10 +80,11 @@ def deep_check(call: Call, machine: Machine, group: Group, states: list[Health])
     errors.Failed otherwise.
     """
     report_heap_dumps(call, machine, states)
-    without = REFUSED_MEANWHILE if _current_state(machine, call) not in ("", state.RUNNING) else ()
-    services = [status.service for status in states if status.serves]
-    bad = banners.greet(call, machine, services, without)
-    bad = banners.ask_again(call, machine, bad, without)
+    without = REFUSED_UNLESS_RUNNING if _current_state(machine, call) not in ("",
+                                                                              state.RUNNING) else ()
+    services = [status.service for status in states if status.is_ready]
+    bad = banners.check_all(call, machine, services, without)
+    bad = banners.retry(call, machine, bad, without)
     # Record before raising any error. After a failed update the other node takes over, and its
     # software may be older.
     record_version(call, machine, states)
@@ -91,17 +92,17 @@ def deep_check(call: Call, machine: Machine, group: Group, states: list[Health])
         # The administrator has changed the state since the first request.
         return
     _raise_if_busy(bad, {status.service.name: len(status.processes) for status in states})
-    banners.judge(group, restarts.greet_again(call, machine, group, bad, without))
+    banners.raise_if_bad(group, restarts.kill_and_retry(call, machine, group, bad, without))
     for service in services:
         _require_logins(call, machine, service)
-    problem = state.health(machine, services, max(1.0, call.left() / 4))
+    problem = state.health(machine, services, max(1.0, call.time_left() / 4))
     if problem:
         raise errors.Degraded(problem)
 
 
 def _require_logins(call: Call, machine: Machine, service: Service) -> None:
     """Raise errors.Failed if bm-ysnp has no login socket, after waiting for a restart."""
-    end = machine.clock.monotonic() + min(restarts.RESTART_TIMEOUT, call.left() / 3)
+    end = machine.clock.monotonic() + min(restarts.RESTART_TIMEOUT, call.time_left() / 3)
     while True:
         try:
             return state.require_saslauthd(machine, service)
@@ -111,7 +112,7 @@ def _require_logins(call: Call, machine: Machine, service: Service) -> None:
         machine.clock.sleep(restarts.PAUSE)
 
 
-def _raise_if_busy(bad: BadGreetings, processes: dict[str, int]) -> None:
+def _raise_if_busy(bad: BadBanners, processes: dict[str, int]) -> None:
     """Raise errors.Degraded if the only fault is one that a restart would make worse.
 
     processes: the number of processes of each service.
@@ -122,8 +123,9 @@ def _raise_if_busy(bad: BadGreetings, processes: dict[str, int]) -> None:
         # begin the recovery again.
         raise errors.Degraded(f"{'; '.join(reasons)}; this ends by itself when PostgreSQL has "
                               "recovered")
-    if bad and all(service.name in CROWDED and error.cause == "timeout"
-                   and processes.get(service.name, 0) >= CROWD for service, error in bad):
+    if bad and all(service.name in LIMITED_SERVICES and error.cause == "timeout"
+                   and processes.get(service.name, 0) >= BUSY_PROCESS_COUNT
+                   for service, error in bad):
         raise errors.Degraded(
             f"{'; '.join(reasons)}: all of its processes may be in use ("
             + ", ".join(f"{processes[service.name]} of {service.name}" for service, _ in bad)
@@ -133,14 +135,15 @@ def _raise_if_busy(bad: BadGreetings, processes: dict[str, int]) -> None:
 def _current_state(machine: Machine, call: Call) -> str:
     """Return the state of the local bm-core, even in another resource; "" without a response."""
     try:
-        return state.ask(machine, max(0.5, min(5.0, call.left() / 8)))
-    except state.Mute:
+        return state.query(machine, max(0.5, min(5.0, call.time_left() / 8)))
+    except state.CoreUnresponsive:
         return ""
 
 
 def report_heap_dumps(call: Call, machine: Machine, states: list[Health]) -> None:
     """Log each new heap dump of a running service."""
-    for line in state.new_heap_dumps(machine, call.resource, states, max(1.0, call.left() / 8)):
+    for line in state.new_heap_dumps(machine, call.resource, states,
+                                     max(1.0, call.time_left() / 8)):
         call.log.warning(line)
 
 
@@ -153,12 +156,12 @@ def record_version(call: Call, machine: Machine, states: list[Health]) -> None:
     bm-core was started from it. Errors are only logged, because they are not a reason to restart
     BlueMind.
     """
-    core = next((status for status in states if status.service.name == CORE and status.serves),
+    core = next((status for status in states if status.service.name == CORE and status.is_ready),
                 None)
     if core is None:
         return
     directory = call.parameters["data_dir"]
-    timeout = max(1.0, min(RECORD_TIMEOUT, call.left() * RECORD_SHARE))
+    timeout = max(1.0, min(RECORD_TIMEOUT, call.time_left() * RECORD_SHARE))
     try:
         version = group.version(call, machine)
         previous = release.read(machine, directory, timeout)

@@ -71,6 +71,6 @@ PRODUCT = BluemindProduct(
     users=("bluemind", "cyrus", "postfix", "postgres"),
     files=[f"{profile.CONFIGURATION_DIRECTORY}/{name}" for name in profile.FILES],
     directories=(profile.DOCUMENTS, profile.CYRUS_SPOOL, profile.POSTGRESQL_DATA),
-    resource="bluemind_services", keeper=profile.CORE, contains=("Cyrus", "Postfix"),
+    resource="bluemind_services", version_service=profile.CORE, contains=("Cyrus", "Postfix"),
     other_units=("postfix*.service", "nginx.service", "postgresql*.service"),
     new_user="in the administration console, https://{address}/adminconsole/, as before.")

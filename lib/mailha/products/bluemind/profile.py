@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from typing import Mapping, NamedTuple, Sequence
 
-from mailha.node.sockets import ANYWHERE
+from mailha.node.sockets import ANY_ADDRESS
 from mailha.products.cyrus.profile import MASTERS
 from mailha.services.service import Listening, Service, with_leaves
 
@@ -25,7 +25,7 @@ TARGET = "bluemind.target"
 PIMP = "bm-pimp.service"
 CORE = "core"
 STATE_PORT = 8090
-SETTLE = 2.0
+MIN_UPTIME = 2.0
 """Seconds within which a JVM with a wrong configuration exits."""
 
 CONFIGURATION_DIRECTORY = "/etc/bm"
@@ -42,7 +42,7 @@ CYRUS_SPOOL = "/var/spool/cyrus"
 """BlueMind's high availability guide also allows its subdirectories as separate mounts, with
 "data" on NFS (docs/Guide_de_l_administrateur/Haute_disponibilite_logicielle_et_BlueMind.md).
 """
-FURTHER = ("/var/spool/bm-filehosting", "/var/backups/bluemind")
+OTHER_DATA = ("/var/spool/bm-filehosting", "/var/backups/bluemind")
 """Directories with user data that BlueMind's documentation does not list."""
 POSTGRESQL_DATA = "/var/lib/postgresql"
 POSTGRESQL_PROGRAMS = (("/usr/lib/postgresql", "{}/{}/bin/postgres"),
@@ -56,7 +56,7 @@ POSTFIX_PROGRAMS = ("/usr/lib/postfix/sbin/master", "/usr/libexec/postfix/master
 
 def _on(protocol: str, *ports: int) -> tuple[Listening, ...]:
     """Return the given ports of a service, on any address."""
-    return tuple(Listening(protocol, ANYWHERE, port) for port in ports)
+    return tuple(Listening(protocol, ANY_ADDRESS, port) for port in ports)
 
 
 # In BlueMind 5, systemd restarts each service individually (Restart=on-failure), and the services
@@ -93,7 +93,7 @@ _SERVICES = with_leaves((
     Service(CORE, "bm-core.service", since=(5, 0), needs=_BEFORE_CORE,
             after=_SERVE_CORE, touches_data=True,
             stop_timeout=0, main=_CORE_MAIN, listens=_on("http", STATE_PORT),
-            asked=_on("imap", 1143) + _on("pop3", 1110) + _on("lmtp", 2400)),
+            extra_banners=_on("imap", 1143) + _on("pop3", 1110) + _on("lmtp", 2400)),
     # It creates the socket on which Cyrus and Postfix check passwords, on Postfix's own spool.
     Service("ysnp", "bm-ysnp.service", needs=_CORE, touches_data=True,
             main="net.bluemind.ysnp.ysnp", listens=_on("connect", 25250)),

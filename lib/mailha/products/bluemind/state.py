@@ -11,13 +11,13 @@ import re
 
 from mailha.common import errors
 from mailha.node.commands import ChildFailed
-from mailha.node.files import of_resource
+from mailha.node.files import resource_path
 from mailha.node.machine import Machine
-from mailha.node.sockets import ANYWHERE, ConnectionFailed
+from mailha.node.sockets import ANY_ADDRESS, ConnectionFailed
 from mailha.products.bluemind.profile import STATE_PORT
 from mailha.services import http_request
-from mailha.services.banners import reachable
-from mailha.services.evidence import Health
+from mailha.services.banners import reachable_address
+from mailha.services.health import Health
 from mailha.services.service import Service
 
 RUNNING = "RUNNING"
@@ -43,11 +43,11 @@ FORMAT = 1
 
 # The state of bm-core
 
-class Mute(errors.Failed):
+class CoreUnresponsive(errors.Failed):
     """bm-core does not report its state: its port is closed, or it does not respond."""
 
 
-def ask(machine: Machine, timeout: float) -> str:
+def query(machine: Machine, timeout: float) -> str:
     """Return the state of bm-core without "CORE_STATE_", or "" if its response has none.
 
     bm-core reports its state to any local client (IInstallation.getSystemState). This is the best
@@ -57,17 +57,17 @@ def ask(machine: Machine, timeout: float) -> str:
 
     timeout: seconds. Raises CoreUnresponsive.
     """
-    host = reachable(machine, ANYWHERE, STATE_PORT)
+    host = reachable_address(machine, ANY_ADDRESS, STATE_PORT)
     name = f"bm-core at {host}:{STATE_PORT}"
     try:
         status, body = http_request.send(
             machine, (host, STATE_PORT), "GET /api/system/installation/state", timeout,
             headers=_ACCEPT)
     except (ConnectionFailed, http_request.InvalidHttpResponse) as error:
-        raise Mute(f"cannot query the state of {name}: {error.reason}") from None
+        raise CoreUnresponsive(f"cannot query the state of {name}: {error.reason}") from None
     state = parse(body)
     if not state and status >= 500:
-        raise Mute(f"cannot query the state of {name}: HTTP status {status}")
+        raise CoreUnresponsive(f"cannot query the state of {name}: HTTP status {status}")
     return state
 
 
@@ -106,7 +106,7 @@ def health(machine: Machine, services: list[Service], timeout: float) -> str:
     if listening is None:
         return ""
     try:
-        host = reachable(machine, listening.host, listening.port)
+        host = reachable_address(machine, listening.host, listening.port)
         _, body = http_request.send(machine, (host, listening.port), "GET /_cluster/health",
                                     timeout, headers=_ACCEPT)
     except (ConnectionFailed, http_request.InvalidHttpResponse) as error:
@@ -136,7 +136,7 @@ def new_heap_dumps(machine: Machine, resource: str, states: list[Health], timeou
     ignored, because an unreadable directory is not a finding.
     """
     try:
-        pids = dumped(machine.children.bounded(
+        pids = heap_dump_pids(machine.children.bounded(
             lambda: "\n".join(machine.files.names(_LOGS)).encode("utf-8", "replace"),
             timeout=timeout).decode("utf-8", "replace").split("\n"))
         processes = [(state.service.name, state.service.unit, process) for state in states
@@ -157,7 +157,7 @@ def new_heap_dumps(machine: Machine, resource: str, states: list[Health], timeou
             f"check that {_LOGS} is not full" for name, unit, process in unreported]
 
 
-def dumped(names: list[str]) -> set[int]:
+def heap_dump_pids(names: list[str]) -> set[int]:
     """Return the pids of the heap dumps among these file names."""
     return {int(name[len(_BEGIN):-len(_END)]) for name in names
             if name.startswith(_BEGIN) and name.endswith(_END)
@@ -168,7 +168,7 @@ def dumped(names: list[str]) -> set[int]:
 def _read_reported(machine: Machine, resource: str) -> set[str]:
     """Return the processes that have been reported, as "pid start-time"."""
     try:
-        lines = machine.files.read(of_resource(REPORTED_DIRECTORY, resource)).decode().split("\n")
+        lines = machine.files.read(resource_path(REPORTED_DIRECTORY, resource)).decode().split("\n")
     except (OSError, ValueError):
         return set()
     return set(lines[1:]) if lines[0] == f"format {FORMAT}" else set()
@@ -177,5 +177,5 @@ def _read_reported(machine: Machine, resource: str) -> set[str]:
 def _record_reported(machine: Machine, resource: str, processes: list[str]) -> None:
     """Record which processes have been reported."""
     machine.files.make_directory(REPORTED_DIRECTORY, 0o755)
-    machine.files.write_atomic(of_resource(REPORTED_DIRECTORY, resource),
+    machine.files.write_atomic(resource_path(REPORTED_DIRECTORY, resource),
                                "\n".join([f"format {FORMAT}", *processes]).encode())

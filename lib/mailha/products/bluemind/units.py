@@ -19,7 +19,7 @@ from mailha.products.bluemind.profile import (CYRUS_FILE, POSTFIX_PROGRAMS, POST
                                               POSTGRESQL_PROGRAMS, RELEASES)
 from mailha.products.cyrus.profile import DAEMONS, MASTERS, PROGRAM_DIRECTORIES
 from mailha.services import data
-from mailha.services.service import Searched, Service
+from mailha.services.service import ProgramPattern, Service
 
 _POSTGRESQL_PORT = 5432
 _CLUSTERS = "/etc/postgresql"
@@ -102,14 +102,14 @@ def _choose(names: list[str], units: dict[str, Unit]) -> Unit:
         # nothing.
         plain = next((candidate for candidate in present if candidate.name
                       == unit.name.partition("@")[0] + ".service"), None)
-        if plain is None or plain.only_groups:
+        if plain is None or plain.is_wrapper:
             return unit
     return present[0] if present else units[names[-1] if "@" in names[0] else names[0]]
 
 
 # Processes outside of their units
 
-def programs(machine: Machine, name: str) -> list[Searched]:
+def programs(machine: Machine, name: str) -> list[ProgramPattern]:
     """Return the programs by which processes of a service are found outside of its unit.
 
     They run there if they were started by hand, or by an init script without systemd. Only Cyrus,
@@ -117,15 +117,15 @@ def programs(machine: Machine, name: str) -> list[Searched]:
     """
     if name == "cyrus":
         # Another Cyrus on this node has another configuration file.
-        return [Searched(path, "-C", CYRUS_FILE, CYRUS_FILE) for path in _CYRUS_PROGRAMS]
+        return [ProgramPattern(path, "-C", CYRUS_FILE, CYRUS_FILE) for path in _CYRUS_PROGRAMS]
     if name == "postfix":
-        return [Searched(path) for path in POSTFIX_PROGRAMS]
+        return [ProgramPattern(path) for path in POSTFIX_PROGRAMS]
     if name == "postgresql":
         paths = ["/usr/bin/postgres", *(
             pattern.format(base, version) for base, pattern in POSTGRESQL_PROGRAMS
             for version in machine.files.names(base)
             if base != "/usr" or version.startswith("pgsql"))]
-        return [Searched(path, "-D", "", POSTGRESQL_DATA) for path in paths]
+        return [ProgramPattern(path, "-D", "", POSTGRESQL_DATA) for path in paths]
     return []
 
 

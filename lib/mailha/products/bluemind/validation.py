@@ -20,7 +20,7 @@ from mailha.products.bluemind.profile import ReleaseProfile
 from mailha.services.data import NotMounted
 from mailha.services.parameters import disk_timeout, optional_services
 from mailha.services.service import Group, Service
-from mailha.services.validation import Examination
+from mailha.services.validation import Validation
 
 LOCATION = "server.uid"
 POSTUPGRADE = "pg.need.postupgrade"
@@ -34,12 +34,12 @@ def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
     Validation does not require root, so a finding may be that a file cannot be read.
     """
     try:
-        yield from BlueMindExamination(call, machine).findings()
+        yield from BlueMindValidation(call, machine).findings()
     except errors.MailhaError as error:
         yield error
 
 
-class BlueMindExamination(Examination):
+class BlueMindValidation(Validation):
     """Validates that this node can run BlueMind.
 
     version, release: the installed version and its profile, set by software().
@@ -58,9 +58,9 @@ class BlueMindExamination(Examination):
         unit = self._units[name].name if name in self._units else self._profile(name).unit
         return service(self._profile(name), unit, lmtp_apart=LMTPD in self.names)
 
-    def examine(self) -> Group:
+    def validate(self) -> Group:
         """Return the group as this node would run it."""
-        return with_programs(self._call, self._machine, super().examine())
+        return with_programs(self._call, self._machine, super().validate())
 
     def package(self, name: str) -> str:
         """Return the package of a service, which has the name of its unit."""
@@ -173,7 +173,7 @@ class BlueMindExamination(Examination):
         if profile.CORE not in self.names or self._call.parameters["shared_dirs"] \
                 or not self._call.parameters["require_mount"]:
             return
-        for path in profile.FURTHER:
+        for path in profile.OTHER_DATA:
             try:
                 if self._machine.files.exists(path) \
                         and mounts.mount_of(self._machine, path).mount_point == "/":

@@ -14,13 +14,14 @@ from typing import Any, Callable
 from mailha.common import errors
 from mailha.node import mounts, paths
 from mailha.node.machine import Machine
-from mailha.node.mounts import Mount, Table
+from mailha.node.mounts import Mount, MountTable
 from mailha.products.cyrus import imapd
-from mailha.products.cyrus.imapd import ConfigurationUnusable, Hidden, Imapd, Missing
+from mailha.products.cyrus.imapd import (ConfigurationForbidden, ConfigurationMissing,
+                                         ConfigurationUnusable, Imapd)
 
 
 def read_imapd(machine: Machine, path: str, timeout: float, partitions: str = "",
-               table: Table | None = None) -> Imapd:
+               table: MountTable | None = None) -> Imapd:
     """Read and parse an imapd.conf.
 
     timeout: seconds. partitions: see imapd.read(). table: the mount table, if it was already read.
@@ -32,11 +33,12 @@ def read_imapd(machine: Machine, path: str, timeout: float, partitions: str = ""
         configuration: Imapd = _in_child(machine, path, timeout, lambda: imapd.read(
             lambda file: _load(machine, mount_table, file), path, partitions))
         return configuration
-    except Missing as error:
+    except ConfigurationMissing as error:
         if error.reason != f"{path} does not exist":
             raise       # an included file is missing
-        raise Missing(error.reason, remedy="install and configure Cyrus on this node, or set "
-                      "imapd_conf to its imapd.conf (--imapd-conf of 'mailha storage')") from None
+        raise ConfigurationMissing(error.reason,
+                                   remedy="install and configure Cyrus on this node, or set "
+                                   "imapd_conf to its imapd.conf (--imapd-conf of 'mailha storage')") from None
 
 
 def read_file(machine: Machine, path: str, timeout: float) -> bytes:
@@ -54,13 +56,13 @@ def _in_child(machine: Machine, path: str, timeout: float, read: Callable[[], An
         except ConfigurationUnusable as error:
             return pickle.dumps(error)
 
-    result = pickle.loads(paths.touch(machine, path, run, timeout))
+    result = pickle.loads(paths.access_in_child(machine, path, run, timeout))
     if isinstance(result, ConfigurationUnusable):
         raise result
     return result
 
 
-def _load(machine: Machine, table: Table, path: str) -> bytes:
+def _load(machine: Machine, table: MountTable, path: str) -> bytes:
     """Return the content of one file, from a local file system. Raises ConfigurationUnusable."""
     root = table.find("/").identifier
 
@@ -71,15 +73,15 @@ def _load(machine: Machine, table: Table, path: str) -> bytes:
         return machine.files.read(paths.follow(table, path, accept, machine.files.link),
                                   imapd.LARGEST)
     except FileNotFoundError:
-        raise Missing(f"{path} does not exist",
-                      remedy="create it, or specify the right file") from None
+        raise ConfigurationMissing(f"{path} does not exist",
+                                   remedy="create it, or specify the right file") from None
     except PermissionError as error:
-        raise Hidden(f"cannot read {path}: {error.strerror}",
-                     remedy="run this as root, or make the file readable for root") from None
+        raise ConfigurationForbidden(f"cannot read {path}: {error.strerror}",
+                                     remedy="run this as root, or make the file readable for root") from None
     except OSError as error:
         raise ConfigurationUnusable(f"cannot read {path}: {error.strerror}",
                                     remedy="check that it is a regular file") from None
-    except paths.NotAccepted as refused:
+    except paths.MountRejected as refused:
         mount = refused.mount
         raise ConfigurationUnusable(
             f"{path} is read from '{mount.mount_point}' ({mount.fstype} {mount.source}), whose "

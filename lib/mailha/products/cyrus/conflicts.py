@@ -20,7 +20,7 @@ from typing import Iterable, Iterator, NamedTuple, Sequence
 from mailha.node.mounts import is_at_or_below, overlap
 from mailha.node.sockets import canonical
 from mailha.products.cyrus import cyrusconf, profile
-from mailha.products.cyrus.cyrusconf import START, MasterEntry, Place
+from mailha.products.cyrus.cyrusconf import START, CyrusListener, MasterEntry
 from mailha.products.cyrus.imapd import ConfigurationUnusable, Imapd
 
 _TEMPORARY = "temp_path"
@@ -32,31 +32,31 @@ _SOCKETS = ("lmtpsocket", "idlesocket", "notifysocket", "ptloader_sock", "nntpso
 
 # Paths that only one instance may use
 
-class Claim(NamedTuple):
+class PathClaim(NamedTuple):
     """A path that only one instance may use. place: the file, line and option that set it."""
 
     path: str
     place: str
 
 
-def claims(configuration: Imapd, places: Iterable[Place]) -> list[Claim]:
+def claims(configuration: Imapd, places: Iterable[CyrusListener]) -> list[PathClaim]:
     """Return every path in imapd.conf and cyrus.conf that only this instance may use.
 
     places: where the services of its cyrus.conf listen.
     """
     lines = {option.key: option.place for option in configuration.options}
-    paths = [Claim(use.path, f"{lines.get(use.key, configuration.path)}: {use.key}")
+    paths = [PathClaim(use.path, f"{lines.get(use.key, configuration.path)}: {use.key}")
              for use in configuration.uses
              if use.key != _TEMPORARY and not use.key.endswith("_" + _TEMPORARY)]
     for option in configuration.options:
         if option.key.endswith(_SOCKETS) and option.value.startswith("/"):
-            paths.append(Claim(option.value, f"{option.place}: {option.key}"))
-    paths += [Claim(place.path, f"{place.entry.place}: {place.entry.name}")
+            paths.append(PathClaim(option.value, f"{option.place}: {option.key}"))
+    paths += [PathClaim(place.path, f"{place.entry.place}: {place.entry.name}")
               for place in places if place.path]
     return paths
 
 
-def conflict(own: Sequence[Claim], others: Sequence[Claim], resource: str
+def conflict(own: Sequence[PathClaim], others: Sequence[PathClaim], resource: str
              ) -> ConfigurationUnusable | None:
     """Return an error for the first own path that overlaps one of another instance; else None.
 
@@ -73,14 +73,14 @@ def conflict(own: Sequence[Claim], others: Sequence[Claim], resource: str
     return None
 
 
-def outside(own: Sequence[Claim], root: str) -> list[Claim]:
+def outside(own: Sequence[PathClaim], root: str) -> list[PathClaim]:
     """Return the paths that are outside the directory of the instance."""
     return [claim for claim in own if not is_at_or_below(claim.path, root)]
 
 
 # The entries of cyrus.conf
 
-def findings(entries: Sequence[MasterEntry], places: Sequence[Place], *, path: str,
+def findings(entries: Sequence[MasterEntry], places: Sequence[CyrusListener], *, path: str,
              configuration: str, address: str) -> Iterator[ConfigurationUnusable]:
     """Yield the errors in the entries of a cyrus.conf, the most serious first.
 
@@ -102,7 +102,7 @@ def partitions(entries: Sequence[MasterEntry], imapd: Imapd) -> Iterator[Configu
     default = next((option for option in imapd.options if option.key == "defaultpartition"), None)
     if default and any(entry.program in ("imapd", "lmtpd") for entry in entries) \
             and not any(use.key == f"partition-{default.value.lower()}" for use in imapd.uses):
-        yield default.wrong(f"partition-{default.value} is not defined, so Cyrus serves no client",
+        yield default.error(f"partition-{default.value} is not defined, so Cyrus serves no client",
                             "add it, or name an existing partition")
 
 
@@ -115,13 +115,13 @@ def recovers(entry: MasterEntry) -> bool:
     return any(word.startswith("-") and "r" in word.partition("C")[0] for word in options)
 
 
-def line_that_recovers(configuration: str) -> str:
+def recovery_entry(configuration: str) -> str:
     """Return the START entry that recovers the databases."""
     option = "" if configuration == profile.CONFIGURATION else f" -C {configuration}"
     return f'recover cmd="ctl_cyrusdb{option} -r"'
 
 
-def is_of_cyrus(entry: MasterEntry) -> bool:
+def runs_cyrus_program(entry: MasterEntry) -> bool:
     """Return True if an entry runs a Cyrus program, which reads an imapd.conf.
 
     The master looks up a name without a directory among Cyrus's programs.
@@ -136,19 +136,19 @@ def _configurations(entries: Sequence[MasterEntry], configuration: str
     """Find commands that read the imapd.conf of another instance."""
     for entry in entries:
         option_file = entry.configuration
-        if option_file == configuration or not is_of_cyrus(entry):
+        if option_file == configuration or not runs_cyrus_program(entry):
             continue
         if option_file:
-            yield entry.wrong(f"it reads {option_file} (-C), but this instance uses "
+            yield entry.error(f"it reads {option_file} (-C), but this instance uses "
                               f"{configuration}", f"change the option to '-C {configuration}'")
         elif configuration != profile.CONFIGURATION:
-            yield entry.wrong(
+            yield entry.error(
                 f"'{entry.command[0]}' has no '-C {configuration}', so it would work on the "
                 f"data of {profile.CONFIGURATION}",
                 "add the option to each command, because the master does not pass its -C on")
 
 
-def _listeners(places: Sequence[Place], address: str) -> Iterator[ConfigurationUnusable]:
+def _listeners(places: Sequence[CyrusListener], address: str) -> Iterator[ConfigurationUnusable]:
     """Find listeners that are not on the instance's own address."""
     for place in places:
         host = canonical(place.host)
@@ -166,7 +166,7 @@ def _listeners(places: Sequence[Place], address: str) -> Iterator[ConfigurationU
         else:
             problem = "is not the address of the instance"
         own_host = f"[{address}]" if ":" in address else address
-        yield place.entry.wrong(f"listen=\"{listen}\" {problem} ({address})",
+        yield place.entry.error(f"listen=\"{listen}\" {problem} ({address})",
                                 f'write listen="{own_host}:{place.port}"')
 
 
@@ -175,13 +175,13 @@ def _is_common(host: str) -> bool:
     return host in ("0.0.0.0", "::", "::1") or host.startswith("127.")
 
 
-def _duplicates(places: Sequence[Place]) -> Iterator[ConfigurationUnusable]:
+def _duplicates(places: Sequence[CyrusListener]) -> Iterator[ConfigurationUnusable]:
     """Find services that use the same address and port as an earlier service in the file."""
     by_endpoint: dict[tuple[str, int, str], MasterEntry] = {}
     for place in places:
-        first = by_endpoint.setdefault(cyrusconf.at(place), place.entry)
+        first = by_endpoint.setdefault(cyrusconf.endpoint_of(place), place.entry)
         if first is not place.entry:
-            yield place.entry.wrong(f"listen=\"{place.entry.listen}\" is already used by "
+            yield place.entry.error(f"listen=\"{place.entry.listen}\" is already used by "
                                     f"{first.name} in line {first.line}, so Cyrus would skip this "
                                     "service", "remove one of the two")
 
@@ -189,9 +189,9 @@ def _duplicates(places: Sequence[Place]) -> Iterator[ConfigurationUnusable]:
 def _recovery(entries: Sequence[MasterEntry], path: str, configuration: str
               ) -> Iterator[ConfigurationUnusable]:
     """Yield an error if START does not recover the databases. A custom script might, and passes."""
-    if not any(recovers(entry) or entry.section == START and not is_of_cyrus(entry)
+    if not any(recovers(entry) or entry.section == START and not runs_cyrus_program(entry)
                for entry in entries):
         yield ConfigurationUnusable(
             f"{path} has no 'ctl_cyrusdb -r' in START, so Cyrus would not recover its databases "
             "after a crash or failover",
-            remedy=f"add as the first line of START: {line_that_recovers(configuration)}")
+            remedy=f"add as the first line of START: {recovery_entry(configuration)}")

@@ -30,7 +30,7 @@ from mailha.products.cyrus.profile import PROGRAMS
 START, SERVICES, EVENTS, DAEMON = "START", "SERVICES", "EVENTS", "DAEMON"
 SECTIONS = (START, SERVICES, EVENTS, DAEMON)
 
-LONGEST_LINE = 4094
+MAX_LINE_LENGTH = 4094
 """The most characters in a line. The master reads the rest as a separate line."""
 
 WRAPPERS = ("chrt", "env", "ionice", "nice", "nohup", "taskset", "timeout", "sh", "bash", "dash")
@@ -40,7 +40,7 @@ _BLANKS = " \t\n\v\f\r"
 _TRANSPORTS = ("tcp", "tcp4", "tcp6", "udp", "udp4", "udp6")
 
 TLS = "tls"
-NO_GREETING = "cyrus"
+NO_BANNER = "cyrus"
 """The protocols in addition to _PROTOCOLS: implicit TLS, and any without a known banner."""
 
 # The protocol of each program.
@@ -108,12 +108,12 @@ class MasterEntry(NamedTuple):
         return self.arguments.get("proto", "tcp")
 
     @property
-    def most_children(self) -> int:
+    def max_children(self) -> int:
         """The most processes that may run at a time (maxchild); -1 for no limit."""
         value = self.arguments.get("maxchild", "-1")
         return int(value) if value.lstrip("-").isdigit() and len(value) < 10 else -1
 
-    def wrong(self, complaint: str, remedy: str) -> ConfigurationUnusable:
+    def error(self, complaint: str, remedy: str) -> ConfigurationUnusable:
         """Return the error for this entry."""
         return ConfigurationUnusable(f"{self.place}: {self.name}: {complaint}", remedy=remedy)
 
@@ -121,7 +121,7 @@ class MasterEntry(NamedTuple):
         return f"<{self.section} {self.name} line {self.line}>"
 
 
-class Place(NamedTuple):
+class CyrusListener(NamedTuple):
     """Where one service listens.
 
     entry: its entry. speaks: "imap", "pop3", "lmtp", "sieve", "http", TLS or NO_BANNER. host: as
@@ -157,8 +157,8 @@ def parse(content: bytes, path: str) -> tuple[list[MasterEntry], list[str]]:
     is_read = False                 # True if the master reads the open section
     for number, line in enumerate(content.decode("utf-8", "surrogateescape").split("\n"), 1):
         place = f"{path} line {number}"
-        if len(line) > LONGEST_LINE:
-            raise ConfigurationUnusable(f"{place} has more than {LONGEST_LINE} characters, so "
+        if len(line) > MAX_LINE_LENGTH:
+            raise ConfigurationUnusable(f"{place} has more than {MAX_LINE_LENGTH} characters, so "
                                         "Cyrus would read it as two", remedy="shorten it")
         text = line.partition("#")[0].strip(_BLANKS)
         if not text:
@@ -191,19 +191,19 @@ def parse(content: bytes, path: str) -> tuple[list[MasterEntry], list[str]]:
 def _duplicate_names(entries: Iterable[MasterEntry]) -> list[ConfigurationUnusable]:
     """Return an error for each service that has the same name as an earlier one."""
     first: dict[str, MasterEntry] = {}
-    return [entry.wrong(f"line {first[entry.name].line} already has a service with this name",
+    return [entry.error(f"line {first[entry.name].line} already has a service with this name",
                         "rename it; Cyrus exits on a duplicate name")
             for entry in entries if entry.section == SERVICES
             and first.setdefault(entry.name, entry) is not entry]
 
 
-def places(entries: Iterable[MasterEntry], ports: Mapping[str, int]) -> list[Place]:
+def places(entries: Iterable[MasterEntry], ports: Mapping[str, int]) -> list[CyrusListener]:
     """Return where each service listens.
 
     ports: the port numbers by name, from /etc/services. Raises ConfigurationUnusable for unknown
     ports, because the master would skip those services.
     """
-    listeners: list[Place] = []
+    listeners: list[CyrusListener] = []
     faults: list[ConfigurationUnusable] = []
     for entry in entries:
         if entry.section == SERVICES:
@@ -238,8 +238,8 @@ def speaks(entry: MasterEntry) -> str:
     if program in _WITH_TLS and "s" in options:
         return TLS
     if "H" in options:
-        return NO_GREETING          # it waits for HAProxy's PROXY header first
-    return _PROTOCOLS.get(program, NO_GREETING)
+        return NO_BANNER          # it waits for HAProxy's PROXY header first
+    return _PROTOCOLS.get(program, NO_BANNER)
 
 
 def split(listen: str) -> tuple[str, str]:
@@ -251,7 +251,7 @@ def split(listen: str) -> tuple[str, str]:
     return (host, port) if colon else ("", listen)
 
 
-def at(place: Place) -> tuple[str, int, str]:
+def endpoint_of(place: CyrusListener) -> tuple[str, int, str]:
     """Return the endpoint that two services cannot share: address, port and transport, or path."""
     if place.path:
         return place.path, 0, ""
@@ -263,7 +263,7 @@ def _section_name(text: str, place: str) -> str:
     name = text[:_name_length(text)]
     if not name or text[len(name):].strip(_BLANKS) != "{":
         raise ConfigurationUnusable(
-            f"{place} does not open a section: '{errors.plain(text[:60])}'",
+            f"{place} does not open a section: '{errors.one_line(text[:60])}'",
             remedy="write 'SERVICES {' on one line, and its entries on the following lines")
     return name.upper()
 
@@ -274,19 +274,19 @@ def _entry(section: str, text: str, path: str, number: int) -> MasterEntry:
     entry = MasterEntry(section, text[:end], {}, path, number)
     if not end or text[end:end + 1] not in ("", *_BLANKS):
         raise ConfigurationUnusable(
-            f"{entry.place} does not begin with an alphanumeric name: '{errors.plain(text[:60])}'",
+            f"{entry.place} does not begin with an alphanumeric name: '{errors.one_line(text[:60])}'",
             remedy="correct it; Cyrus exits on this line")
     rest = text[end:].strip(_BLANKS)
     while rest:
         length = _name_length(rest)
         if rest[length:length + 1] != "=":
-            raise entry.wrong(f"'{errors.plain(rest[:60])}' is not of the form KEY=VALUE",
+            raise entry.error(f"'{errors.one_line(rest[:60])}' is not of the form KEY=VALUE",
                               "correct it; Cyrus exits on this line")
         key, rest = rest[:length], rest[length + 1:]
         if rest.startswith('"'):
             value, quote, rest = rest[1:].partition('"')
             if not quote:
-                raise entry.wrong(f"the value of {key} has no closing quote ('#' begins a comment "
+                raise entry.error(f"the value of {key} has no closing quote ('#' begins a comment "
                                   "even between quotes)", "correct it; Cyrus exits on this line")
         else:
             value = rest.split(None, 1)[0] if rest[:1] not in ("", *_BLANKS) else ""
@@ -300,21 +300,21 @@ def _entry(section: str, text: str, path: str, number: int) -> MasterEntry:
 def _require_arguments(entry: MasterEntry) -> None:
     """Raise ConfigurationUnusable if an entry lacks an argument that its section requires."""
     if not entry.words:
-        raise entry.wrong("cmd is missing", "add the command to run; Cyrus exits on this line")
+        raise entry.error("cmd is missing", "add the command to run; Cyrus exits on this line")
     if entry.section != SERVICES:
         return
     if not entry.listen:
-        raise entry.wrong("listen is missing", "add the address; Cyrus exits on this line")
+        raise entry.error("listen is missing", "add the address; Cyrus exits on this line")
     if entry.protocol not in _TRANSPORTS:
-        raise entry.wrong(f"proto={entry.protocol} is unknown, so Cyrus would skip the service",
+        raise entry.error(f"proto={entry.protocol} is unknown, so Cyrus would skip the service",
                           f"use one of {', '.join(_TRANSPORTS)}")
 
 
-def _place(entry: MasterEntry, ports: Mapping[str, int]) -> Place:
+def _place(entry: MasterEntry, ports: Mapping[str, int]) -> CyrusListener:
     """Return where one service listens."""
     listen = entry.listen
     if listen.startswith("/"):
-        return Place(entry, speaks(entry), "", 0, listen)
+        return CyrusListener(entry, speaks(entry), "", 0, listen)
     host, port = split(listen)
     if port.isascii() and port.isdigit():
         number = int(port) if len(port) < 6 else 0
@@ -322,12 +322,12 @@ def _place(entry: MasterEntry, ports: Mapping[str, int]) -> Place:
         number = ports.get(port, 0)
         if not number:
             lmtp_hint = f" ({_PORT_OF_LMTP} for LMTP)" if port == "lmtp" else ""
-            raise entry.wrong(
+            raise entry.error(
                 f"listen=\"{listen}\": /etc/services of this node has no port '{port}', so Cyrus "
                 "would silently skip the service", f"use the port number{lmtp_hint}")
     if not 0 < number < 65536:
-        raise entry.wrong(f"listen=\"{listen}\" has no valid port", "write ADDRESS:PORT")
-    return Place(entry, speaks(entry), host, number, "")
+        raise entry.error(f"listen=\"{listen}\" has no valid port", "write ADDRESS:PORT")
+    return CyrusListener(entry, speaks(entry), host, number, "")
 
 
 def _name(word: str) -> str:

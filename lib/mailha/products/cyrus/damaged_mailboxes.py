@@ -15,7 +15,7 @@ from typing import Mapping, Sequence
 from mailha.agent.declaration import Call
 from mailha.common import errors
 from mailha.node import paths
-from mailha.node.files import of_resource, pack, unpack
+from mailha.node.files import pack, resource_path, unpack
 from mailha.node.machine import Machine
 from mailha.products.cyrus import index
 from mailha.products.cyrus.group import NAME
@@ -30,7 +30,7 @@ LARGEST = 1 << 28
 STOP_TIMEOUT = 10.0
 """Seconds for the repair unit to stop. The next start resumes the repair."""
 
-MORE = 5.0
+EXTRA_TIMEOUT = 5.0
 """Seconds that a disk may take to answer, in addition to the time for the search."""
 
 
@@ -39,28 +39,29 @@ def unit(resource: str) -> str:
     return f"mailha-mailboxes@{resource}.service"
 
 
-def start_mending(call: Call, machine: Machine, group: Group) -> None:
+def start_repair(call: Call, machine: Machine, group: Group) -> None:
     """Start the repair unit if the group has a Cyrus. Failures are only logged."""
     if all(service.name != NAME for service in group.services):
         return
     try:
         # The results from before this start are outdated.
-        machine.files.remove(of_resource(DIRECTORY, call.resource))
+        machine.files.remove(resource_path(DIRECTORY, call.resource))
         if group.manager != SYSTEMD:
             raise errors.Failed("the automatic repair needs systemd", remedy="after a failover or "
                                 f"an upgrade, run 'mailha mailboxes --repair {call.resource}'")
-        machine.systemd.restart(unit(call.resource), timeout=max(1.0, call.left() / 4))
+        machine.systemd.restart(unit(call.resource), timeout=max(1.0, call.time_left() / 4))
     except errors.MailhaError as error:
         call.log.warning(f"mailboxes that a power cut has damaged are not repaired: {error}")
 
 
-def with_mending(group: Group) -> Group:
+def with_repair_unit(group: Group) -> Group:
     """Return the group for a stop. It includes the repair unit, which stops before Cyrus."""
     repair = Service("repair", unit(group.resource), needs=[NAME], stop_timeout=STOP_TIMEOUT)
     return group._replace(services=[*group.services, repair])
 
 
-def look(machine: Machine, directories: Sequence[str], timeout: float) -> tuple[list[str], int]:
+def find_damaged(machine: Machine, directories: Sequence[str], timeout: float) -> tuple[list[str],
+                                                                                        int]:
     """Return the directories with a damaged mailbox, and how many directories were checked.
 
     timeout: seconds, after which the partial result is returned. Raises paths.DiskSilent if the
@@ -73,37 +74,37 @@ def look(machine: Machine, directories: Sequence[str], timeout: float) -> tuple[
         for number, directory in enumerate(directories):
             if time.monotonic() > end:
                 return pickle.dumps((damaged, number))
-            if index.is_closed(f"{machine.root}{directory}/{index.NAME}"):
+            if index.is_damaged(f"{machine.root}{directory}/{index.NAME}"):
                 damaged.append(directory)
         return pickle.dumps((damaged, len(directories)))
 
     answer: tuple[list[str], int] = pickle.loads(
-        paths.touch(machine, directories[0], scan, timeout + MORE)) \
+        paths.access_in_child(machine, directories[0], scan, timeout + EXTRA_TIMEOUT)) \
         if directories else ([], 0)
     return answer
 
 
-def remember(machine: Machine, resource: str, refused: Mapping[str, str]) -> None:
+def save_unrepaired(machine: Machine, resource: str, refused: Mapping[str, str]) -> None:
     """Save which mailboxes are still damaged after a check of all mailboxes, and why.
 
     refused: the reason by directory, or by name for a mailbox without a directory. Raises
     errors.Failed.
     """
     machine.files.make_directory(DIRECTORY, 0o755)
-    machine.files.write_atomic(of_resource(DIRECTORY, resource), pack(
-        f"{directory}\t{errors.plain(why)}" for directory, why in refused.items()))
+    machine.files.write_atomic(resource_path(DIRECTORY, resource), pack(
+        f"{directory}\t{errors.one_line(why)}" for directory, why in refused.items()))
 
 
-def remembered(machine: Machine, resource: str) -> dict[str, str] | None:
+def read_unrepaired(machine: Machine, resource: str) -> dict[str, str] | None:
     """Return the last saved result since the start; None if there is none. Never raises."""
     try:
-        lines = unpack(machine.files.read(of_resource(DIRECTORY, resource), LARGEST))
+        lines = unpack(machine.files.read(resource_path(DIRECTORY, resource), LARGEST))
     except (OSError, ValueError, errors.MailhaError):
         return None
     return dict(line.split("\t", 1) for line in lines if "\t" in line)
 
 
-def require_open(machine: Machine, group: Group, timeout: float) -> None:
+def require_undamaged(machine: Machine, group: Group, timeout: float) -> None:
     """Raise errors.Degraded if a mailbox that could not be repaired is still damaged.
 
     A damaged mailbox bounces the mail of one user while all other checks pass. Only the mailboxes
@@ -113,7 +114,7 @@ def require_open(machine: Machine, group: Group, timeout: float) -> None:
     resource = group.resource
     if all(service.name != NAME for service in group.services):
         return
-    unrepaired = remembered(machine, resource)
+    unrepaired = read_unrepaired(machine, resource)
     if unrepaired is None and group.manager == SYSTEMD and _has_failed(machine, resource, timeout):
         raise errors.Degraded(
             "the mailbox repair has failed, so some mailboxes may be damaged",
@@ -123,7 +124,7 @@ def require_open(machine: Machine, group: Group, timeout: float) -> None:
         return
     try:
         unusable = [key for key in unrepaired if not key.startswith("/")] \
-            + look(machine, [key for key in unrepaired if key.startswith("/")], timeout)[0]
+            + find_damaged(machine, [key for key in unrepaired if key.startswith("/")], timeout)[0]
     except errors.MailhaError:
         return              # the disk has its own check
     if unusable:

@@ -23,7 +23,7 @@ from mailha.common import errors
 from mailha.node import paths
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
-from mailha.products.cyrus.cyrusconf import EVENTS, TLS, MasterEntry, Place
+from mailha.products.cyrus.cyrusconf import EVENTS, TLS, CyrusListener, MasterEntry
 from mailha.products.cyrus.imapd import DATA, METADATA, ConfigurationUnusable, Imapd, Option
 from mailha.products.cyrus.profile import CONFIGURATION
 
@@ -38,7 +38,7 @@ _PASSWORDS = "sasl_sasldb_path"
 OFF = "disabled"
 """The value of a certificate option that turns TLS off."""
 
-MISSING, HIDDEN = "missing", "hidden"
+MISSING, UNREADABLE = "missing", "hidden"
 
 Finding = tuple[ConfigurationUnusable, bool]
 """A problem with a configured file, and True if it keeps users from their mail."""
@@ -69,11 +69,11 @@ def missing_programs(machine: Machine, entries: Sequence[MasterEntry], homes: Se
             place = "" if name.startswith("/") else f" in {' or '.join(homes[:3])}"
             is_fatal = entry.section != EVENTS
             effect = "Cyrus exits on this line" if is_fatal else "Cyrus continues without it"
-            yield entry.wrong(f"its program '{name}' does not exist{place}, and {effect}",
+            yield entry.error(f"its program '{name}' does not exist{place}, and {effect}",
                               "install it, or correct or remove the line"), is_fatal
 
 
-def unreadable_files(machine: Machine, imapd: Imapd, places: Sequence[Place], user: str,
+def unreadable_files(machine: Machine, imapd: Imapd, places: Sequence[CyrusListener], user: str,
                      timeout: float) -> Iterator[Finding]:
     """Yield a finding for each file in imapd.conf that Cyrus cannot read.
 
@@ -85,7 +85,7 @@ def unreadable_files(machine: Machine, imapd: Imapd, places: Sequence[Place], us
     keys = [option for option in imapd.options if _is_one_of(option, _KEYS)]
     for entry in secure[:1]:
         if all(option.value == OFF for option in certificates):
-            yield entry.wrong(f"it uses TLS (-s), but {imapd.path} sets no certificate",
+            yield entry.error(f"it uses TLS (-s), but {imapd.path} sets no certificate",
                               "set tls_server_cert and its key"), True
     passwords = [option for option in imapd.options if _is_one_of(option, (_PASSWORDS,))]
     essential = [*(certificates + keys if secure else ()),
@@ -100,10 +100,10 @@ def unreadable_files(machine: Machine, imapd: Imapd, places: Sequence[Place], us
     for option in named:
         problem = problems.get(option.value, "")
         if problem == MISSING:
-            yield option.wrong(f"'{option.value}' does not exist",
+            yield option.error(f"'{option.value}' does not exist",
                                "copy it to this node, or correct the line"), option in essential
         elif problem:
-            yield option.wrong(f"the user '{user}' cannot read '{option.value}'",
+            yield option.error(f"the user '{user}' cannot read '{option.value}'",
                                f"see 'namei -l {shlex.quote(option.value)}'"), option in essential
 
 
@@ -119,8 +119,8 @@ def _unreadable(machine: Machine, files: Sequence[str], user: str, timeout: floa
 
     def check_access() -> bytes:
         problems = {path: MISSING for path, place in places.items() if not os.path.exists(place)}
-        become(user)
-        problems.update((path, HIDDEN) for path, place in places.items()
+        switch_user(user)
+        problems.update((path, UNREADABLE) for path, place in places.items()
                         if path not in problems and not os.access(place, os.R_OK))
         return pickle.dumps(problems)
 
@@ -128,7 +128,7 @@ def _unreadable(machine: Machine, files: Sequence[str], user: str, timeout: floa
     return answer
 
 
-def become(user: str) -> None:
+def switch_user(user: str) -> None:
     """Switch to a user's uid and groups. Call it only in a child; it has no effect unless root."""
     try:
         entry = pwd.getpwnam(user)
@@ -195,7 +195,7 @@ HAS_RUN = "db/skipstamp"
 HEADER = "cyrus.header"
 """The file that every mailbox directory contains."""
 
-MOST_DIRECTORIES = 10000
+MAX_DIRECTORIES = 10000
 """The most directories to search for a mailbox. If one exists, it is found after a few."""
 
 
@@ -220,8 +220,8 @@ def require_list_of_mailboxes(machine: Machine, imapd: Imapd, timeout: float) ->
         return os.fsencode(_find_mailbox([machine.root + partition for partition in partitions]))
 
     try:
-        mailbox = os.fsdecode(paths.touch(machine, path, find_mailbox, timeout))
-    except (ChildFailed, paths.DiskSilent):
+        mailbox = os.fsdecode(paths.access_in_child(machine, path, find_mailbox, timeout))
+    except (ChildFailed, paths.DiskTimedOut):
         return      # a service that needs the disk reports it
     if mailbox:
         option = "" if imapd.path == CONFIGURATION else f" -C {imapd.path}"
@@ -246,7 +246,7 @@ def _exists(path: str, *, may_be_empty: bool) -> bool:
 
 def _find_mailbox(directories: list[str]) -> str:
     """Return the directory of any mailbox at or below some directories, "" if none is found."""
-    left = MOST_DIRECTORIES
+    left = MAX_DIRECTORIES
     while directories and left:
         left -= 1
         directory = directories.pop()

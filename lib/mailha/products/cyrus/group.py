@@ -10,9 +10,9 @@ from typing import Sequence
 
 from mailha.agent.declaration import Call
 from mailha.node.machine import Machine
-from mailha.node.sockets import ANYWHERE, canonical
+from mailha.node.sockets import ANY_ADDRESS, canonical
 from mailha.products.cyrus import config_reader, cyrusconf, profile
-from mailha.products.cyrus.cyrusconf import MasterEntry, Place
+from mailha.products.cyrus.cyrusconf import CyrusListener, MasterEntry
 from mailha.products.cyrus.imapd import Imapd
 from mailha.services.parameters import disk_timeout
 from mailha.services.service import Listening, Service
@@ -27,7 +27,7 @@ PORTS = ("/etc/services", "/usr/etc/services")
 """The files with port names. openSUSE has the second, and only local additions in the first."""
 
 
-class Instance:
+class CyrusInstance:
     """The paths of one instance, from the parameters of the resource.
 
     configuration, services: its imapd.conf and cyrus.conf. program: its master with all links
@@ -80,7 +80,7 @@ class Instance:
                                    "/usr/sbin",
                                    "/usr/bin"]))
 
-    def service(self, call: Call, places: Sequence[Place] = ()) -> Service:
+    def service(self, call: Call, places: Sequence[CyrusListener] = ()) -> Service:
         """Return the instance as a service. places: where it listens, if cyrus.conf was read.
 
         If no parameter names the imapd.conf, its processes cannot be distinguished from those of
@@ -101,7 +101,7 @@ class Instance:
             default_configuration=profile.CONFIGURATION, option="-C",
             arguments=("-C", self.configuration, "-M", self.services, "-p", self.pid_file),
             helpers=helpers, tools=[f"{home}/{name}" for home in homes for name in profile.TOOLS],
-            listens=[Listening(place.speaks, ANYWHERE if self.alone else canonical(place.host),
+            listens=[Listening(place.speaks, ANY_ADDRESS if self.alone else canonical(place.host),
                                place.port) for place in places if place.stream and not place.path],
             pipes=[place.path for place in places if place.stream and place.path],
             pid_file=self.pid_file, touches_data=True, stop_timeout=profile.STOP_TIMEOUT,
@@ -118,13 +118,13 @@ class Configurations:
     listen. warnings: the warnings about both files.
     """
 
-    def __init__(self, call: Call, machine: Machine, instance: Instance) -> None:
+    def __init__(self, call: Call, machine: Machine, instance: CyrusInstance) -> None:
         self._call = call
         self._machine = machine
         self._instance = instance
         self.imapd: Imapd | None = None
         self.entries: list[MasterEntry] = []
-        self.places: list[Place] = []
+        self.places: list[CyrusListener] = []
         self.warnings: list[str] = []
 
     def read(self) -> Imapd:

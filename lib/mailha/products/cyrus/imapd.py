@@ -21,7 +21,7 @@ from mailha.common import errors
 
 Load = Callable[[str], bytes]
 
-MOST_FILES = 64
+MAX_FILES = 64
 """The most files in one configuration. Cyrus itself only requires that none is read twice."""
 
 LARGEST = 1 << 20
@@ -97,11 +97,11 @@ class ConfigurationUnusable(errors.NotAllowedHere):
     others: tuple[ConfigurationUnusable, ...] = ()
 
 
-class Missing(ConfigurationUnusable):
+class ConfigurationMissing(ConfigurationUnusable):
     """A configuration file does not exist."""
 
 
-class Hidden(ConfigurationUnusable):
+class ConfigurationForbidden(ConfigurationUnusable):
     """The caller has no permission to read a configuration file."""
 
 
@@ -125,12 +125,12 @@ class Option(NamedTuple):
         """The file and line, for a message."""
         return f"{self.path} line {self.line}"
 
-    def wrong(self, complaint: str, remedy: str) -> ConfigurationUnusable:
+    def error(self, complaint: str, remedy: str) -> ConfigurationUnusable:
         """Return the error for this line."""
         return ConfigurationUnusable(f"{self.place}: {self.key}: {complaint}", remedy=remedy)
 
 
-class Use(NamedTuple):
+class PathUse(NamedTuple):
     """One path in which Cyrus stores something.
 
     purpose: METADATA, DATA and so on. key: the option. path: absolute, without "..". partition: the
@@ -141,7 +141,7 @@ class Use(NamedTuple):
     key: str
     path: str
     partition: str = ""
-    left_out: bool = False
+    is_default: bool = False
 
 
 class Imapd:
@@ -158,7 +158,7 @@ class Imapd:
         self.path = path
         self.files = files
         self.options = options
-        self.uses: list[Use] = []
+        self.uses: list[PathUse] = []
         # The partitions with a metapartition. A set, because BlueMind has thousands of them.
         self._with_metadata: set[str] = set()
         self.metadata_files: frozenset[str] = frozenset()
@@ -170,7 +170,7 @@ class Imapd:
                                         remedy="check that this file is Cyrus's imapd.conf")
         self.directory = _path(directory, directory.value)
         if self.directory == "/":
-            raise directory.wrong("it is '/', so Cyrus refuses to start",
+            raise directory.error("it is '/', so Cyrus refuses to start",
                                   "use a directory that only Cyrus uses")
         by_key: dict[str, Option] = {}
         for option in options:
@@ -188,8 +188,8 @@ class Imapd:
             left_out[key] = value
         for key, value in left_out.items():
             if key not in by_key:
-                self.uses.append(Use(TRANSIENT, key, value.replace(_PREFIX, self.directory),
-                                     left_out=True))
+                self.uses.append(PathUse(TRANSIENT, key, value.replace(_PREFIX, self.directory),
+                                         is_default=True))
         if _is_on(by_key.get("sieveusehomedir")):
             self.uses = [use for use in self.uses if use.purpose != SCRIPTS]
         elif not any(use.purpose == SCRIPTS for use in self.uses):
@@ -217,7 +217,7 @@ class Imapd:
             return self.value("sasl_saslauthd_path", SASLAUTHD)
         return ""
 
-    def has_metapartition(self, use: Use) -> bool:
+    def has_metapartition(self, use: PathUse) -> bool:
         """Return True if a partition has a metapartition of the same name.
 
         Without one, Cyrus keeps all metadata next to the mail, regardless of metapartition_files
@@ -225,7 +225,7 @@ class Imapd:
         """
         return use.partition in self._with_metadata
 
-    def staying(self, use: Use, kinds: tuple[str, ...]) -> list[str]:
+    def remaining_metadata(self, use: PathUse, kinds: tuple[str, ...]) -> list[str]:
         """Return the kinds of metadata that stay in a mail or archive partition.
 
         kinds: the values that this Cyrus version allows in metapartition_files, except "squat",
@@ -248,19 +248,19 @@ class Imapd:
         kind = kind.rpartition("_")[2]
         if dash and kind in _PARTITIONS:
             # Cyrus does not substitute {configdirectory} in options with a free-form name.
-            use = Use(_PARTITIONS[kind], key, _path(option, option.value), partition)
+            use = PathUse(_PARTITIONS[kind], key, _path(option, option.value), partition)
             self.uses.append(use)
             if use.purpose == METADATA:
                 self._with_metadata.add(partition)
         elif dash and kind.endswith("searchpartition"):
-            self.uses.append(Use(REBUILDABLE, key, _path(option, option.value)))
+            self.uses.append(PathUse(REBUILDABLE, key, _path(option, option.value)))
         else:
             purpose = _purpose(key)
             if purpose:
                 value = option.value
                 if value[:len(_PREFIX)].lower() == _PREFIX:
                     value = self.directory + value[len(_PREFIX):]
-                self.uses.append(Use(purpose, key, _path(option, value)))
+                self.uses.append(PathUse(purpose, key, _path(option, value)))
 
 
 def read(load: Load, path: str, partitions: str = "") -> Imapd:
@@ -278,7 +278,7 @@ def read(load: Load, path: str, partitions: str = "") -> Imapd:
     if partitions and partitions not in files:
         try:
             content = load(partitions)
-        except Missing:
+        except ConfigurationMissing:
             pass
         else:
             _read(content, load, partitions, options, files)
@@ -339,18 +339,18 @@ def is_state(name: str) -> bool:
 def _read(content: bytes, load: Load, path: str, options: list[Option], files: list[str]) -> None:
     """Append the options of one file, and of the files that it includes."""
     files.append(path)
-    if len(files) > MOST_FILES:
-        raise ConfigurationUnusable(f"{files[0]} includes more than {MOST_FILES} files",
+    if len(files) > MAX_FILES:
+        raise ConfigurationUnusable(f"{files[0]} includes more than {MAX_FILES} files",
                                     remedy="check its @include lines")
     for option in parse(content, path):
         if option.key != "@include":
             options.append(option)
             continue
         if not option.value.startswith("/"):
-            raise option.wrong(f"'{option.value}' is not an absolute path, so it depends on the "
+            raise option.error(f"'{option.value}' is not an absolute path, so it depends on the "
                                "working directory", "use an absolute path")
         if option.value in files:
-            raise option.wrong(f"{option.value} is included twice, so Cyrus refuses to start",
+            raise option.error(f"{option.value} is included twice, so Cyrus refuses to start",
                                "remove one of the two lines")
         try:
             content = load(option.value)
@@ -370,10 +370,10 @@ def _option(text: str, path: str, line: int) -> Option:
         raise ConfigurationUnusable(f"{option.place} is not of the form 'name: value'",
                                     remedy="correct it; Cyrus refuses to start with it")
     if not option.value:
-        raise option.wrong("it has no value", "set a value or remove the line; Cyrus refuses to "
+        raise option.error("it has no value", "set a value or remove the line; Cyrus refuses to "
                                               "start with it")
     if key.startswith("@") and key != "@include":
-        raise option.wrong("unknown directive", "correct it; the only directive is @include")
+        raise option.error("unknown directive", "correct it; the only directive is @include")
     return option
 
 
@@ -391,11 +391,11 @@ def _purpose(key: str) -> str:
 def _path(option: Option, value: str) -> str:
     """Return the path that an option names, without empty and "." parts."""
     if not value.startswith("/"):
-        raise option.wrong(f"'{value}' is not an absolute path, so it depends on where Cyrus was "
+        raise option.error(f"'{value}' is not an absolute path, so it depends on where Cyrus was "
                            "started", "use an absolute path")
     parts = value.split("/")
     if ".." in parts:
-        raise option.wrong(f"'{value}' contains '..', which is ambiguous after a symbolic link",
+        raise option.error(f"'{value}' contains '..', which is ambiguous after a symbolic link",
                            "write it without '..'")
     return "/" + "/".join(part for part in parts if part not in ("", "."))
 

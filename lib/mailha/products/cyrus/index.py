@@ -20,7 +20,7 @@ from mailha.common import errors
 
 NAME = "cyrus.index"
 
-HEADS = {12: 128, 13: 128, 14: 160, 15: 160, 16: 160, 17: 160, 18: 160, 19: 160}
+HEADER_SIZES = {12: 128, 13: 128, 14: 160, 15: 160, 16: 160, 17: 160, 18: 160, 19: 160}
 """The header size by minor version of the file (Cyrus 2.4 to 3.12). The last four bytes are a
 checksum. The fields used here have the same offset in all versions (imap/mailbox.h)."""
 
@@ -44,7 +44,7 @@ class IndexUnknown(errors.Failed):
     """The index has another kind of damage, or an unknown version."""
 
 
-class Count(NamedTuple):
+class RecordCounts(NamedTuple):
     """The layout of an index, and the number of records in its header and in the file."""
 
     version: int
@@ -54,12 +54,12 @@ class Count(NamedTuple):
     present: int
 
     @property
-    def closed(self) -> bool:
+    def damaged(self) -> bool:
         """True if the header counts more records than the file has. Cyrus refuses such an index."""
         return self.counted > self.present
 
 
-def count(descriptor: int) -> Count | None:
+def count(descriptor: int) -> RecordCounts | None:
     """Return the record counts of an open index; None if it has no header. Raises OSError."""
     begin = os.pread(descriptor, _BEGIN.size, 0)
     if len(begin) < _BEGIN.size:
@@ -67,11 +67,11 @@ def count(descriptor: int) -> Count | None:
     version, start, size, counted = _BEGIN.unpack(begin)
     if not size:
         return None
-    return Count(version, start, size, counted,
-                 max(0, os.fstat(descriptor).st_size - start) // size)
+    return RecordCounts(version, start, size, counted,
+                        max(0, os.fstat(descriptor).st_size - start) // size)
 
 
-def is_closed(path: str) -> bool:
+def is_damaged(path: str) -> bool:
     """Return True if an index counts more records than it has; False if it is missing."""
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
@@ -83,20 +83,20 @@ def is_closed(path: str) -> bool:
         return False
     finally:
         os.close(descriptor)
-    return counts is not None and counts.closed
+    return counts is not None and counts.damaged
 
 
-def opens(descriptor: int) -> bool:
+def can_open(descriptor: int) -> bool:
     """Return True if Cyrus can open the index, or its version is unknown. Raises OSError."""
     counts = count(descriptor)
-    return counts is not None and not counts.closed \
-        and (counts.version not in HEADS or _has_valid_header(descriptor, counts))
+    return counts is not None and not counts.damaged \
+        and (counts.version not in HEADER_SIZES or _has_valid_header(descriptor, counts))
 
 
-def _has_valid_header(descriptor: int, counts: Count) -> bool:
+def _has_valid_header(descriptor: int, counts: RecordCounts) -> bool:
     """Return True if the header of an index of a known version is complete and valid."""
-    header = os.pread(descriptor, HEADS[counts.version], 0)
-    return len(header) == HEADS[counts.version] and counts.start >= len(header) \
+    header = os.pread(descriptor, HEADER_SIZES[counts.version], 0)
+    return len(header) == HEADER_SIZES[counts.version] and counts.start >= len(header) \
         and counts.size >= _RECORD.size and zlib.crc32(header[:-4]) == int.from_bytes(header[-4:],
                                                                                       "big")
 
@@ -120,12 +120,12 @@ class LockedIndex:
     def __exit__(self, *_: object) -> None:
         os.close(self._descriptor)
 
-    def closed(self) -> bool:
+    def is_damaged(self) -> bool:
         """Return True if the index still counts more records than it has."""
         counts = count(self._descriptor)
-        return counts is not None and counts.closed
+        return counts is not None and counts.damaged
 
-    def letters(self) -> list[int]:
+    def message_uids(self) -> list[int]:
         """Return the UIDs of the messages that have a record and are not expunged.
 
         Raises IndexUnknown.
@@ -139,17 +139,17 @@ class LockedIndex:
     def correct(self) -> None:
         """Set the header's count to the records present. Raises IndexUnknown before any change."""
         counts = self._require_valid()
-        header = bytearray(os.pread(self._descriptor, HEADS[counts.version], 0))
+        header = bytearray(os.pread(self._descriptor, HEADER_SIZES[counts.version], 0))
         struct.pack_into(">I", header, _COUNT, counts.present)
         struct.pack_into(">I", header, len(header) - 4, zlib.crc32(header[:-4]))
         os.pwrite(self._descriptor, header, 0)
         os.ftruncate(self._descriptor, counts.start + counts.present * counts.size)
         os.fsync(self._descriptor)
 
-    def _require_valid(self) -> Count:
+    def _require_valid(self) -> RecordCounts:
         """Return the record counts. Raises IndexUnknown for an unknown version or a bad header."""
         counts = count(self._descriptor)
-        if counts is None or counts.version not in HEADS:
+        if counts is None or counts.version not in HEADER_SIZES:
             version = counts.version if counts else "none"
             raise IndexUnknown(f"its {NAME} has version {version}, which mailha does not know",
                                remedy="update mailha")

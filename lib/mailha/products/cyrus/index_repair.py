@@ -55,11 +55,11 @@ _MESSAGE_FILE = re.compile(r"([0-9]+)\.$")
 _REPORTED = re.compile(r"refreshing index (?:failed: .*?mailbox=<(.+?)>|for (.+?):)")
 
 
-class NotMended(errors.Failed):
+class NotRepairable(errors.Failed):
     """A damaged mailbox cannot be repaired safely in its current state."""
 
 
-class MendedCopy(NamedTuple):
+class RepairCopy(NamedTuple):
     """The copy of a mailbox from before its repair.
 
     when: seconds since 1970. begun: True if the repair was interrupted.
@@ -71,7 +71,7 @@ class MendedCopy(NamedTuple):
     begun: bool
 
 
-class Mending:
+class MailboxRepair:
     """One repair run over all mailboxes of a Cyrus that runs on this node.
 
     service: that Cyrus, as recorded by the start of the resource. report: prints a line for the
@@ -103,11 +103,11 @@ class Mending:
                 for directory in self._list.directories([copy.name]):
                     self._try_repair(Mailbox(copy.name, directory), refused, copy)
         for directory in self._in_order(self._list.indexes(names)):
-            if directory not in refused and index.is_closed(f"{directory}/{index.NAME}"):
+            if directory not in refused and index.is_damaged(f"{directory}/{index.NAME}"):
                 mailbox = self._list.mailbox(directory, names)
                 if mailbox is not None:       # else it was deleted or renamed meanwhile
                     self._try_repair(mailbox, refused)
-        damaged_mailboxes.remember(self._machine, self._resource, refused)
+        damaged_mailboxes.save_unrepaired(self._machine, self._resource, refused)
         return refused
 
     def _dropped(self, listed: Sequence[str]) -> dict[str, str]:
@@ -139,12 +139,12 @@ class Mending:
         if now < self._last_report + REPORTS:
             return []
         self._last_report = now
-        lines = managers.lines(self._machine, self._unit, self._begin - RECENT, "err")
+        lines = managers.journal_lines(self._machine, self._unit, self._begin - RECENT, "err")
         reported = [match[1] or match[2] for match in map(_REPORTED.search, lines) if match]
         names = [self._list.external(name) for name in dict.fromkeys(reported)]
         return self._list.directories(names) if names else []
 
-    def _try_repair(self, mailbox: Mailbox, refused: dict[str, str], copy: MendedCopy | None = None
+    def _try_repair(self, mailbox: Mailbox, refused: dict[str, str], copy: RepairCopy | None = None
                     ) -> None:
         """Repair one mailbox. If that fails, add the reason to refused."""
         try:
@@ -153,21 +153,21 @@ class Mending:
             refused[mailbox.directory] = f"{mailbox.name}: {error}"
             self._report(f"{mailbox.name} is damaged, and cannot be repaired: {error}")
 
-    def _repair(self, mailbox: Mailbox, copy: MendedCopy | None) -> None:
+    def _repair(self, mailbox: Mailbox, copy: RepairCopy | None) -> None:
         """Repair a mailbox that is damaged, or whose repair was interrupted.
 
         Raises errors.MailhaError and OSError, and then leaves the mailbox as it is.
         """
         if set(mailbox.name) & set("*%"):
-            raise NotMended("its name contains a wildcard, so reconstruct would match others, too",
-                            remedy="rename it, or restore it from a backup")
+            raise NotRepairable("its name contains a wildcard, so reconstruct would match others, too",
+                                remedy="rename it, or restore it from a backup")
         with LockedIndex(f"{mailbox.directory}/{index.NAME}") as locked:
-            is_damaged = locked.closed()
+            is_damaged = locked.is_damaged()
             if not is_damaged and copy is None:
                 return
             self._require_disks()
             places = self._message_directories(mailbox)
-            _require_messages(locked.letters(), places)
+            _require_messages(locked.message_uids(), places)
             if is_damaged:
                 if copy is not None:
                     shutil.rmtree(copy.path)
@@ -191,8 +191,8 @@ class Mending:
         for mount_point in self._mount_points:
             if any(mounts.overlap(mount_point, partition) for partition in partitions) \
                     and table.find(mount_point).mount_point != mount_point:
-                raise NotMended(f"{mount_point} is not mounted, and may hold messages",
-                                remedy="mount it")
+                raise NotRepairable(f"{mount_point} is not mounted, and may hold messages",
+                                    remedy="mount it")
 
     def _message_directories(self, mailbox: Mailbox) -> list[str]:
         """Return the directories with the messages of a mailbox. Raises errors.Failed.
@@ -204,12 +204,12 @@ class Mending:
             kinds.append("-A")
         by_kind = [self._list.directories([mailbox.name], kind) for kind in kinds]
         if not all(by_kind):
-            raise NotMended("Cyrus does not report where its messages are",
-                            remedy="repair it by hand")
+            raise NotRepairable("Cyrus does not report where its messages are",
+                                remedy="repair it by hand")
         return [directory for directories in by_kind
                 for directory in directories if os.path.isdir(directory)]
 
-    def _make_copy(self, mailbox: Mailbox, places: Sequence[str]) -> MendedCopy:
+    def _make_copy(self, mailbox: Mailbox, places: Sequence[str]) -> RepairCopy:
         """Copy a mailbox: hard links to the messages, and real copies of the other files."""
         now = self._machine.clock.wall()
         timestamp = time.strftime(_TIME_FORMAT, time.gmtime(now))
@@ -229,7 +229,7 @@ class Mending:
                         shutil.copy2(entry.path, f"{copy}/{entry.name}")
                         status = entry.stat()
                         os.chown(f"{copy}/{entry.name}", status.st_uid, status.st_gid)
-        return MendedCopy(mailbox.name, now, first, True)
+        return RepairCopy(mailbox.name, now, first, True)
 
 
 def _require_messages(uids: Sequence[int], places: Sequence[str]) -> None:
@@ -240,9 +240,9 @@ def _require_messages(uids: Sequence[int], places: Sequence[str]) -> None:
                     for match in map(_MESSAGE_FILE.match, os.listdir(directory)) if match}
     missing = [uid for uid in uids if uid not in present]
     if missing:
-        raise NotMended(f"{len(missing)} of its {len(uids)} messages have no file in "
-                        f"{' and '.join(places)}, and reconstruct would drop them",
-                        remedy="check that all disks are mounted, or restore it from a backup")
+        raise NotRepairable(f"{len(missing)} of its {len(uids)} messages have no file in "
+                            f"{' and '.join(places)}, and reconstruct would drop them",
+                            remedy="check that all disks are mounted, or restore it from a backup")
 
 
 def _mount_points(machine: Machine) -> list[str]:
@@ -283,7 +283,7 @@ def report_unusable(machine: Machine, mailbox_list: MailboxList, report: Callabl
     dropped = upgrade.dropped(machine, mailbox_list.imapd, listed)
     for name in dropped:
         report(f"{mailbox_list.external(name)}: {upgrade.DROPPED}")
-    damaged, _ = damaged_mailboxes.look(machine, mailbox_list.indexes(names), timeout)
+    damaged, _ = damaged_mailboxes.find_damaged(machine, mailbox_list.indexes(names), timeout)
     for directory in damaged:
         mailbox = mailbox_list.mailbox(directory, names)
         report(mailbox.name if mailbox else directory)
@@ -298,7 +298,7 @@ def states(machine: Machine, configuration: cib.Cib, agent: str, unknown: list[s
     """
     by_resource: dict[str, MailboxState] = {}
     for name in (resource.identifier
-                 for resource in cib.every(configuration) if resource.agent == agent):
+                 for resource in cib.all_resources(configuration) if resource.agent == agent):
         try:
             state = _state(machine, name)
         except errors.MailhaError as error:
@@ -320,14 +320,14 @@ def _state(machine: Machine, resource: str) -> MailboxState | None:
         return None
     end = machine.clock.monotonic() + CHECK_TIMEOUT
     mailbox_list = MailboxList(machine, service, CHECK_TIMEOUT)
-    unrepaired = damaged_mailboxes.remembered(machine, resource)
+    unrepaired = damaged_mailboxes.read_unrepaired(machine, resource)
     listed = mailbox_list.listed()
     names = [mailbox_list.external(name) for name in listed]
     directories = mailbox_list.indexes(names)
-    damaged, checked = damaged_mailboxes.look(machine,
-                                              [*filter(os.path.isabs, unrepaired or ()),
-                                               *directories],
-                                              max(1.0, end - machine.clock.monotonic()))
+    damaged, checked = damaged_mailboxes.find_damaged(machine,
+                                                      [*filter(os.path.isabs, unrepaired or ()),
+                                                       *directories],
+                                                      max(1.0, end - machine.clock.monotonic()))
     if checked < len(directories) and unrepaired is None:
         raise errors.Failed(f"timed out after {checked} of {len(directories)} mailboxes",
                             remedy=f"mailha mailboxes {resource}")
@@ -347,18 +347,18 @@ def forget_dropped(machine: Machine, resource: str, mailbox_list: MailboxList) -
     """
     dropped = upgrade.dropped(machine, mailbox_list.imapd, mailbox_list.listed())
     upgrade.expect(machine, mailbox_list.imapd, [])
-    unrepaired = damaged_mailboxes.remembered(machine, resource)
+    unrepaired = damaged_mailboxes.read_unrepaired(machine, resource)
     if unrepaired:
-        damaged_mailboxes.remember(machine, resource, {
+        damaged_mailboxes.save_unrepaired(machine, resource, {
             key: reason for key, reason in unrepaired.items() if os.path.isabs(key)})
     return [mailbox_list.external(name) for name in dropped]
 
 
 # The copies
 
-def copies(machine: Machine, partitions: Sequence[str]) -> list[MendedCopy]:
+def copies(machine: Machine, partitions: Sequence[str]) -> list[RepairCopy]:
     """Return the kept copies, the newest first. A copy on several partitions counts once."""
-    by_name: dict[str, MendedCopy] = {}
+    by_name: dict[str, RepairCopy] = {}
     for partition in partitions:
         directory = f"{partition}/{COPIES}"
         for entry in machine.files.names(directory):
@@ -370,7 +370,7 @@ def copies(machine: Machine, partitions: Sequence[str]) -> list[MendedCopy]:
             except ValueError:
                 continue
             if f"{moment} {name}" not in by_name or begun:
-                by_name[f"{moment} {name}"] = MendedCopy(unquote(name), when,
+                by_name[f"{moment} {name}"] = RepairCopy(unquote(name), when,
                                                          f"{directory}/{entry}", begun)
     return sorted(by_name.values(), key=lambda copy: copy.when, reverse=True)
 

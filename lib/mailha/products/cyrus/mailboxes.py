@@ -24,7 +24,7 @@ DISK_TIMEOUT = 10.0
 PAUSE = 1.0
 """Seconds between two checks of a Cyrus that is still starting."""
 
-AT_ONCE = 2000
+BATCH_SIZE = 2000
 """The most mailboxes in one command. A name has at most 490 bytes, and Linux allows a command line
 of 2 MB."""
 
@@ -73,8 +73,8 @@ class MailboxList:
         # The message directory needs no option, and before 3.2 mbpath prints nothing for -D.
         options = [] if kind == "-D" else [kind]
         directories: list[str] = []
-        for first in range(0, len(mailboxes), AT_ONCE):
-            batch = mailboxes[first:first + AT_ONCE]
+        for first in range(0, len(mailboxes), BATCH_SIZE):
+            batch = mailboxes[first:first + BATCH_SIZE]
             # Since 3.6 mbpath expects UTF-8 names. With -7 it accepts the encoding of the list.
             output = self.run("mbpath", "-7", *options, "--", *batch, may_refuse=True) \
                 or self.run("mbpath", *options, "--", *batch, may_refuse=True)
@@ -197,7 +197,7 @@ def require_running(machine: Machine, resource: str) -> Service:
     return service
 
 
-class Preparing(errors.Failed):
+class StillStarting(errors.Failed):
     """Cyrus is still running the START section of cyrus.conf."""
 
 
@@ -211,7 +211,7 @@ def require_started(machine: Machine, service: Service) -> None:
         raise errors.Failed(f"the Cyrus of {service.configuration} does not run",
                             remedy="run this again when the cluster has started it")
     if not master.listens(machine, process):
-        raise Preparing("Cyrus is still starting", remedy="run this again when it has started")
+        raise StillStarting("Cyrus is still starting", remedy="run this again when it has started")
 
 
 def wait_until_started(machine: Machine, service: Service) -> None:
@@ -219,5 +219,5 @@ def wait_until_started(machine: Machine, service: Service) -> None:
     while True:
         try:
             return require_started(machine, service)
-        except Preparing:
+        except StillStarting:
             machine.clock.sleep(PAUSE)

@@ -15,11 +15,11 @@ from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.products.cyrus import (config_reader, damaged_mailboxes, master, profile, saslauthd,
                                    upgrade)
-from mailha.products.cyrus.group import PID_DIRECTORY, RUN_DIRECTORY, Configurations, Instance
-from mailha.products.cyrus.monitor import check_greetings
-from mailha.products.cyrus.validation import CyrusExamination
+from mailha.products.cyrus.group import PID_DIRECTORY, RUN_DIRECTORY, Configurations, CyrusInstance
+from mailha.products.cyrus.monitor import check_banners
+from mailha.products.cyrus.validation import CyrusValidation
 from mailha.services import managers, records, release
-from mailha.services.evidence import Health
+from mailha.services.health import Health
 from mailha.services.mailserver import MailServer
 from mailha.services.parameters import disk_timeout
 from mailha.services.release import VersionCheck
@@ -29,7 +29,7 @@ from mailha.services.start import SHARE_OF_LOCK
 SOCKETS_MODE = 0o750
 """The mode of a new socket directory: access for Cyrus's user and group, as in Debian."""
 
-WAY_MODE = 0o755
+PARENT_MODE = 0o755
 """The mode of its parents in /run, like Debian's /run/cyrus. Postfix must traverse them."""
 
 
@@ -38,7 +38,7 @@ class Cyrus(MailServer):
 
     def __init__(self, call: Call, machine: Machine) -> None:
         super().__init__(call, machine)
-        self._validation = CyrusExamination(call, machine)
+        self._validation = CyrusValidation(call, machine)
         self._common_lock: FileLock | None = None
         self._installed: Version | None = None
 
@@ -47,7 +47,7 @@ class Cyrus(MailServer):
 
         That is enough to find its processes, for a probe and for a stop without a record.
         """
-        return self._group(Instance(self.call).service(self.call))
+        return self._group(CyrusInstance(self.call).service(self.call))
 
     def unrecorded_group(self) -> Group:
         """Return the group as far as it is known without the record of a start.
@@ -58,7 +58,7 @@ class Cyrus(MailServer):
         """
         if self.call.is_probe:
             return self.bare_group()
-        instance = Instance(self.call)
+        instance = CyrusInstance(self.call)
         configurations = Configurations(self.call, self.machine, instance)
         try:
             configurations.read()
@@ -71,20 +71,20 @@ class Cyrus(MailServer):
         by_systemd = self.call.parameters["manager"] == SYSTEMD and self.machine.systemd.running()
         return Group(self.call.resource, SYSTEMD if by_systemd else DIRECT, [service])
 
-    def check_answers(self, group: Group, states: list[Health]) -> None:
+    def check_responses(self, group: Group, states: list[Health]) -> None:
         """Check every banner, the logins, and the damaged mailboxes."""
-        check_greetings(self.call, self.machine, group, states)
+        check_banners(self.call, self.machine, group, states)
         self._provide_logins()
-        damaged_mailboxes.require_open(self.machine, group, disk_timeout(self.call))
+        damaged_mailboxes.require_undamaged(self.machine, group, disk_timeout(self.call))
 
-    def still_prepares(self, group: Group) -> bool:
+    def is_still_starting(self, group: Group) -> bool:
         """Return True if the master is still running the START section of cyrus.conf.
 
         START recovers the databases. An interrupted recovery would begin again, on either node.
         """
         return bool(self._preparing())
 
-    def excuse(self, group: Group, seen: list[Health]) -> errors.Degraded | None:
+    def tolerate_outage(self, group: Group, seen: list[Health]) -> errors.Degraded | None:
         """Return a finding if the master is still running the START section, else None."""
         command = self._preparing()
         return errors.Degraded(f"Cyrus is still starting, and serves no client yet: {command}",
@@ -93,47 +93,47 @@ class Cyrus(MailServer):
 
     def _preparing(self) -> str:
         """Return the START command that is running, "" if none is."""
-        process = master.find(self.machine, Instance(self.call).configuration,
+        process = master.find(self.machine, CyrusInstance(self.call).configuration,
                               disk_timeout(self.call))
-        return master.preparing(self.machine, process) if process is not None else ""
+        return master.running_start_command(self.machine, process) if process is not None else ""
 
-    def end(self, group: Group) -> None:
+    def after_start(self, group: Group) -> None:
         """Start the unit that repairs damaged mailboxes while Cyrus serves all others."""
-        damaged_mailboxes.start_mending(self.call, self.machine, group)
+        damaged_mailboxes.start_repair(self.call, self.machine, group)
 
     def group_to_stop(self) -> Group:
         """Return the group including the repair unit, which stops before Cyrus."""
-        return damaged_mailboxes.with_mending(self.bare_group())
+        return damaged_mailboxes.with_repair_unit(self.bare_group())
 
-    def tidy_up(self, group: Group) -> None:
+    def clean_up(self, group: Group) -> None:
         """Remove the files that a start has left in /run.
 
         The master locks its pid file, and never trusts the content.
         """
-        instance = Instance(self.call)
+        instance = CyrusInstance(self.call)
         for path in (instance.variables, instance.pid_file):
             self.machine.files.remove(path)
 
-    def prepared(self) -> None:
+    def before_launch(self) -> None:
         """Release the lock that all instances share, because this instance now has its record."""
         if self._common_lock is not None:
             self._common_lock.release()
             self._common_lock = None
 
-    def examine(self) -> Group:
+    def validate(self) -> Group:
         """Validate this node, keep the configuration that was read, and return the group.
 
         Two instances that share a path by mistake may start in the same second. A lock makes the
         second one wait until the first one has written its record or has failed.
         """
         if self._common_lock is None:
-            self._common_lock = records.take_common(self.machine, profile.SOFTWARE,
-                                                    self.call.left() * SHARE_OF_LOCK)
-        self._validation = CyrusExamination(self.call, self.machine)
+            self._common_lock = records.lock_product(self.machine, profile.SOFTWARE,
+                                                     self.call.time_left() * SHARE_OF_LOCK)
+        self._validation = CyrusValidation(self.call, self.machine)
         try:
-            return self._validation.examine()
+            return self._validation.validate()
         except errors.MailhaError:
-            self.prepared()
+            self.before_launch()
             raise
 
     def release(self, group: Group) -> VersionCheck:
@@ -149,7 +149,7 @@ class Cyrus(MailServer):
         return {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
                 "LC_ALL": "C", "CYRUS_USER": self.call.parameters["user"]}
 
-    def make_room(self, group: Group) -> None:
+    def prepare_start(self, group: Group) -> None:
         """Create the directories that Cyrus expects, and write the unit's environment file."""
         machine, instance = self.machine, self._validation.instance
         self._prepare_upgrade()
@@ -176,15 +176,15 @@ class Cyrus(MailServer):
         except release.RecordDamaged:
             return              # the version check has already accepted this start
         if before is not None and imapd is not None and self._installed is not None \
-                and upgrade.concerns(before.version, self._installed):
+                and upgrade.upgrades_list(before.version, self._installed):
             tool = f"{instance.program.rpartition('/')[0]}/cyr_dbtool"
             try:
-                upgrade.examine(self.machine, imapd, [tool, "-C", instance.configuration],
-                                self.call.parameters["user"], self.call.left() / 4)
+                upgrade.check_upgrade(self.machine, imapd, [tool, "-C", instance.configuration],
+                                      self.call.parameters["user"], self.call.time_left() / 4)
             except errors.Failed as error:
                 self.call.log.warning(f"cannot check whether the upgrade drops mailboxes: {error}")
 
-    def explain(self, service: Service, release: VersionCheck | None) -> str:
+    def explain_exit(self, service: Service, release: VersionCheck | None) -> str:
         """Return the last two errors that the master logged before it exited; "" if none.
 
         The master logs to syslog with a severity, and its exit code is meaningless. The last line
@@ -197,7 +197,7 @@ class Cyrus(MailServer):
             except (OSError, errors.MailhaError):
                 return ""
         else:
-            lines = managers.lines(self.machine, service.unit, self.begin, "err")
+            lines = managers.journal_lines(self.machine, service.unit, self.begin, "err")
         messages = [text for text in map(managers.plain, lines) if text]
         return "; ".join(dict.fromkeys(messages[-2:]))
 
@@ -209,13 +209,13 @@ class Cyrus(MailServer):
         """
         call, machine = self.call, self.machine
         try:
-            imapd = config_reader.read_imapd(machine, Instance(call).configuration,
+            imapd = config_reader.read_imapd(machine, CyrusInstance(call).configuration,
                                              disk_timeout(call))
         except errors.MailhaError as error:
             call.log.warning(str(error))
             return
         if imapd.saslauthd:
-            saslauthd.provide(machine, imapd.saslauthd, min(saslauthd.START, call.left() / 4))
+            saslauthd.provide(machine, imapd.saslauthd, min(saslauthd.START, call.time_left() / 4))
 
     def _make_directories(self) -> None:
         """Create the missing directories for the master's sockets. Raises errors.Failed.
@@ -242,7 +242,7 @@ class Cyrus(MailServer):
                                      for ancestor in _with_parents(path)}):
                 is_parent = directory.startswith(profile.MEMORY) and directory not in sockets \
                     and any(path.startswith(directory + "/") for path in directories)
-                _make(machine.root + directory, WAY_MODE if is_parent else SOCKETS_MODE,
+                _make(machine.root + directory, PARENT_MODE if is_parent else SOCKETS_MODE,
                       entry.pw_uid, entry.pw_gid)
             return b""
 

@@ -85,7 +85,7 @@ def version(machine: Machine, program: str, configuration: str, timeout: float) 
                         "does not print it", remedy="run it by hand; libraries may be missing")
 
 
-def complaint(machine: Machine, program: str, configuration: str, timeout: float) -> str:
+def configuration_error(machine: Machine, program: str, configuration: str, timeout: float) -> str:
     """Return why Cyrus refuses an imapd.conf; "" if it accepts it or cannot be queried.
 
     cyr_info reads the file like every Cyrus program, and exits with 78 and the reason.
@@ -185,7 +185,7 @@ def listens(machine: Machine, process: Process) -> bool:
     return bool(machine.sockets.owned_inodes(process.pid, sockets))
 
 
-def preparing(machine: Machine, process: Process) -> str:
+def running_start_command(machine: Machine, process: Process) -> str:
     """Return the START command that a master waits for; "" if START has finished."""
     if listens(machine, process):
         return ""

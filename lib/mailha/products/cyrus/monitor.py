@@ -15,10 +15,10 @@ from typing import Sequence
 from mailha.agent.declaration import Call
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.products.cyrus.cyrusconf import NO_GREETING, Place
-from mailha.products.cyrus.group import Configurations, Instance
+from mailha.products.cyrus.cyrusconf import NO_BANNER, CyrusListener
+from mailha.products.cyrus.group import Configurations, CyrusInstance
 from mailha.services import banners
-from mailha.services.evidence import Health
+from mailha.services.health import Health
 from mailha.services.service import Group, Service
 
 RETRY_TIME = 5.0
@@ -26,21 +26,21 @@ RETRY_PAUSE = 0.5
 """Seconds for which a bad banner is retried, and seconds between two attempts."""
 
 
-def check_greetings(call: Call, machine: Machine, group: Group, states: list[Health]) -> None:
+def check_banners(call: Call, machine: Machine, group: Group, states: list[Health]) -> None:
     """Read every banner.
 
     Raises errors.Degraded if all processes of a service are in use, and errors.Failed if a banner
     is missing or wrong for another reason.
     """
     for state in states:
-        if state.serves:
+        if state.is_ready:
             _check_service(call, machine, state.service)
 
 
 def _check_service(call: Call, machine: Machine, service: Service) -> None:
     """Read the banners of one service. Raises as check_banners()."""
     bad_banner = _read_banners(call, machine, service)
-    end = machine.clock.monotonic() + min(RETRY_TIME, call.left() / 2)
+    end = machine.clock.monotonic() + min(RETRY_TIME, call.time_left() / 2)
     while bad_banner is not None and machine.clock.monotonic() < end:
         machine.clock.sleep(RETRY_PAUSE)
         bad_banner = _read_banners(call, machine, service)
@@ -53,18 +53,18 @@ def _check_service(call: Call, machine: Machine, service: Service) -> None:
     raise errors.Failed(bad_banner.reason)
 
 
-def _read_banners(call: Call, machine: Machine, service: Service) -> banners.BadGreeting | None:
+def _read_banners(call: Call, machine: Machine, service: Service) -> banners.BadBanner | None:
     """Return the error for the first bad banner; None if all are correct."""
     try:
-        banners.check(machine, service, max(0.1, call.left() / 2))
-    except banners.BadGreeting as error:
+        banners.check(machine, service, max(0.1, call.time_left() / 2))
+    except banners.BadBanner as error:
         return error
     return None
 
 
 def _busy(call: Call, machine: Machine, service: Service) -> str:
     """Return a message that names the services that have reached maxchild; "" if none has."""
-    configurations = Configurations(call, machine, Instance(call))
+    configurations = Configurations(call, machine, CyrusInstance(call))
     try:
         configurations.read()
     except errors.MailhaError as error:
@@ -74,19 +74,19 @@ def _busy(call: Call, machine: Machine, service: Service) -> str:
              for path, processes in machine.processes.find_each(service.helpers).items()
              for process in processes if service.claims(process)]
     full = full_services(configurations.places, names)
-    return "; ".join(f"all {place.entry.most_children} processes of {place.entry.name} are in use "
+    return "; ".join(f"all {place.entry.max_children} processes of {place.entry.name} are in use "
                      f"({place.entry.place}: maxchild)" for place in full)
 
 
-def full_services(places: Sequence[Place], programs: Sequence[str]) -> list[Place]:
+def full_services(places: Sequence[CyrusListener], programs: Sequence[str]) -> list[CyrusListener]:
     """Return the services that run as many processes as cyrus.conf allows.
 
     programs: the program name of each process of the instance.
     """
     full = []
     for place in places:
-        name, limit = place.entry.program, place.entry.most_children
+        name, limit = place.entry.program, place.entry.max_children
         # Services with the same program share one count, so a full service is never missed.
-        if 0 <= limit <= programs.count(name) and place.speaks != NO_GREETING:
+        if 0 <= limit <= programs.count(name) and place.speaks != NO_BANNER:
             full.append(place)
     return full

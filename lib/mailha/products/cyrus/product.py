@@ -7,7 +7,7 @@ from typing import Collection, Iterable, Sequence
 
 from mailha.agent.declaration import Call
 from mailha.agent.output import Output
-from mailha.cluster.cib import Cib, Resource, every
+from mailha.cluster.cib import Cib, Resource, all_resources
 from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
@@ -89,7 +89,7 @@ class CyrusProduct(Product):
         A running Cyrus does not notice them, and the other node has the same files.
         """
         settings = []
-        for resource in every(cib) if cib is not None else ():
+        for resource in all_resources(cib) if cib is not None else ():
             if resource.agent != self.type \
                     or any(len(resource.values(parameter.name)) > 1
                            for parameter in AGENT.parameters):
@@ -162,7 +162,8 @@ PRODUCT = CyrusProduct(
     name="Cyrus", agent=AGENT, services={NAME: Service(NAME, "")},
     units=("cyrus.service", "cyrus-imapd.service", "cyrus-imap.service", "cyrus-master.service"),
     users=(USER,), files=(CONFIGURATION, SERVICES),
-    directories=("/var/lib/cyrus", "/var/spool/cyrus"), resource="cyrus_imapd", keeper=NAME,
+    directories=("/var/lib/cyrus", "/var/spool/cyrus"), resource="cyrus_imapd",
+    version_service=NAME,
     package="cyrus-common", has_instances=True, starts=(saslauthd.UNIT,),
     certificate_options=(r"\w*tls_server_cert", r"\w*tls_cert_file"),
     new_user="'saslpasswd2 -u {realm} -c USER' on the active node; then make the mailbox, "

@@ -13,15 +13,15 @@ import os
 from typing import Iterable, Iterator, Sequence
 
 from mailha.agent.declaration import Action, Agent, Call, Parameter
-from mailha.agent.state_file import Mark
+from mailha.agent.state_file import StateFile
 from mailha.agent.values import Boolean, Choice, Devices, Path, Paths
 from mailha.common import errors
 from mailha.node.disks import REPAIR
 from mailha.node.files import pack, unpack
 from mailha.node.machine import Machine
-from mailha.node.paths import DiskSilent
+from mailha.node.paths import DiskTimedOut
 from mailha.products.cyrus import config_reader, files, master, storage_check, storage_rules
-from mailha.products.cyrus.imapd import Hidden, Imapd
+from mailha.products.cyrus.imapd import ConfigurationForbidden, Imapd
 from mailha.products.cyrus.profile import CONFIGURATION, PARTITIONS
 from mailha.products.cyrus.storage_check import Survey, Verdict
 from mailha.products.cyrus.storage_rules import (BLOCK, LASTING, PRODUCTS, SPLIT, STRICT,
@@ -86,7 +86,7 @@ DIRECTORY = "/run/mailha/cyrus-storage"
 
 _OWN, _ANY = "mounted", "anywhere"
 
-SHARE_OF_TRIAL = 0.5
+SHARE_OF_PROBE = 0.5
 """The share of the remaining timeout for the write probe of one disk. A probe takes 3 ms, but a
 healthy disk can be slow for a long time during a backup. The rest is needed to report a dead
 disk."""
@@ -96,13 +96,13 @@ SHARE_OF_READING = 0.2
 
 RELOAD = "reload-agent"
 
-TRIAL_LEVEL = 10
+PROBE_LEVEL = 10
 """The lowest check level at which the monitor writes to the disks."""
 
 REFUSED = "the next start will be refused"
 
 
-class Marker(Mark):
+class Marker(StateFile):
     """The file that start creates in /run. It means that the storage was fit since this boot.
 
     It also lists the checked paths and their rules. The monitor uses that list if the configuration
@@ -114,7 +114,7 @@ class Marker(Mark):
         super().__init__(machine, DIRECTORY, resource)
         self._checked: set[tuple[str, str, bool]] | None = None
 
-    def leave(self, targets: Iterable[StoragePath]) -> None:
+    def save(self, targets: Iterable[StoragePath]) -> None:
         """Create or update the marker. Raises errors.Failed."""
         lines = []
         for target in targets:
@@ -170,13 +170,13 @@ def start(call: Call, machine: Machine) -> None:
     messages += requirements.warnings(imapd)
     for verdict in verdicts:
         messages += verdict.warnings
-    process = master.find(machine, requirements.configuration, call.left() * SHARE_OF_READING)
+    process = master.find(machine, requirements.configuration, call.time_left() * SHARE_OF_READING)
     if process is not None:
         messages.insert(0, f"Cyrus (process {process.pid}) was started before {call.resource}: put "
                            f"{call.resource} before Cyrus in the group")
     for warning in dict.fromkeys(messages):
         call.log.warning(warning)
-    marker.leave(verdict.target for verdict in verdicts)
+    marker.save(verdict.target for verdict in verdicts)
     call.log.info(f"{len(verdicts)} paths of {requirements.configuration} are fit (policy "
                   f"{requirements.policy})")
 
@@ -189,7 +189,7 @@ def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
     requirements = Requirements(call.parameters)
     try:
         imapd, _ = _require_fit(call, machine, requirements)
-    except Hidden as error:
+    except ConfigurationForbidden as error:
         if os.geteuid() == 0:
             yield error
     except errors.NotAllowedHere as error:
@@ -209,28 +209,29 @@ def _require_fit(call: Call, machine: Machine, requirements: Requirements
     for _ in range(2):
         # Before Linux 5.8, mounts can be missing if the mount table changes while it is read. So
         # check twice, because a refusal bans the node until a cleanup or failure-timeout.
-        survey = Survey(machine, timeout=call.left() * SHARE_OF_READING)
+        survey = Survey(machine, timeout=call.time_left() * SHARE_OF_READING)
         imapd = config_reader.read_imapd(machine, requirements.configuration,
-                                         call.left() * SHARE_OF_READING, requirements.partitions,
+                                         call.time_left() * SHARE_OF_READING,
+                                         requirements.partitions,
                                          survey.own_table)
         targets = requirements.targets(imapd)
         requirements.refuse_unknown_paths(targets)
         verdicts = _check_paths(survey, requirements, targets)
         if all(verdict.fit for verdict in verdicts):
             break
-    storage_check.look_for(machine, verdicts, call.left() * SHARE_OF_READING)
+    storage_check.check_existence(machine, verdicts, call.time_left() * SHARE_OF_READING)
     _raise_errors(verdicts)
     reason, remedy = storage_check.unfit(verdicts)
     if reason:
         raise errors.NotAllowedHere(reason, remedy=remedy)
-    files.require_list_of_mailboxes(machine, imapd, call.left() * SHARE_OF_READING)
+    files.require_list_of_mailboxes(machine, imapd, call.time_left() * SHARE_OF_READING)
     return imapd, verdicts
 
 
 def _check_paths(survey: Survey, requirements: Requirements, targets: Sequence[StoragePath]
                  ) -> list[Verdict]:
     """Return the verdict for each path. Raises errors.Failed if a path cannot be checked."""
-    verdicts = storage_check.examine_all(survey, requirements, targets)
+    verdicts = storage_check.check_paths(survey, requirements, targets)
     _raise_errors(verdicts)
     return verdicts
 
@@ -252,11 +253,11 @@ def monitor(call: Call, machine: Machine) -> None:
     begin = machine.clock.monotonic()
     try:
         _require_still_fit(call, machine)
-    except DiskSilent as error:
+    except DiskTimedOut as error:
         if not call.is_recurring:
             raise
-        raise disk_hang.no_answer(call, machine, error.reason,
-                                  machine.clock.monotonic() - begin) from None
+        raise disk_hang.timeout_error(call, machine, error.reason,
+                                      machine.clock.monotonic() - begin) from None
 
 
 def _require_still_fit(call: Call, machine: Machine) -> None:
@@ -277,7 +278,7 @@ def _require_still_fit(call: Call, machine: Machine) -> None:
     requirements = Requirements(call.parameters)
     for _ in range(2):
         # Before Linux 5.8, mounts can be missing if the mount table changes while it is read.
-        survey = Survey(machine, timeout=call.left() * SHARE_OF_READING)
+        survey = Survey(machine, timeout=call.time_left() * SHARE_OF_READING)
         verdicts = _check_paths(survey, requirements,
                                 _targets_now(call, survey, requirements, marker))
         if all(verdict.fit for verdict in verdicts):
@@ -295,13 +296,13 @@ def _require_still_fit(call: Call, machine: Machine) -> None:
     if reason:
         raise errors.Failed(reason, remedy=remedy)
     _require_fit_for_cyrus(call, survey, requirements, checked_at_start)
-    silence = disk_hang.silence(call, machine)
-    if call.check_level >= TRIAL_LEVEL or silence.is_known():
+    silence = disk_hang.unresponsive_timer(call, machine)
+    if call.check_level >= PROBE_LEVEL or silence.is_running():
         for warning in _probe_disks(call, machine, checked_at_start, errors.Failed):
             call.log.warning(warning)
-        silence.end()
+        silence.reset()
         full = data.full_disk(call, machine, _mail_mount_points(checked_at_start),
-                              call.left() * SHARE_OF_READING)
+                              call.time_left() * SHARE_OF_READING)
         if full is not None:
             _report(call, full.reason, full.remedy)
     reason, remedy = storage_check.unfit(verdicts)
@@ -317,7 +318,7 @@ def _targets_now(call: Call, survey: Survey, requirements: Requirements, marker:
     """Return the paths of the current configuration; if it is unreadable, those of the marker."""
     try:
         return requirements.targets(config_reader.read_imapd(
-            survey.machine, requirements.configuration, call.left() * SHARE_OF_READING,
+            survey.machine, requirements.configuration, call.time_left() * SHARE_OF_READING,
             requirements.partitions, survey.own_table))
     except errors.MailhaError as error:
         call.log.warning(f"{error}; using the paths that were checked at the start")
@@ -329,8 +330,8 @@ def _remember_added(call: Call, marker: Marker, verdicts: Sequence[Verdict]) -> 
     if any(verdict.fit and not marker.has(verdict.target)
            for verdict in verdicts) and marker.is_set():
         try:
-            marker.leave([verdict.target for verdict in verdicts
-                          if verdict.fit or marker.has(verdict.target)])
+            marker.save([verdict.target for verdict in verdicts
+                         if verdict.fit or marker.has(verdict.target)])
         except errors.MailhaError as error:
             call.log.warning(str(error))
 
@@ -339,7 +340,7 @@ def _require_fit_for_cyrus(call: Call, survey: Survey, requirements: Requirement
                            verdicts: Sequence[Verdict]) -> None:
     """Check the paths in the mount namespace of the running Cyrus. Raises errors.Failed."""
     machine = survey.machine
-    process = master.find(machine, requirements.configuration, call.left() * SHARE_OF_READING)
+    process = master.find(machine, requirements.configuration, call.time_left() * SHARE_OF_READING)
     if process is None or not master.sees_other_mounts(machine, process):
         return
     # Links are not followed in another namespace, so the paths as resolved in ours are used. Only
@@ -363,7 +364,7 @@ def _require_fit_for_cyrus(call: Call, survey: Survey, requirements: Requirement
         return
     path = unfit[0].real
     disk = survey.own_table.find(path)
-    if cyrus_view.is_of_system(cyrus_view.table.find(path)) and not survey.is_of_system(disk):
+    if cyrus_view.is_system_disk(cyrus_view.table.find(path)) and not survey.is_system_disk(disk):
         raise errors.Failed(
             f"Cyrus (process {process.pid}) was started before its disk: put Filesystem and "
             f"{call.resource} before Cyrus in the group",
@@ -403,7 +404,7 @@ def _probe_disks(call: Call, machine: Machine, verdicts: Iterable[Verdict],
     for verdict in disks.values():
         try:
             warnings.append(data.probe_write(machine, verdict.real, mount_point=verdict.mount_point,
-                                             timeout=call.left() * SHARE_OF_TRIAL))
+                                             timeout=call.time_left() * SHARE_OF_PROBE))
         except data.DiskFailed as error:
             raise failure(error.reason, remedy=error.remedy) from None
     return list(filter(None, warnings))
@@ -413,7 +414,7 @@ def _probe_disks(call: Call, machine: Machine, verdicts: Iterable[Verdict],
 
 def _stop(call: Call, machine: Machine) -> None:
     """Remove the marker and change nothing else. Never fails."""
-    disk_hang.silence(call, machine).end()
+    disk_hang.unresponsive_timer(call, machine).reset()
     warning = Marker(machine, call.resource).clear()
     if warning:
         call.log.warning(warning)

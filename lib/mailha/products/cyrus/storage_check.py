@@ -116,7 +116,7 @@ class Survey:
         survey.table = mounts.mounts(self.machine, process)
         return survey
 
-    def is_of_system(self, mount: Mount) -> bool:
+    def is_system_disk(self, mount: Mount) -> bool:
         """Return True if a mount is on a system disk."""
         return mount.device in {self.table.find(path).device for path in SYSTEM}
 
@@ -155,7 +155,7 @@ class Survey:
         return self._chains[key]
 
 
-def examine_all(survey: Survey, requirements: Requirements, targets: Sequence[StoragePath]
+def check_paths(survey: Survey, requirements: Requirements, targets: Sequence[StoragePath]
                 ) -> list[Verdict]:
     """Return a verdict for each path, in order. A path that cannot be checked has an error."""
     survey.follow(target.path for target in targets)
@@ -165,8 +165,8 @@ def examine_all(survey: Survey, requirements: Requirements, targets: Sequence[St
         # In a partition any name can be a mailbox. configdirectory has a fixed set of names.
         used = imapd.is_state if target.names == (imapd.DIRECTORY,) else _anything
         try:
-            verdicts.append(examine(survey, target, device=requirements.device(target),
-                                    apart=inside[target.path], used=used))
+            verdicts.append(check_path(survey, target, device=requirements.device(target),
+                                       apart=inside[target.path], used=used))
         except errors.MailhaError as error:
             verdicts.append(Verdict(target, error))
     return verdicts
@@ -193,8 +193,8 @@ def _anything(name: str) -> bool:
     return True
 
 
-def examine(survey: Survey, target: StoragePath, *, device: str = "", apart: Sequence[str] = (),
-            used: Callable[[str], bool] = _anything) -> Verdict:
+def check_path(survey: Survey, target: StoragePath, *, device: str = "", apart: Sequence[str] = (),
+               used: Callable[[str], bool] = _anything) -> Verdict:
     """Check one path against its rule.
 
     device: the required device: "/dev/...", "UUID=..." or, for NFS, "server:/export"; "" for any.
@@ -208,7 +208,7 @@ def examine(survey: Survey, target: StoragePath, *, device: str = "", apart: Seq
     return _PathCheck(survey, target, device, apart, used).verdict
 
 
-def look_for(machine: Machine, verdicts: Iterable[Verdict], timeout: float) -> None:
+def check_existence(machine: Machine, verdicts: Iterable[Verdict], timeout: float) -> None:
     """Record in each fit verdict whether its path exists, and handle missing paths.
 
     On a system disk, a missing path is refused, because the mail disk may not be mounted. On a
@@ -232,7 +232,7 @@ def look_for(machine: Machine, verdicts: Iterable[Verdict], timeout: float) -> N
             return b"".join(map(_existence, lookups))
 
         try:
-            answers = paths.touch(machine, on_disk[0].real, check_all, timeout)
+            answers = paths.access_in_child(machine, on_disk[0].real, check_all, timeout)
         except errors.MailhaError as error:
             for verdict in on_disk:
                 verdict.fit, verdict.error = False, error
@@ -291,7 +291,7 @@ class _PathCheck:
         self.verdict = Verdict(target)
         try:
             real = self._real()
-        except paths.Endless as loop:
+        except paths.PathUnresolvable as loop:
             self.verdict.fit = False
             self.verdict.reason = f"{loop.reason}, so it leads nowhere; {rule.words}"
             self.verdict.remedy = loop.remedy
@@ -311,7 +311,7 @@ class _PathCheck:
         """Return the path without symbolic links, as far as they may be followed."""
         try:
             return self._survey.real(self.verdict.path)
-        except paths.NotAccepted as refused:
+        except paths.MountRejected as refused:
             rest = "/".join(part for part in refused.rest.split("/") if part not in ("", ".", ".."))
             return f"{refused.path}/{rest}".rstrip("/")
 
@@ -344,7 +344,7 @@ class _PathCheck:
 
     def _is_separate(self, mount: Mount, inside: bool = False) -> bool:
         """Check that the mount is not a system disk, as it is when the mail disk is unmounted."""
-        if not self._rule.own_mount or not self._survey.is_of_system(mount):
+        if not self._rule.own_mount or not self._survey.is_system_disk(mount):
             return True
         return self._refuse(mount, "that is this node's system disk, so the mail disk is not "
                             "mounted", "mount it; in a cluster, use an ocf:heartbeat:Filesystem "
@@ -402,7 +402,7 @@ class _PathCheck:
     def _check_submounts(self, path: str, real: str, apart: Sequence[str],
                          used: Callable[[str], bool]) -> None:
         """Check the mounts below the path that may hold mail."""
-        others = [mounts.lexical(other) for other in apart]
+        others = [mounts.normalize_path(other) for other in apart]
         others += [real + other[len(path):] for other in others if other.startswith(path + "/")]
         submounts = []
         for mount in self._survey.table.below(real):
@@ -438,7 +438,7 @@ class _PathCheck:
         warnings.extend(
             f"the path '{self.verdict.real}' passes through {parent.fstype} '{parent.source}' at "
             f"'{parent.mount_point}', and every access waits for that mount"
-            for parent in table.passed(mount.mount_point)[:-1]
+            for parent in table.along(mount.mount_point)[:-1]
             if parent.mount_point != "/" and not mounts.is_local(parent))
         if any(stacked.fstype == "autofs" for stacked in table.at(mount.mount_point)):
             warnings.append(f"'{mount.mount_point}' is managed by an automounter, which may "

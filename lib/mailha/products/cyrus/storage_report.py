@@ -30,8 +30,8 @@ def check_storage(machine: Machine, requirements: Requirements) -> tuple[Imapd, 
                                      requirements.partitions, survey.own_table)
     targets = requirements.targets(imapd)
     requirements.refuse_unknown_paths(targets)
-    verdicts = storage_check.examine_all(survey, requirements, targets)
-    storage_check.look_for(machine, verdicts, DISK_TIMEOUT)
+    verdicts = storage_check.check_paths(survey, requirements, targets)
+    storage_check.check_existence(machine, verdicts, DISK_TIMEOUT)
     _refuse_used_elsewhere(machine, verdicts)
     return imapd, verdicts
 
@@ -47,7 +47,7 @@ def _refuse_used_elsewhere(machine: Machine, verdicts: list[Verdict]) -> None:
     on_disks = [verdict for verdict in verdicts
                 if verdict.fit and mounts.kind_of(verdict.type) is mounts.DISK]
     try:
-        for resource in cib.every(cib.read(machine, CLUSTER_TIMEOUT)):
+        for resource in cib.all_resources(cib.read(machine, CLUSTER_TIMEOUT)):
             if resource.agent != FILESYSTEM:
                 continue
             places = {*resource.values("directory"), *resource.values("device")}

@@ -12,9 +12,9 @@ from typing import Any, Iterable, Mapping, NamedTuple
 
 from mailha.common import errors
 from mailha.node import mounts
-from mailha.node.mounts import Kind, is_at_or_below
+from mailha.node.mounts import FileSystemKind, is_at_or_below
 from mailha.products.cyrus.imapd import (ARCHIVE, BACKUP, DATA, METADATA, REBUILDABLE, SCRIPTS,
-                                         STATE, TRANSIENT, Imapd, Use)
+                                         STATE, TRANSIENT, Imapd, PathUse)
 
 _DISKS = (mounts.DISK, mounts.CLUSTER, mounts.POOL)
 
@@ -29,7 +29,7 @@ class StorageRule(NamedTuple):
 
     name: str
     words: str
-    kinds: tuple[Kind, ...]
+    kinds: tuple[FileSystemKind, ...]
     own_mount: bool = True
 
 
@@ -160,9 +160,9 @@ class Requirements:
             return list(by_path.values())
         return [target._replace(rule=anywhere(target.rule)) for target in by_path.values()]
 
-    def _rule(self, imapd: Imapd, use: Use) -> StorageRule:
+    def _rule(self, imapd: Imapd, use: PathUse) -> StorageRule:
         """Return the rule for one path of imapd.conf."""
-        if use.left_out and self.policy == SPLIT and is_at_or_below(use.path, imapd.directory):
+        if use.is_default and self.policy == SPLIT and is_at_or_below(use.path, imapd.directory):
             return WITH_STATE
         rule = RULES[self.policy][use.purpose]
         if use.purpose == ARCHIVE and self._product.archive_anywhere:
@@ -171,7 +171,7 @@ class Requirements:
             return rule
         # A partition that also holds metadata has the rule for metadata. So a configuration
         # without metapartitions is valid as long as none of its partitions is on NFS.
-        staying = imapd.staying(use, self._product.metadata_files)
+        staying = imapd.remaining_metadata(use, self._product.metadata_files)
         if not staying:
             return rule
         why = "metapartition_files does not name them" if imapd.has_metapartition(use) \

@@ -31,7 +31,7 @@ from mailha.products.cyrus.imapd import DATA, METADATA, Imapd
 RELEASE = (3, 6)
 """The first release that needs the ids."""
 
-FIT = (Version("3.2.10"), Version("3.4.4"))
+PREPARING_RELEASES = (Version("3.2.10"), Version("3.4.4"))
 """The oldest releases that prepare the list for 3.6. Cyrus's upgrade guide requires one of them to
 run before an upgrade from an older release."""
 
@@ -44,7 +44,7 @@ NAME = ".mailha-before-upgrade"
 DROPPED = "the upgrade has dropped it from the list, so its mail bounces"
 
 HEADER = "cyrus.header"
-MOST_NAMES = 3
+MAX_NAMES = 3
 
 DISK_TIMEOUT = 10.0
 """Seconds for reading or writing the file with the names."""
@@ -63,7 +63,7 @@ _NOT_HERE = 1 | 2 | 16 | 256
 """The mailbox types without local messages: remote, reserved, deleted and intermediate."""
 
 
-def concerns(before: Version, installed: Version) -> bool:
+def upgrades_list(before: Version, installed: Version) -> bool:
     """Return True if the list is upgraded when `installed` starts on the data of `before`."""
     return before.release < RELEASE <= installed.release
 
@@ -77,7 +77,7 @@ def caution(before: Version | None, installed: Version) -> str:
         if installed.release < RELEASE:
             return ""
         condition = "if a release older than 3.6 ran last"
-    elif not concerns(before, installed) or _prepares_list(before):
+    elif not upgrades_list(before, installed) or _prepares_list(before):
         return ""
     else:
         condition = f"and {before} is older"
@@ -91,7 +91,8 @@ def _prepares_list(release: Version) -> bool:
     update = re.search(rf"{re.escape(DEBIAN)}(\d+)", release.text)
     if update:
         return int(update[1]) >= 2
-    return any(minimum.release == release.release and not release.older(minimum) for minimum in FIT)
+    return any(minimum.release == release.release and not release.older(minimum)
+               for minimum in PREPARING_RELEASES)
 
 
 class MailboxRecord:
@@ -113,8 +114,8 @@ def parse(output: str) -> Iterator[MailboxRecord]:
                                 identified=re.search(r"\bI \S", value) is not None)
 
 
-def examine(machine: Machine, imapd: Imapd, command: Sequence[str], user: str, timeout: float
-            ) -> None:
+def check_upgrade(machine: Machine, imapd: Imapd, command: Sequence[str], user: str, timeout: float
+                  ) -> None:
     """Save the names of all mailboxes, and refuse an upgrade that would drop one.
 
     command: cyr_dbtool for this instance. user: Cyrus's user. timeout: seconds. Raises
@@ -135,7 +136,7 @@ def examine(machine: Machine, imapd: Imapd, command: Sequence[str], user: str, t
 
     deleted = imapd.value("deletedprefix", "DELETED") + "."
     try:
-        backend = paths.touch(machine, path, database_type, timeout / 4).decode()
+        backend = paths.access_in_child(machine, path, database_type, timeout / 4).decode()
         output = machine.children.run(
             [*command, path, backend, "show"], environment={**ENVIRONMENT, "CYRUS_USER": user},
             timeout=timeout / 2).stdout.decode("utf-8", "replace")
@@ -143,16 +144,17 @@ def examine(machine: Machine, imapd: Imapd, command: Sequence[str], user: str, t
                      if not mailbox.name.rpartition("!")[2].startswith(deleted)]
         # Save the names first, so that they are compared later even if the rest times out.
         expect(machine, imapd, [mailbox.name for mailbox in mailboxes])
-        lost: dict[str, str] = pickle.loads(paths.touch(machine, path, check_mailboxes, timeout))
+        lost: dict[str, str] = pickle.loads(paths.access_in_child(machine, path, check_mailboxes,
+                                                                  timeout))
     except ChildFailed as error:
         raise errors.Failed(f"cannot read {path}: {error.reason}") from None
     if lost:
         with contextlib.suppress(errors.Failed):        # the refusal must not become a warning
             expect(machine, imapd, [])
         names = list(lost)
-        more = f" and {len(lost) - MOST_NAMES} more" if len(lost) > MOST_NAMES else ""
+        more = f" and {len(lost) - MAX_NAMES} more" if len(lost) > MAX_NAMES else ""
         raise errors.NotAllowedHere(
-            f"the upgrade would drop the mailbox {', '.join(names[:MOST_NAMES])}{more}: Cyrus "
+            f"the upgrade would drop the mailbox {', '.join(names[:MAX_NAMES])}{more}: Cyrus "
             f"cannot open it ({lost[names[0]]})", remedy="start the previous release, on the "
             "other node or after a downgrade of this one; then correct the mailbox's owner, run "
             "'reconstruct' for it or delete it, and try again")
@@ -172,7 +174,7 @@ def expect(machine: Machine, imapd: Imapd, names: Sequence[str]) -> None:
         return b""
 
     try:
-        paths.touch(machine, path, write, DISK_TIMEOUT)
+        paths.access_in_child(machine, path, write, DISK_TIMEOUT)
     except ChildFailed as error:
         raise errors.Failed(f"cannot write {path}: {error.reason}",
                             remedy="check whether its disk is full or read-only") from None
@@ -192,7 +194,7 @@ def dropped(machine: Machine, imapd: Imapd, names: Sequence[str]) -> list[str]:
         except (FileNotFoundError, ValueError):
             return pickle.dumps([])
 
-    before: list[str] = pickle.loads(paths.touch(machine, path, read, DISK_TIMEOUT))
+    before: list[str] = pickle.loads(paths.access_in_child(machine, path, read, DISK_TIMEOUT))
     return sorted(set(before) - set(names))
 
 
@@ -207,7 +209,7 @@ def _lost(root: str, imapd: Imapd, mailboxes: Sequence[MailboxRecord], user: str
     places = {mailbox: _directories(root, imapd, mailbox) for mailbox in mailboxes}
     known_layouts = {(mailbox.partition, "!" in mailbox.name)
                      for mailbox, directories in places.items() if directories}
-    files.become(user)
+    files.switch_user(user)
     reasons = {mailbox.name: _mailbox_problem(directories)
                for mailbox, directories in places.items()
                if not mailbox.identified
@@ -239,7 +241,7 @@ def _mailbox_problem(places: Sequence[str]) -> str:
     if not places:
         return "it has no directory"
     for name, flags, is_valid in ((HEADER, os.O_RDONLY, _is_header),
-                                  (index.NAME, os.O_RDWR, index.opens)):
+                                  (index.NAME, os.O_RDWR, index.can_open)):
         problems = [_file_problem(f"{place}/{name}", flags, is_valid) for place in places]
         if all(problems):
             return next((f"{place}/{name} {problem}" for place, problem in zip(places, problems)

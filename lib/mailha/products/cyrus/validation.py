@@ -9,26 +9,27 @@ from typing import Iterable, Iterator
 from mailha.agent.declaration import Call
 from mailha.common import errors
 from mailha.node import mounts
-from mailha.node.cgroups import usual
+from mailha.node.cgroups import default_path
 from mailha.node.commands import ChildFailed
 from mailha.node.machine import Machine
 from mailha.node.sockets import listens
 from mailha.products.cyrus import config_reader, conflicts, files, master
-from mailha.products.cyrus.conflicts import Claim
-from mailha.products.cyrus.group import NAME, Configurations, Instance
-from mailha.products.cyrus.imapd import TRANSIENT, ConfigurationUnusable, Hidden, Imapd, Missing
+from mailha.products.cyrus.conflicts import PathClaim
+from mailha.products.cyrus.group import NAME, Configurations, CyrusInstance
+from mailha.products.cyrus.imapd import (TRANSIENT, ConfigurationForbidden, ConfigurationMissing,
+                                         ConfigurationUnusable, Imapd)
 from mailha.services import records
 from mailha.services.parameters import disk_timeout
 from mailha.services.service import SYSTEMD, Group, Listening, Service
-from mailha.services.validation import Examination
+from mailha.services.validation import Validation
 
 
 def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
     """Yield the findings of validate-all, the most serious first. Non-root users see fewer."""
     try:
-        validation = CyrusExamination(call, machine)
+        validation = CyrusValidation(call, machine)
         for finding in validation.findings():
-            if not isinstance(finding, Hidden) or os.geteuid() == 0:
+            if not isinstance(finding, ConfigurationForbidden) or os.geteuid() == 0:
                 yield finding
         for name, suggestion in validation.misspelt().items():
             call.log.warning(f"{validation.instance.configuration}: Cyrus ignores the unknown "
@@ -42,7 +43,7 @@ def dangers(call: Call, machine: Machine) -> list[tuple[str, str, str]]:
 
     Raises errors.Failed.
     """
-    validation = CyrusExamination(call, machine)
+    validation = CyrusValidation(call, machine)
     fault = _refusal(validation, is_active=records.is_active(machine, call.resource))
     if fault is not None:
         return [(f"a configuration that its next start refuses ({fault.reason})",
@@ -53,7 +54,7 @@ def dangers(call: Call, machine: Machine) -> list[tuple[str, str, str]]:
             for name, suggestion in validation.misspelt().items()]
 
 
-def _refusal(validation: CyrusExamination, *, is_active: bool) -> ConfigurationUnusable | None:
+def _refusal(validation: CyrusValidation, *, is_active: bool) -> ConfigurationUnusable | None:
     """Return the configuration error that would fail the next start; None if none is known.
 
     On a standby only the text of the files is checked, because all else may be on the shared disk.
@@ -64,16 +65,16 @@ def _refusal(validation: CyrusExamination, *, is_active: bool) -> ConfigurationU
     else:
         try:
             problems = validation.entries(validation.configurations.read())
-        except Missing:
+        except ConfigurationMissing:
             return None
         except ConfigurationUnusable as error:
             problems = [error]
     return next((problem for problem in problems
                  if isinstance(problem, ConfigurationUnusable)
-                 and not isinstance(problem, Hidden)), None)
+                 and not isinstance(problem, ConfigurationForbidden)), None)
 
 
-class CyrusExamination(Examination):
+class CyrusValidation(Validation):
     """One check of whether this node can run the instance.
 
     instance: its paths, including the master once it is found. configurations: its parsed files.
@@ -81,7 +82,7 @@ class CyrusExamination(Examination):
 
     def __init__(self, call: Call, machine: Machine) -> None:
         super().__init__(call, machine, [NAME], manager=call.parameters["manager"])
-        self.instance = Instance(call)
+        self.instance = CyrusInstance(call)
         self.configurations = Configurations(call, machine, self.instance)
 
     def findings(self) -> Iterator[errors.MailhaError]:
@@ -98,7 +99,7 @@ class CyrusExamination(Examination):
         yield from self.addresses()
         yield from self._ports_in_use()
 
-    def examine(self) -> Group:
+    def validate(self) -> Group:
         """Return the group as this node would run it.
 
         Raises the first finding. Any further configuration errors are logged, so that the
@@ -168,8 +169,8 @@ class CyrusExamination(Examination):
             return
         for warning in self.configurations.warnings:
             call.log.warning(warning)
-        refused = master.complaint(machine, instance.program, instance.configuration,
-                                   disk_timeout(call))
+        refused = master.configuration_error(machine, instance.program, instance.configuration,
+                                             disk_timeout(call))
         if refused:
             yield ConfigurationUnusable(f"Cyrus refuses {instance.configuration}: {refused}",
                                         remedy="correct it")
@@ -232,7 +233,7 @@ class CyrusExamination(Examination):
             return
         try:
             for path, source in self.data_paths():
-                self._refuse_own_disk(source, path, self.instance.data)
+                self._refuse_root_disk(source, path, self.instance.data)
         except errors.MailhaError as error:
             yield error
 
@@ -244,8 +245,8 @@ class CyrusExamination(Examination):
         own = conflicts.claims(imapd, self.configurations.places)
         for resource, service in records.services_of_others(self._machine, self._call.resource):
             if service.name != NAME or service.option != "-C" \
-                    or not (records.lives(self._machine, service)
-                            or records.is_held(self._machine, resource)):
+                    or not (records.is_running(self._machine, service)
+                            or records.is_locked(self._machine, resource)):
                 continue        # it neither runs nor is starting
             if service.configuration == self.instance.configuration:
                 yield errors.NotAllowedHere(
@@ -265,9 +266,9 @@ class CyrusExamination(Examination):
                         "not contain the instance's name; if another instance uses it, too, the "
                         "two cannot run on one node")
 
-    def _claims_of(self, service: Service) -> list[Claim]:
+    def _claims_of(self, service: Service) -> list[PathClaim]:
         """Return the paths of another instance; its sockets are known from its record."""
-        sockets = [Claim(path, f"a service of {service.configuration}")
+        sockets = [PathClaim(path, f"a service of {service.configuration}")
                    for path in service.pipes]
         try:
             imapd = config_reader.read_imapd(self._machine, service.configuration,
@@ -298,7 +299,7 @@ class CyrusExamination(Examination):
                     or not inodes & self._machine.sockets.owned_inodes(process.pid, inodes):
                 continue
             service = self.instance.service(self._call)
-            in_unit = usual(service.unit) == process.cgroup()
+            in_unit = default_path(service.unit) == process.cgroup()
             if in_unit or process.executable in service.programs() and service.claims(process):
                 return None
             remedy = "stop that process, and find out what started it"

@@ -14,7 +14,7 @@ from mailha.common import errors
 from mailha.node.commands import ChildFailed, ChildMissing
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
-from mailha.node.sockets import ANYWHERE, canonical
+from mailha.node.sockets import ANY_ADDRESS, canonical
 from mailha.services.service import Listening
 
 _FATAL = re.compile(r"^doveconf: Fatal: (.*)$", re.MULTILINE)
@@ -201,7 +201,7 @@ def _hosts(text: str) -> list[str]:
 
     "::" counts only if it is the only address, because Dovecot skips it on a machine without IPv6.
     """
-    hosts = [host if host in ("*", "localhost") else canonical(host) or ANYWHERE
+    hosts = [host if host in ("*", "localhost") else canonical(host) or ANY_ADDRESS
              for host in text.replace(",", " ").split()]
     return [host for host in hosts if host != "::"] or hosts
 
@@ -218,7 +218,7 @@ def read(machine: Machine, timeout: float) -> Settings:
                                   remedy="install the release of the other node") from None
     if result.code:
         messages = _FATAL.findall(result.stderr.decode("utf-8", "replace"))
-        reason = errors.plain(messages[-1] if messages else "?")
+        reason = errors.one_line(messages[-1] if messages else "?")
         raise errors.NotAllowedHere(f"Dovecot refuses its configuration: {reason}",
                                     remedy="correct it, and test it with 'doveconf -n'")
     return Settings(result.stdout.decode("utf-8", "surrogateescape"))

@@ -12,13 +12,13 @@ from mailha.cluster.constraints import on_same_node, started_after
 from mailha.cluster.disks import filesystems
 from mailha.common import errors
 from mailha.node.commands import ChildFailed
-from mailha.node.files import of_resource
+from mailha.node.files import resource_path
 from mailha.node.machine import Machine
 from mailha.products.dovecot import doveconf, places, userdb
 from mailha.products.dovecot.profile import NAME, SERVICE
-from mailha.products.dovecot.validation import DovecotExamination, mounted
+from mailha.products.dovecot.validation import DovecotValidation, mounted
 from mailha.services import managers, records
-from mailha.services.evidence import Health
+from mailha.services.health import Health
 from mailha.services.mailserver import MailServer
 from mailha.services.parameters import disk_timeout
 from mailha.services.release import VersionCheck
@@ -43,24 +43,24 @@ class Dovecot(MailServer):
 
     def __init__(self, call: Call, machine: Machine) -> None:
         super().__init__(call, machine)
-        self._validation = DovecotExamination(call, machine)
+        self._validation = DovecotValidation(call, machine)
         self._users: dict[str, dict[str, str]] = {}
 
     def bare_group(self) -> Group:
         """Return the group of the one service, with the defaults of the package."""
         return Group(self.call.resource, SYSTEMD, [SERVICE])
 
-    def examine(self) -> Group:
+    def validate(self) -> Group:
         """Validate this node, keep the settings, and return the group."""
-        self._validation = DovecotExamination(self.call, self.machine)
-        return self._validation.examine()
+        self._validation = DovecotValidation(self.call, self.machine)
+        return self._validation.validate()
 
     def release(self, group: Group) -> VersionCheck | None:
         """Return the version check; None outside a cluster or if the cluster mounts no disk."""
         if not self.call.in_cluster:
             return None
         try:
-            disk = disk_of(cib.read(self.machine, min(CIB_TIMEOUT, self.call.left() / 4)),
+            disk = disk_of(cib.read(self.machine, min(CIB_TIMEOUT, self.call.time_left() / 4)),
                            self.call.resource)
         except errors.Failed as error:
             self.call.log.warning(f"cannot check which Dovecot last ran on this data: {error}")
@@ -73,7 +73,7 @@ class Dovecot(MailServer):
 
     # start
 
-    def make_room(self, group: Group) -> None:
+    def prepare_start(self, group: Group) -> None:
         """Make sure that each socket has its directory, because Dovecot exits otherwise.
 
         Most sockets are in Postfix's queue directory, which Postfix creates only at its first
@@ -84,7 +84,7 @@ class Dovecot(MailServer):
         if all(map(machine.files.exists, directories)):
             return
         try:
-            machine.children.run(["postfix", "check"], timeout=self.call.left() / 2,
+            machine.children.run(["postfix", "check"], timeout=self.call.time_left() / 2,
                                  accept=range(256))
         except ChildFailed as error:
             self.call.log.warning(error.reason)
@@ -94,20 +94,20 @@ class Dovecot(MailServer):
                 f"{missing[0]} does not exist, and Dovecot must create a socket there",
                 remedy="create it, or remove the socket from Dovecot's configuration")
 
-    def ask(self, service: Service, timeout: float) -> None:
+    def check_ready(self, service: Service, timeout: float) -> None:
         """Raise errors.Failed until Dovecot answers and finds its users.
 
         If LMTP does not know a user, Postfix bounces that user's mail within a second. So Dovecot
         is stopped at once if it rejects its users.
         """
-        super().ask(service, timeout)
+        super().check_ready(service, timeout)
         try:
             self._users = self._find_users(_socket_of(service))
         except errors.NotAllowedHere:
             self._stop_now(service)
             raise
-        except userdb.Unavailable as error:
-            logged = self.explain(service, None)
+        except userdb.UserdbUnavailable as error:
+            logged = self.explain_exit(service, None)
             if FATAL not in logged:
                 raise
             raise errors.Failed(f"{error.reason}; Dovecot logged: {logged}") from None
@@ -117,37 +117,37 @@ class Dovecot(MailServer):
 
         Raises userdb.Unavailable, and errors.NotAllowedHere if LMTP rejects all listed users.
         """
-        machine, timeout = self.machine, min(USER_TIMEOUT, max(1.0, self.call.left() / 4))
+        machine, timeout = self.machine, min(USER_TIMEOUT, max(1.0, self.call.time_left() / 4))
         # If the user file is missing, the first reply is still "not found", so it is discarded.
-        userdb.find(machine, socket, userdb.NOBODY, timeout)
+        userdb.find(machine, socket, userdb.UNKNOWN_USER, timeout)
         try:
             names = userdb.names(machine, socket, timeout)
-        except userdb.Unavailable:
+        except userdb.UserdbUnavailable:
             names = []      # lookups work, but listing thousands of users may time out
         answers = {name: userdb.find(machine, socket, name, timeout) for name in names}
         users = {name: user for name, user in answers.items() if user is not None}
         refused = [name for name in names if name not in users]
         if refused and not users:
             raise errors.NotAllowedHere(
-                f"Dovecot rejects mail for {errors.listed(refused)}, although its user database "
+                f"Dovecot rejects mail for {errors.join_names(refused)}, although its user database "
                 "lists them, so that mail would bounce", remedy="check auth_username_format in "
                 "'doveconf -n', also in 'protocol lmtp', where Debian 13 strips the domain")
         if refused:
-            self.call.log.warning(f"Dovecot rejects mail for {errors.listed(refused)}, although "
+            self.call.log.warning(f"Dovecot rejects mail for {errors.join_names(refused)}, although "
                                   "its user database lists them")
         return users
 
     def _stop_now(self, service: Service) -> None:
         """Stop Dovecot before Postfix delivers to it. Pacemaker's stop follows a moment later."""
-        self.machine.systemd.stop(service.unit, timeout=max(1.0, self.call.left() / 4))
+        self.machine.systemd.stop(service.unit, timeout=max(1.0, self.call.time_left() / 4))
 
-    def explain(self, service: Service, release: VersionCheck | None) -> str:
+    def explain_exit(self, service: Service, release: VersionCheck | None) -> str:
         """Return Dovecot's last fatal log message, or else its last log line."""
-        lines = managers.lines(self.machine, service.unit, self.begin)
+        lines = managers.journal_lines(self.machine, service.unit, self.begin)
         fatal = [line for line in lines if FATAL in line]
         return next(filter(None, map(managers.plain, reversed(fatal or lines))), "")
 
-    def end(self, group: Group) -> None:
+    def after_start(self, group: Group) -> None:
         """Raise NotMounted if the user database puts mail on a system disk.
 
         Also record these users and the disks with their mail for the monitor.
@@ -166,50 +166,51 @@ class Dovecot(MailServer):
             mount_points=[*dict.fromkeys([*group.mount_points, *mount_points])]))
         self.machine.files.make_directory(KNOWN_DIRECTORY)
         self.machine.files.write_atomic(
-            of_resource(KNOWN_DIRECTORY, self.call.resource),
+            resource_path(KNOWN_DIRECTORY, self.call.resource),
             "".join(f"{name}\n" for name in [*self._users][:KNOWN]).encode())
 
     # monitor
 
-    def check_answers(self, group: Group, states: list[Health]) -> None:
+    def check_responses(self, group: Group, states: list[Health]) -> None:
         """Read the banners, and look up users.
 
         Dovecot still sends banners without its user database. That database is a separate server or
         an edited file, so a restart of Dovecot would not help, and would end all sessions.
         """
-        super().check_answers(group, states)
+        super().check_responses(group, states)
         socket = _socket_of(group.services[0])
         if not socket:
             return          # no start was recorded
-        timeout = max(1.0, self.call.left() / 4)
-        names = self._saved_users() or [userdb.NOBODY]
+        timeout = max(1.0, self.call.time_left() / 4)
+        names = self._saved_users() or [userdb.UNKNOWN_USER]
         try:
             users = [userdb.find(self.machine, socket, name, timeout) for name in names]
-        except userdb.Unavailable as error:
+        except userdb.UserdbUnavailable as error:
             raise errors.Degraded(f"{error.reason}: no user can log in, and mail is deferred",
                                   remedy="check the database server; Dovecot recovers "
                                          "automatically when it is back") from None
-        if names != [userdb.NOBODY] and not any(user is not None for user in users):
+        if names != [userdb.UNKNOWN_USER] and not any(user is not None for user in users):
             raise errors.Degraded(
-                f"Dovecot no longer finds {errors.listed(names)}, and rejects their mail",
+                f"Dovecot no longer finds {errors.join_names(names)}, and rejects their mail",
                 remedy="check its user database; their mail bounces meanwhile")
 
     def _saved_users(self) -> list[str]:
         """Return the users that start has saved."""
         try:
             return self.machine.files.read(
-                of_resource(KNOWN_DIRECTORY, self.call.resource)).decode().split("\n")[:-1]
+                resource_path(KNOWN_DIRECTORY, self.call.resource)).decode().split("\n")[:-1]
         except OSError:
             return []
 
-    def tidy_up(self, group: Group) -> None:
+    def clean_up(self, group: Group) -> None:
         """Remove the file with the saved users."""
-        self.machine.files.remove(of_resource(KNOWN_DIRECTORY, self.call.resource))
+        self.machine.files.remove(resource_path(KNOWN_DIRECTORY, self.call.resource))
 
 
 def _socket_of(service: Service) -> str:
     """Return the socket of the user database; "" if it is unknown."""
-    return next((endpoint.host for endpoint in service.asked if endpoint.protocol == "connect"), "")
+    return next((endpoint.host
+                 for endpoint in service.extra_banners if endpoint.protocol == "connect"), "")
 
 
 def disk_of(configuration: Cib, resource: str) -> str:

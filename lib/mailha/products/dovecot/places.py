@@ -13,7 +13,7 @@ import re
 from typing import Iterable, Iterator, Mapping, NamedTuple
 
 from mailha.node.machine import Machine
-from mailha.node.paths import touch
+from mailha.node.paths import access_in_child
 from mailha.products.dovecot import userdb
 from mailha.products.dovecot.doveconf import Settings
 
@@ -53,11 +53,11 @@ def of_user(settings: Settings, user: Mapping[str, str]) -> list[str]:
 
 def mailboxes(settings: Settings, users: Iterable[Mapping[str, str]]) -> list[str]:
     """Return the mail directories of virtual users. The first delivery creates them."""
-    return [path for user in users if userdb.OF_THE_SYSTEM not in user
+    return [path for user in users if userdb.SYSTEM_USER_FIELD not in user
             for path in of_user(settings, user)[:1]]
 
 
-class FoundPath(NamedTuple):
+class ResolvedPath(NamedTuple):
     """A resolved path. real: its longest existing part, with symbolic links resolved."""
 
     path: str
@@ -65,7 +65,7 @@ class FoundPath(NamedTuple):
     exists: bool
 
 
-def look(machine: Machine, paths: Iterable[str], timeout: float) -> list[FoundPath]:
+def resolve_paths(machine: Machine, paths: Iterable[str], timeout: float) -> list[ResolvedPath]:
     """Resolve the paths. Raises errors.Failed if a disk does not answer in time."""
     unique = list(dict.fromkeys(paths))
 
@@ -81,8 +81,9 @@ def look(machine: Machine, paths: Iterable[str], timeout: float) -> list[FoundPa
 
     if not unique:
         return []
-    lines = os.fsdecode(touch(machine, ", ".join(unique), resolve_all, timeout)).split("\0")
-    return [FoundPath(path, line[1:], line[0] == "+") for path, line in zip(unique, lines)]
+    lines = os.fsdecode(access_in_child(machine, ", ".join(unique), resolve_all,
+                                        timeout)).split("\0")
+    return [ResolvedPath(path, line[1:], line[0] == "+") for path, line in zip(unique, lines)]
 
 
 def _configured(settings: Settings) -> list[str]:

@@ -71,6 +71,6 @@ PRODUCT = DovecotProduct(
     name="Dovecot", agent=AGENT, services={NAME: SERVICE},
     units=("dovecot.socket", SERVICE.unit), users=("vmail",),
     files=("/etc/dovecot/*.conf", "/etc/dovecot/*.ext", "/etc/dovecot/conf.d/*"),
-    directories=("/var/vmail",), resource="dovecot_imapd", keeper=NAME,
+    directories=("/var/vmail",), resource="dovecot_imapd", version_service=NAME,
     package="dovecot-core", may_need=(MARIADB,),
     certificate_options=("ssl_cert", "(?:ssl_server_)?cert_file"))

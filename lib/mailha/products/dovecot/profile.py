@@ -19,7 +19,7 @@ _DAEMONS = ("imap", "pop3", "lmtp", "submission", "managesieve", "indexer-worker
 _TOOLS = ("dovecot-lda", "deliver")
 
 SERVICE = Service(
-    NAME, "dovecot.service", touches_data=True, serves_at_once=True, program="/usr/sbin/dovecot",
+    NAME, "dovecot.service", touches_data=True, ready_when_active=True, program="/usr/sbin/dovecot",
     configuration=CONFIGURATION, default_configuration=CONFIGURATION,
     helpers=[f"{home}/{name}" for home in _HOMES for name in _DAEMONS],
     tools=["/usr/bin/doveadm", *(f"{home}/{name}" for home in _HOMES for name in _TOOLS)],

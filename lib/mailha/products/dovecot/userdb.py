@@ -17,16 +17,16 @@ SOCKET = "auth-userdb"
 SERVICE = "service=lmtp"
 """Settings may differ by protocol, such as auth_username_format in Debian 13."""
 
-NOBODY = "no-such-user"
+UNKNOWN_USER = "no-such-user"
 
-OF_THE_SYSTEM = "system_groups_user"
+SYSTEM_USER_FIELD = "system_groups_user"
 """A field that only system users have."""
 
-FIRST = 20
+MAX_LINES = 20
 """The most lines that are read of a user list. Most users have the same settings."""
 
 
-class Unavailable(errors.Failed):
+class UserdbUnavailable(errors.Failed):
     """The user database does not answer, or reports a failure. Its server may be down."""
 
 
@@ -66,9 +66,10 @@ def _query(machine: Machine, path: str, request: str, timeout: float) -> list[li
                 line = connection.receive_line(left()).decode("utf-8", "replace")
                 answers.append(line.split("\t"))
                 if answers[-1][0] == "FAIL":
-                    raise Unavailable("Dovecot's user database does not answer")
-                if len(answers) > FIRST:
+                    raise UserdbUnavailable("Dovecot's user database does not answer")
+                if len(answers) > MAX_LINES:
                     break
     except ConnectionFailed as error:
-        raise Unavailable(f"Dovecot's user database does not answer: {error.reason}") from None
+        raise UserdbUnavailable(
+            f"Dovecot's user database does not answer: {error.reason}") from None
     return answers

@@ -22,9 +22,9 @@ from mailha.products.dovecot.userdb import SOCKET
 from mailha.services.data import NotMounted, require
 from mailha.services.parameters import disk_timeout
 from mailha.services.service import Listening, Service
-from mailha.services.validation import Examination
+from mailha.services.validation import Validation
 
-OWN_DISKS = ("/", "/var")
+SYSTEM_DISKS = ("/", "/var")
 """The mount points of a node's system disks."""
 
 OPENSSL = 5.0
@@ -39,12 +39,12 @@ def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
     if os.geteuid():
         return
     try:
-        yield from DovecotExamination(call, machine).findings()
+        yield from DovecotValidation(call, machine).findings()
     except errors.MailhaError as error:
         yield error
 
 
-class DovecotExamination(Examination):
+class DovecotValidation(Validation):
     """One check of whether this node can run Dovecot.
 
     settings: the output of doveconf, after configuration() has run.
@@ -57,7 +57,7 @@ class DovecotExamination(Examination):
     def service(self, name: str) -> Service:
         """Return Dovecot as a service, with its listeners."""
         settings = self.settings
-        return SERVICE._replace(listens=settings.listens(), asked=[
+        return SERVICE._replace(listens=settings.listens(), extra_banners=[
             *(Listening("lmtp", path, 0) for path in settings.lmtp_sockets()),
             Listening("connect", settings.socket(SOCKET), 0)])
 
@@ -93,7 +93,8 @@ class DovecotExamination(Examination):
             return b"some" if any(os.path.isfile(path) and os.path.getsize(path) for path in (
                 self._machine.root + file for file in files)) else b""
 
-        if files and not paths.touch(self._machine, files[0], has_users, disk_timeout(self._call)):
+        if files and not paths.access_in_child(self._machine, files[0], has_users,
+                                               disk_timeout(self._call)):
             yield errors.NotAllowedHere(
                 f"{' and '.join(files)} has no users, so every message would bounce",
                 remedy="copy it from the node where Dovecot ran, or add a user")
@@ -137,7 +138,7 @@ def mounted(call: Call, machine: Machine, directories: Iterable[str],
     """
     if not call.parameters["require_mount"]:
         return []
-    resolved = places.look(machine, [*directories, *mailboxes], disk_timeout(call))
+    resolved = places.resolve_paths(machine, [*directories, *mailboxes], disk_timeout(call))
     resolved = [entry for entry in resolved if entry.exists or entry.real not in places.SYSTEM]
     resolved = [entry for entry in resolved if entry.exists or entry.path in mailboxes] or resolved
     table = mounts.mounts(machine)
@@ -145,7 +146,7 @@ def mounted(call: Call, machine: Machine, directories: Iterable[str],
     on_system_disk: list[NotMounted] = []
     for place in resolved:
         mount = table.find(place.real)
-        if mount.mount_point in OWN_DISKS:
+        if mount.mount_point in SYSTEM_DISKS:
             on_system_disk.append(NotMounted(
                 f"mail is stored in {place.path}, on a system disk of this node ({mount.source} at "
                 f"{mount.mount_point})", remedy="let the cluster mount the mail disk there first "

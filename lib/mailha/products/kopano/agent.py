@@ -12,13 +12,13 @@ from mailha.agent.declaration import Agent, Parameter
 from mailha.agent.values import Choice, Path, Words
 from mailha.products.kopano.mailserver import Kopano
 from mailha.products.kopano.profile import (CONFIGURATION_DIRECTORY, DATA_DIRECTORY,
-                                            PROGRAM_DIRECTORY, SERVICES, USUAL)
+                                            DEFAULT_SERVICES, PROGRAM_DIRECTORY, SERVICES)
 from mailha.products.kopano.validation import findings
 from mailha.services.actions import actions
 from mailha.services.parameters import MANUAL_NODE, REQUIRE_MOUNT, require_stonith
 
 PARAMETERS = (
-    Parameter("services", Words(allowed=tuple(SERVICES)), default=" ".join(USUAL),
+    Parameter("services", Words(allowed=tuple(SERVICES)), default=" ".join(DEFAULT_SERVICES),
               short="services that this resource runs",
               long=f"""\
 The services that this resource runs, separated by spaces, in any order: {' '.join(SERVICES)}.

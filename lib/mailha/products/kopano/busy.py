@@ -17,10 +17,10 @@ from typing import Iterator
 
 from mailha.agent.declaration import Call
 from mailha.common import errors
-from mailha.node.files import of_resource, pack, unpack
+from mailha.node.files import pack, resource_path, unpack
 from mailha.node.machine import Machine
 from mailha.products.kopano.group import configuration_for_monitor
-from mailha.services.banners import BadGreetings
+from mailha.services.banners import BadBanners
 from mailha.services.service import Service
 
 DAGENT = "dagent"
@@ -31,7 +31,7 @@ DIRECTORY = "/run/mailha/kopano-busy"
 """Holds a file for each resource with a busy dagent: the time when that began, and its sessions."""
 
 # Promise: a busy dagent counts as hung if no session has ended for this many seconds.
-LONGEST = 600.0
+HUNG_AFTER = 600.0
 
 _TABLES = ("/proc/net/tcp", "/proc/net/tcp6")
 _LARGEST_TABLE = 1 << 26
@@ -41,7 +41,7 @@ _OPEN = ("01", "08")
 _WAITING = "0"
 
 
-def complaint(call: Call, machine: Machine, bad: BadGreetings) -> str:
+def describe_overload(call: Call, machine: Machine, bad: BadBanners) -> str:
     """Return a message if the dagent sends no banner because it is busy, otherwise "".
 
     bad: the services that failed the banner check.
@@ -54,7 +54,7 @@ def complaint(call: Call, machine: Machine, bad: BadGreetings) -> str:
         threads = _max_threads(call, machine)
         sessions = _connections(machine, dagent) - {_WAITING}
         if len(sessions) >= threads and _seconds_without_progress(call, machine, sessions,
-                                                                  threads) < LONGEST:
+                                                                  threads) < HUNG_AFTER:
             return (f"dagent is busy: {len(sessions)} LMTP sessions are open, and it serves "
                     f"{threads} at a time (lmtp_max_threads)")
     return ""
@@ -114,7 +114,7 @@ def _connections(machine: Machine, dagent: Service) -> set[str]:
 def _seconds_without_progress(call: Call, machine: Machine, sessions: set[str],
                               threads: int) -> float:
     """Return for how many seconds the monitors have seen no thread become free."""
-    path, now = of_resource(DIRECTORY, call.resource), machine.clock.monotonic()
+    path, now = resource_path(DIRECTORY, call.resource), machine.clock.monotonic()
     try:
         since, before = unpack(machine.files.read(path))
         duration = now - float(since)

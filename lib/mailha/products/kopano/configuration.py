@@ -17,7 +17,7 @@ from mailha.node.packages import Version
 from mailha.products.kopano import cfg, options
 from mailha.products.kopano.cfg import CfgSettings, Listener
 from mailha.products.kopano.profile import DATA_DIRECTORY
-from mailha.products.mariadb.database import Database
+from mailha.products.mariadb.database import DatabaseAddress
 
 _SECRETS = ("password", "secret", "_pass", "accesskey", "bindpw", "_passwd")
 _SOCKETS = {"statsd": ("statsd_listen", f"unix:{options.RUN}/statsd.sock")}
@@ -83,11 +83,11 @@ class ServiceConfiguration:
         """
         value = self._assigned.get(key, built_in)
         if value.startswith("$"):
-            raise self.wrong(key, f"'{value}' comes from the service's environment, which the "
-                             "agent cannot read", "write the value itself")
+            raise self.key_error(key, f"'{value}' comes from the service's environment, which the "
+                                 "agent cannot read", "write the value itself")
         return value
 
-    def wrong(self, key: str, problem: str, remedy: str) -> errors.NotAllowedHere:
+    def key_error(self, key: str, problem: str, remedy: str) -> errors.NotAllowedHere:
         """Return an error that names a key with its file and line."""
         assignment = self._settings.assigned.get(key)
         where = f"{assignment.path} line {assignment.line}" if assignment else self.path
@@ -151,16 +151,16 @@ class ServiceConfiguration:
 
     def _invalid_value(self, key: str, error: Invalid) -> errors.NotAllowedHere:
         problem, _, remedy = str(error).partition("; ")
-        return self.wrong(key, problem, remedy)
+        return self.key_error(key, problem, remedy)
 
     def _require_address(self, key: str, listeners: list[Listener]) -> None:
         """Reject "localhost", which only servers before 8.7 and the Python services resolve."""
         if any(listener.host == "localhost" for listener in listeners) \
                 and self.service not in options.IN_PYTHON \
                 and not (self.service == "server" and options.has_bind(self.version)):
-            raise self.wrong(key, f"kopano-{self.service} {self.version} accepts only numeric "
-                             "addresses and would not start",
-                             "write 127.0.0.1 instead of localhost")
+            raise self.key_error(key, f"kopano-{self.service} {self.version} accepts only numeric "
+                                 "addresses and would not start",
+                                 "write 127.0.0.1 instead of localhost")
 
     def warn(self, text: str) -> None:
         """Add a warning, once."""
@@ -204,7 +204,7 @@ class ServiceConfiguration:
                          for protocol, address, listen_port in server.endpoints
                          if protocol in (scheme, "tcp"))
         if not served:
-            self.warn(str(self.wrong(
+            self.warn(str(self.key_error(
                 "server_socket", f"kopano-server does not listen at {configured}, so "
                 f"kopano-{self.service} cannot work", f"use an address from {server.path}")))
 
@@ -236,13 +236,13 @@ class ServiceConfiguration:
             return (self.value("index_path", _INDEX_PATH),)
         return ()
 
-    def _database(self) -> Database:
+    def _database(self) -> DatabaseAddress:
         # MySQL's client library treats 0 and an empty value as the default port.
         port = self._old_port("mysql_port", "3306") \
             if self.value("mysql_port", "").strip("0") else 3306
-        return Database(self.value("mysql_host", "localhost") or "localhost", port,
-                        self.value("mysql_socket", ""), self.value("mysql_user", "root"),
-                        self.value("mysql_database", "kopano"))
+        return DatabaseAddress(self.value("mysql_host", "localhost") or "localhost", port,
+                               self.value("mysql_socket", ""), self.value("mysql_user", "root"),
+                               self.value("mysql_database", "kopano"))
 
 
 def load(machine: Machine, service: str, config_dir: str, version: Version) -> ServiceConfiguration:

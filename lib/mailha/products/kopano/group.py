@@ -50,7 +50,7 @@ def configuration_for_monitor(call: Call, machine: Machine, name: str
                               ) -> ServiceConfiguration | None:
     """Return the configuration of one service, None if it cannot be read."""
     try:
-        version = installed_version(call, machine, max(1.0, call.left() / 4))
+        version = installed_version(call, machine, max(1.0, call.time_left() / 4))
     except errors.MailhaError as error:
         call.log.warning(str(error))
         return None

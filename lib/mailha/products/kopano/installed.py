@@ -32,7 +32,7 @@ def installed_version(machine: Machine, timeout: float, path: str = SERVER) -> V
     if path == f"{PROGRAM_DIRECTORY}/{package}":
         try:
             version = packages.version(machine, package, _timeout(machine, deadline, 3) * 2)
-        except packages.PackagesSilent:
+        except packages.PackageQueryFailed:
             pass
     if version is not None:
         return version
@@ -59,7 +59,7 @@ def _parse(text: str, path: str) -> Version:
                 return Version(match.group(1).rstrip(".,").replace(",", "."))
             except errors.MailhaError:
                 break
-    raise errors.Failed(f"'{path} -V' prints '{errors.plain(text[:80])}' instead of a version",
+    raise errors.Failed(f"'{path} -V' prints '{errors.one_line(text[:80])}' instead of a version",
                         remedy="check that this program is really Kopano")
 
 

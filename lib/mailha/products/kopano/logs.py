@@ -116,7 +116,7 @@ def _sources(machine: Machine, service: Service, since: float, log_file: str, ou
     """Return the last lines of the service's own log, and of its output or the journal."""
     return [_tail(machine, log_file, since),
             _tail(machine, output, since) if output
-            else managers.lines(machine, service.unit, since) if service.unit else []]
+            else managers.journal_lines(machine, service.unit, since) if service.unit else []]
 
 
 def _parse_time(match: re.Match[str]) -> float | None:

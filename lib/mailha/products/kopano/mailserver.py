@@ -11,10 +11,10 @@ from mailha.node.machine import Machine
 from mailha.products.kopano import files, logs, monitor, profile, soap
 from mailha.products.kopano.configuration import ServiceConfiguration
 from mailha.products.kopano.group import configurations, installed_version, manager, service
-from mailha.products.kopano.validation import KopanoExamination
+from mailha.products.kopano.validation import KopanoValidation
 from mailha.products.mariadb import database
 from mailha.services import records, synchronous
-from mailha.services.evidence import Health
+from mailha.services.health import Health
 from mailha.services.mailserver import MailServer
 from mailha.services.managers import output_path
 from mailha.services.parameters import disk_timeout
@@ -25,7 +25,7 @@ from mailha.services.service import DIRECT, Group, Service
 # failed connections (max_connect_errors).
 FIRST_PAUSE, LONGEST_PAUSE = 1.0, 5.0
 # Seconds that one connection needs. No further attempt is made if less time is left.
-LEAST_FOR_DATABASE = 1.0
+MIN_FOR_DATABASE = 1.0
 # The fraction of the remaining time for setting the flags of the attachment directories. "files"
 # has 211 directories, and "files_v2" up to 65,793. 25,857 took 7 s on a busy machine.
 SHARE_OF_ATTACHMENTS = 0.1
@@ -56,7 +56,7 @@ class Kopano(MailServer):
         if call.is_probe:
             return records.without_others(call, machine, self.bare_group())
         try:
-            version = installed_version(call, machine, call.left() / 4)
+            version = installed_version(call, machine, call.time_left() / 4)
         except errors.MailhaError as error:
             call.log.warning(str(error))
             return self.bare_group()
@@ -73,10 +73,10 @@ class Kopano(MailServer):
                       for name in call.parameters["services"]],
                      call.parameters["optional_services"])
 
-    def examine(self) -> Group:
+    def validate(self) -> Group:
         """Return the group as this node would run it, and keep its configuration."""
-        validation = KopanoExamination(self.call, self.machine)
-        group = validation.examine()
+        validation = KopanoValidation(self.call, self.machine)
+        group = validation.validate()
         self._configurations = validation.configurations
         return group
 
@@ -94,7 +94,7 @@ class Kopano(MailServer):
         """Return the environment variables that Kopano's init scripts set."""
         return files.environment(self.machine)
 
-    def make_room(self, group: Group) -> None:
+    def prepare_start(self, group: Group) -> None:
         """Remove the files of dead services, and create the directory of the sockets."""
         try:
             files.clear(self.machine, group.services)
@@ -103,11 +103,11 @@ class Kopano(MailServer):
             self.call.log.warning(str(error))
         files.make_run_directory(self.machine)
 
-    def prepared(self) -> None:
+    def before_launch(self) -> None:
         """Make attachments synchronous before the first message arrives."""
         self._attachments_pending = not self._make_attachments_synchronous()
 
-    def end(self, group: Group) -> None:
+    def after_start(self, group: Group) -> None:
         """Make attachments synchronous if the server created their directory in this start."""
         if self._attachments_pending:
             self._make_attachments_synchronous()
@@ -117,14 +117,14 @@ class Kopano(MailServer):
         if "server" not in self._configurations:
             return True
         try:
-            return all([synchronous.write_at_once(self.machine, path, files.ATTACHMENT_LEVELS,
-                                                  self.call.left() * SHARE_OF_ATTACHMENTS)
+            return all([synchronous.enable(self.machine, path, files.ATTACHMENT_LEVELS,
+                                           self.call.time_left() * SHARE_OF_ATTACHMENTS)
                         for path in self._configurations["server"].data_paths])
         except errors.MailhaError as error:
             self.call.log.warning(str(error))
             return True
 
-    def wait(self, group: Group) -> bool:
+    def wait_for_dependencies(self, group: Group) -> bool:
         """Wait until the server's database responds. Return True if a retry was needed.
 
         A server that starts without its database gives up after 90 s. While it waits it has open
@@ -143,33 +143,33 @@ class Kopano(MailServer):
         while True:
             left = self.deadline - machine.clock.monotonic()
             try:
-                database.reach(machine, address, max(LEAST_FOR_DATABASE, min(10.0, left)))
+                database.probe(machine, address, max(MIN_FOR_DATABASE, min(10.0, left)))
                 return pause > FIRST_PAUSE
             except database.DatabaseUnreachable as error:
-                if machine.clock.monotonic() + pause + LEAST_FOR_DATABASE >= self.deadline:
+                if machine.clock.monotonic() + pause + MIN_FOR_DATABASE >= self.deadline:
                     waited = machine.clock.monotonic() - begin
-                    raise errors.BudgetSpent(f"{error.reason} (waited {waited:.0f} s for it)",
-                                             remedy=error.remedy) from None
+                    raise errors.ActionTimedOut(f"{error.reason} (waited {waited:.0f} s for it)",
+                                                remedy=error.remedy) from None
                 if pause == FIRST_PAUSE:
                     call.log.info(f"{error.reason}; waiting for it")
             next_try = machine.clock.monotonic() + pause
             while machine.clock.monotonic() < next_try:
-                records.give_way(machine, call.resource)
+                records.abort_if_stop_requested(machine, call.resource)
                 machine.clock.sleep(min(0.5, pause))
             pause = min(pause * 1.5, LONGEST_PAUSE)
 
-    def ask(self, service: Service, timeout: float) -> None:
+    def check_ready(self, service: Service, timeout: float) -> None:
         """Raise errors.Failed if the service is not ready yet.
 
         A server without its user plugin runs, but bounces the mail of all users. So the dagent must
         not start before the plugin is loaded.
         """
-        super().ask(service, timeout)
+        super().check_ready(service, timeout)
         if service.name != "server" or not service.pipes:
             return
         try:
             soap.log_on(self.machine, service.pipes[0], timeout)
-        except soap.UsersUnknown as error:
+        except soap.UserPluginFailed as error:
             message = logs.user_plugin_message(self.machine, service,
                                                **self._log_arguments(service))
             if logs.plugin_missing(message):
@@ -190,7 +190,7 @@ class Kopano(MailServer):
                 "output": output_path(self.call.resource, service)
                 if self.call.parameters["manager"] == DIRECT else ""}
 
-    def explain(self, service: Service, release: VersionCheck | None) -> str:
+    def explain_exit(self, service: Service, release: VersionCheck | None) -> str:
         """Return the last log message of a dead service, or raise a more specific error."""
         configuration = self._configurations.get(service.name)
         message = logs.last_message(self.machine, service, **self._log_arguments(service))
@@ -215,20 +215,20 @@ class Kopano(MailServer):
             monitor.shallow_check(self.call, self.machine, group, states)
         return None
 
-    def check_answers(self, group: Group, states: list[Health]) -> None:
+    def check_responses(self, group: Group, states: list[Health]) -> None:
         """Read banners, sample the server's threads, and at depth 20 check its user plugin."""
         monitor.deep_check(self.call, self.machine, group, states)
 
-    def must_go_on(self, state: Health) -> bool:
+    def must_not_interrupt(self, state: Health) -> bool:
         """Return True while the server is upgrading its database."""
         return state.service.name == "server" and any(
             self.machine.files.exists(f"/proc/{process.pid}/root{files.UPGRADE_LOCK}")
             for process in state.processes)
 
-    def tidy_up(self, group: Group) -> None:
+    def clean_up(self, group: Group) -> None:
         """Remove pid files and sockets of stopped services, within half of the time left."""
-        monitor.unusable_state(self.call, self.machine).end()
-        files.clear(self.machine, group.services, timeout=self.call.left() / 2)
+        monitor.unusable_timer(self.call, self.machine).reset()
+        files.clear(self.machine, group.services, timeout=self.call.time_left() / 2)
 
 
 def _runs_server(group: Group) -> bool:

@@ -23,18 +23,18 @@ from mailha.products.kopano import busy, soap
 from mailha.products.kopano.busy import DAGENT
 from mailha.products.kopano.group import configuration_for_monitor
 from mailha.products.mariadb import database
-from mailha.products.mariadb.database import Database
+from mailha.products.mariadb.database import DatabaseAddress
 from mailha.services import banners, restarts
-from mailha.services.banners import BadGreetings
-from mailha.services.evidence import Health
-from mailha.services.grace_period import Lasting
+from mailha.services.banners import BadBanners
+from mailha.services.grace_period import FaultTimer
+from mailha.services.health import Health
 from mailha.services.service import Group, Service
 
 # Calls in one sample of the server's threads. A random sample misses one dead thread of eight in
 # 2 % of the cases, so it takes two clean samples to end the state "database unusable".
 SAMPLE_SIZE = 30
 # The timeout of one sample, and the time that the monitor must have left to take one, in seconds.
-SAMPLE_TIMEOUT, LEAST_FOR_SAMPLE = 5.0, 3.0
+SAMPLE_TIMEOUT, MIN_FOR_SAMPLE = 5.0, 3.0
 # Services that do not respond, or refuse clients, when the database is down.
 BEHIND_DATABASE = ("server", "dagent")
 # Holds a file for each resource whose server cannot use a responding database, with the time when
@@ -42,7 +42,7 @@ BEHIND_DATABASE = ("server", "dagent")
 # is in maintenance mode.
 UNUSABLE_DIRECTORY = "/run/mailha/kopano-database"
 # Promise: in that state Kopano is restarted after UNUSABLE_FOR seconds, and not earlier.
-UNUSABLE_FOR, FORGOTTEN_AFTER = 60.0, 3600.0
+UNUSABLE_FOR, EXPIRES_AFTER = 60.0, 3600.0
 
 
 def deep_check(call: Call, machine: Machine, group: Group, states: list[Health]) -> None:
@@ -51,7 +51,7 @@ def deep_check(call: Call, machine: Machine, group: Group, states: list[Health])
     Raises errors.Degraded if the database is unreachable or only optional services do not respond,
     and errors.Failed if Kopano itself is at fault.
     """
-    services = [state.service for state in states if state.serves]
+    services = [state.service for state in states if state.is_ready]
     with _handle_unusable_database(call, machine):
         _check_services(call, machine, group, services)
         if call.check_level >= 20:
@@ -64,11 +64,11 @@ def shallow_check(call: Call, machine: Machine, group: Group, states: list[Healt
     The signs: an earlier monitor has found the database unusable, or clients wait for a dagent
     that should have free threads.
     """
-    services = [state.service for state in states if state.serves]
+    services = [state.service for state in states if state.is_ready]
     dagent = next((service for service in services if service.name == DAGENT), None)
     sessions = None if dagent is None else busy.sessions_if_stalled(call, machine, dagent)
     with _handle_unusable_database(call, machine):
-        if sessions is not None or unusable_state(call, machine).is_known():
+        if sessions is not None or unusable_timer(call, machine).is_running():
             _sample_server(call, machine, services)
     if dagent is not None and sessions is not None:
         _check_stalled_dagent(call, machine, group, dagent, sessions)
@@ -76,15 +76,15 @@ def shallow_check(call: Call, machine: Machine, group: Group, states: list[Healt
 
 def _check_services(call: Call, machine: Machine, group: Group, services: list[Service]) -> None:
     """Return if all banners are valid and every sampled server thread can use the database."""
-    bad = banners.greet(call, machine, services)
+    bad = banners.check_all(call, machine, services)
     # Sample before any banner is retried, because each 421 may leak a thread of the dagent.
     _sample_server(call, machine, services)
     database_responds = _needs_database(bad) and _check_database(call, machine)
-    overload = busy.complaint(call, machine, bad)
-    bad = banners.ask_again(call, machine, _without_dagent(bad) if overload else bad)
+    overload = busy.describe_overload(call, machine, bad)
+    bad = banners.retry(call, machine, _without_dagent(bad) if overload else bad)
     # The first count may have fallen between two sessions.
-    overload = overload or busy.complaint(call, machine, bad)
-    bad = restarts.greet_again(call, machine, group, _without_dagent(bad) if overload else bad)
+    overload = overload or busy.describe_overload(call, machine, bad)
+    bad = restarts.kill_and_retry(call, machine, group, _without_dagent(bad) if overload else bad)
 
     def explain(text: str) -> str:
         if database_responds and _needs_database(bad):
@@ -92,18 +92,18 @@ def _check_services(call: Call, machine: Machine, group: Group, services: list[S
             text += "; the database responds"
         return text
 
-    banners.judge(group, bad, explain)
+    banners.raise_if_bad(group, bad, explain)
     if overload:
         raise errors.Degraded(overload, remedy="other clients must wait; to keep sessions free, "
                               "set 'lmtp_destination_concurrency_limit = 8' in Postfix")
 
 
-def _needs_database(bad: BadGreetings) -> bool:
+def _needs_database(bad: BadBanners) -> bool:
     """Return True if an unreachable database could explain one of the bad banners."""
     return any(service.name in BEHIND_DATABASE for service, _ in bad)
 
 
-def _without_dagent(bad: BadGreetings) -> BadGreetings:
+def _without_dagent(bad: BadBanners) -> BadBanners:
     """Return the bad banners of the other services."""
     return [(service, error) for service, error in bad if service.name != DAGENT]
 
@@ -115,14 +115,14 @@ def _check_stalled_dagent(call: Call, machine: Machine, group: Group, dagent: Se
     sessions: its sessions before this check. A dagent that accepts connections may be waiting for
     the server, which depth 10 checks.
     """
-    bad = banners.greet(call, machine, [dagent])
+    bad = banners.check_all(call, machine, [dagent])
     if not bad or bad[0][1].cause != "timeout":
         return
-    bad = banners.ask_again(call, machine, bad)
+    bad = banners.retry(call, machine, bad)
     if bad and not busy.has_accepted(call, machine, dagent, sessions):
         # Without the database a new dagent would leak its threads too.
         _check_database(call, machine)
-        banners.judge(group, restarts.greet_again(call, machine, group, bad))
+        banners.raise_if_bad(group, restarts.kill_and_retry(call, machine, group, bad))
 
 
 def _sample_server(call: Call, machine: Machine, services: list[Service]) -> None:
@@ -131,12 +131,13 @@ def _sample_server(call: Call, machine: Machine, services: list[Service]) -> Non
     A timeout or another error proves nothing and changes nothing: the server may only be busy.
     """
     pipe = _pipe(services)
-    if pipe is None or call.left() < LEAST_FOR_SAMPLE:
+    if pipe is None or call.time_left() < MIN_FOR_SAMPLE:
         return
-    state = unusable_state(call, machine)
+    state = unusable_timer(call, machine)
     try:
-        for _ in range(2 if state.is_known() else 1):
-            soap.sample_threads(machine, pipe, min(SAMPLE_TIMEOUT, call.left() / 8), SAMPLE_SIZE)
+        for _ in range(2 if state.is_running() else 1):
+            soap.sample_threads(machine, pipe, min(SAMPLE_TIMEOUT, call.time_left() / 8),
+                                SAMPLE_SIZE)
     except soap.DatabaseUnusable:
         raise
     except soap.LogonRefused as error:
@@ -145,7 +146,7 @@ def _sample_server(call: Call, machine: Machine, services: list[Service]) -> Non
     except errors.Failed as error:
         call.log.debug(f"the sample of the server's threads is incomplete: {error.reason}")
     else:
-        state.end()
+        state.reset()
 
 
 @contextmanager
@@ -166,20 +167,20 @@ def _handle_unusable_database(call: Call, machine: Machine) -> Iterator[None]:
                                   remedy="see the logs of Kopano and the database") from None
         _reach(call, machine, address)
         reason = f"kopano-server responds, but cannot use {database.name_of(address)}"
-        state = unusable_state(call, machine)
+        state = unusable_timer(call, machine)
         duration = state.seconds()
         if duration < UNUSABLE_FOR:
             raise errors.Degraded(
                 f"{reason}, which is reachable; Kopano is restarted if this continues") from None
-        state.end()
+        state.reset()
         raise errors.Failed(
             f"{reason}, which has been reachable for {duration:.0f} s",
             remedy="Pacemaker restarts Kopano, which fixes this") from None
 
 
-def unusable_state(call: Call, machine: Machine) -> Lasting:
+def unusable_timer(call: Call, machine: Machine) -> FaultTimer:
     """Return the timer for the state in which the server cannot use a responding database."""
-    return Lasting(call, machine, UNUSABLE_DIRECTORY, call.resource, FORGOTTEN_AFTER)
+    return FaultTimer(call, machine, UNUSABLE_DIRECTORY, call.resource, EXPIRES_AFTER)
 
 
 def _check_database(call: Call, machine: Machine) -> bool:
@@ -193,15 +194,15 @@ def _check_database(call: Call, machine: Machine) -> bool:
     return address is not None
 
 
-def _reach(call: Call, machine: Machine, address: Database) -> None:
+def _reach(call: Call, machine: Machine, address: DatabaseAddress) -> None:
     """Raise errors.Degraded, and reset the timer, if the database is unreachable.
 
     Each call leaves a line in the database's log.
     """
     try:
-        database.reach(machine, address, min(10.0, max(1.0, call.left() / 4)))
+        database.probe(machine, address, min(10.0, max(1.0, call.time_left() / 4)))
     except database.DatabaseUnreachable as error:
-        unusable_state(call, machine).end()
+        unusable_timer(call, machine).reset()
         raise errors.Degraded(f"{error.reason}; Kopano recovers by itself when it is back",
                               remedy=error.remedy) from None
 
@@ -212,14 +213,14 @@ def _open_store(call: Call, machine: Machine, services: list[Service]) -> None:
     if pipe is None:
         return
     try:
-        soap.log_on(machine, pipe, min(15.0, max(1.0, call.left() / 2)))
-    except (soap.UsersUnknown, soap.ErrorAnswered) as error:
+        soap.log_on(machine, pipe, min(15.0, max(1.0, call.time_left() / 2)))
+    except (soap.UserPluginFailed, soap.UnexpectedSoapError) as error:
         # The server responds. A directory server that is down is down for the other node too, and
         # an unknown error may be caused by this request.
         raise errors.Degraded(error.reason, remedy=error.remedy) from None
     except soap.LogonRefused:
         pass        # the sample has logged it
-    except soap.ServerMute:
+    except soap.ServerUnresponsive:
         # The server also stops responding if the database host drops every packet.
         _check_database(call, machine)
         raise
@@ -231,7 +232,7 @@ def _pipe(services: list[Service]) -> str | None:
                  if service.name == "server" and service.pipes), None)
 
 
-def _database(call: Call, machine: Machine) -> Database | None:
+def _database(call: Call, machine: Machine) -> DatabaseAddress | None:
     """Return the address of the server's database, None if its configuration does not name one."""
     server = configuration_for_monitor(call, machine, "server")
     return None if server is None else server.database

@@ -11,7 +11,8 @@ from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.products.kopano import cfg, installed
 from mailha.products.kopano.agent import AGENT
-from mailha.products.kopano.profile import CONFIGURATION_DIRECTORY, DATA_DIRECTORY, SERVICES, USUAL
+from mailha.products.kopano.profile import (CONFIGURATION_DIRECTORY, DATA_DIRECTORY,
+                                            DEFAULT_SERVICES, SERVICES)
 from mailha.products.mariadb.product import PRODUCT as MARIADB
 from mailha.products.product import Accounts, Primitive, Product, Volume
 
@@ -57,8 +58,10 @@ class KopanoProduct(Product):
                   ) -> list[Primitive]:
         """Return the resource with the services that started at boot."""
         names = [name
-                 for name, service in SERVICES.items() if name in USUAL or service.unit in units]
-        return [self.primitive({} if set(names) == set(USUAL) else {"services": " ".join(names)})]
+                 for name, service in SERVICES.items() if name in DEFAULT_SERVICES
+                 or service.unit in units]
+        return [self.primitive({} if set(names) == set(DEFAULT_SERVICES)
+                               else {"services": " ".join(names)})]
 
     def accounts(self, machine: Machine, timeout: float) -> Accounts:
         """Report whether Kopano uses system accounts. It deletes users that no longer exist."""
@@ -90,5 +93,5 @@ PRODUCT = KopanoProduct(
     files=(f"{CONFIGURATION_DIRECTORY}/*.cfg",), directories=(DATA_DIRECTORY,),
     resource="kopano_services",
     new_user="'kopano-admin -c USER -P -e ADDRESS -f NAME' on the active node, as before.",
-    package="kopano-server", keeper="server", needs=(MARIADB,),
+    package="kopano-server", version_service="server", needs=(MARIADB,),
     certificate_options=("ssl_certificate_file", "server_ssl_key_file"))

@@ -20,7 +20,8 @@ _SERVER = ("server",)
 _CORE = (
     # Kopano's unit allows 60 s. The server cannot exit while its database hangs. During a database
     # upgrade it gets the whole timeout of the stop (Kopano.must_not_interrupt).
-    Service("server", "kopano-server.service", touches_data=True, stop_timeout=65, holds_up=True),
+    Service("server", "kopano-server.service", touches_data=True, stop_timeout=65,
+            blocks_others=True),
     # The index is on the data disk, and two writers corrupt it. With "--reindex" the program only
     # sends a request to the running daemon.
     Service("search", "kopano-search.service", _SERVER, touches_data=True,
@@ -55,5 +56,5 @@ SERVICES = {service.name: service for service in with_leaves((
       for service in _CORE), *_UNITS))}
 """Every service, as its package installs it."""
 
-USUAL = ("server", "spooler", "dagent", "monitor", "gateway", "ical")
+DEFAULT_SERVICES = ("server", "spooler", "dagent", "monitor", "gateway", "ical")
 """The default services, as in Kopano's whitepaper."""

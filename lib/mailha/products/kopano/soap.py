@@ -48,7 +48,7 @@ class ServerDead(errors.Failed):
     """No process listens on the server's socket."""
 
 
-class ServerMute(errors.Failed):
+class ServerUnresponsive(errors.Failed):
     """The server accepts connections but does not respond: it is hung, waiting or upgrading."""
 
 
@@ -60,11 +60,11 @@ class DatabaseUnusable(errors.Failed):
     """The server reports that it cannot use its database."""
 
 
-class ErrorAnswered(errors.Failed):
+class UnexpectedSoapError(errors.Failed):
     """The server returns an error number that this check does not know."""
 
 
-class UsersUnknown(errors.Failed):
+class UserPluginFailed(errors.Failed):
     """The server cannot use its user plugin, so it has no users."""
 
 
@@ -134,24 +134,24 @@ def _check(pipe_path: str, call: str, body: bytes) -> None:
         raise LogonRefused(f"kopano-server at {pipe_path} refuses root (0x{number:08x} at {call})",
                            remedy="add root to local_admin_users in server.cfg")
     if number is not None:
-        raise ErrorAnswered(f"kopano-server at {pipe_path} replies to {call} with error "
-                            f"0x{number:08x}", remedy="see its log")
+        raise UnexpectedSoapError(f"kopano-server at {pipe_path} replies to {call} with error "
+                                  f"0x{number:08x}", remedy="see its log")
     fault = element(body, "faultstring") or "an unrecognised response"
     raise errors.Failed(f"kopano-server at {pipe_path} replies to {call} with "
-                        f"'{errors.plain(fault[:200])}'", remedy="see its log")
+                        f"'{errors.one_line(fault[:200])}'", remedy="see its log")
 
 
 def _require_users(server: _Server, session: str) -> None:
     """Raise UserPluginFailed unless the server has loaded its user plugin."""
     try:
         body = server.call("getGroupListOfUser", (("ulSessionId", session), ("ulUserId", _SYSTEM)))
-    except ServerMute:
+    except ServerUnresponsive:
         # It has just opened the store, so it hangs in the plugin, perhaps on a directory server.
         body = b""
     except errors.Failed:
         return
     if not body or _error_number(body) == NOT_FOUND:
-        raise UsersUnknown(
+        raise UserPluginFailed(
             "kopano-server cannot use its user plugin: no user can log in, and all mail bounces",
             remedy="search its log for 'plugin', and check that the directory server responds")
 
@@ -201,8 +201,8 @@ class _Server:
         if error.cause in ("refused", "missing"):
             return ServerDead(f"kopano-server does not listen at {self._path}: {error.reason}")
         if error.cause == "timeout":
-            return ServerMute(f"kopano-server at {self._path} does not reply to {call} within "
-                              f"{self._timeout:.3g} s: it hangs, waits for its database, or "
-                              "upgrades it")
+            return ServerUnresponsive(f"kopano-server at {self._path} does not reply to {call} within "
+                                      f"{self._timeout:.3g} s: it hangs, waits for its database, or "
+                                      "upgrades it")
         return errors.Failed(f"the connection to kopano-server failed at {call}: {error.reason}",
                              remedy="see its log")

@@ -15,7 +15,7 @@ from mailha.products.kopano.group import configurations, installed_version, serv
 from mailha.services import synchronous
 from mailha.services.parameters import disk_timeout
 from mailha.services.service import Service
-from mailha.services.validation import Examination
+from mailha.services.validation import Validation
 
 # Services that connect to the server at their server_socket.
 _CLIENTS_OF_SERVER = ("spooler", "dagent", "monitor", "gateway", "ical")
@@ -28,19 +28,19 @@ def findings(call: Call, machine: Machine) -> Iterator[errors.MailhaError]:
 
     Validation does not require root, so a finding may be that a file cannot be read.
     """
-    validation = KopanoExamination(call, machine)
+    validation = KopanoValidation(call, machine)
     try:
         yield from validation.findings()
         loaded = validation.configurations
         for path in loaded["server"].data_paths if "server" in loaded else ():
-            if not synchronous.are_written_at_once(machine, path, disk_timeout(call)):
+            if not synchronous.is_enabled(machine, path, disk_timeout(call)):
                 call.log.warning(f"a power loss can empty recent messages: {path} is not written "
                                  "synchronously; the next start of the resource fixes that")
     except errors.MailhaError as error:
         yield error
 
 
-class KopanoExamination(Examination):
+class KopanoValidation(Validation):
     """Validates that this node can run Kopano.
 
     configurations: the configurations that could be read, by service.

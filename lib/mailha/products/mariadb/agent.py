@@ -11,19 +11,19 @@ from __future__ import annotations
 
 import shlex
 
-from mailha.agent.declaration import Action, Agent, Call, Parameter, take_over_parameters
+from mailha.agent.declaration import Action, Agent, Call, Parameter, reload_agent
 from mailha.agent.values import Name, Path
 from mailha.cluster import cib
 from mailha.common import errors
-from mailha.node.files import of_resource, pack, unpack
+from mailha.node.files import pack, resource_path, unpack
 from mailha.node.machine import Machine
 from mailha.products.mariadb import database, durability
-from mailha.products.mariadb.database import Database
+from mailha.products.mariadb.database import DatabaseAddress
 from mailha.products.mariadb.durability import Danger
-from mailha.services import data, disk_hang, evidence, managers, records, updating
-from mailha.services.evidence import STARTING, STOPPING
-from mailha.services.grace_period import Lasting
-from mailha.services.launch import Start
+from mailha.services import data, disk_hang, health, managers, records, updating
+from mailha.services.grace_period import FaultTimer
+from mailha.services.health import STARTING, STOPPING
+from mailha.services.launch import Launcher
 from mailha.services.mailserver import MailServer
 from mailha.services.managers import SystemdManager
 from mailha.services.service import SYSTEMD, Group, Service
@@ -35,18 +35,18 @@ USER = b"root"
 and for each connection that is closed without a login.
 """
 
-SERVICE = Service("mariadb", "mariadb.service", touches_data=True, stop_timeout=0, settle=0.0)
+SERVICE = Service("mariadb", "mariadb.service", touches_data=True, stop_timeout=0, min_uptime=0.0)
 
 BANNER_TIMEOUT = 10.0
 """The timeout for the server's banner in seconds. A healthy server takes milliseconds."""
 
-LONGEST_SILENCE = 300.0
+UNRESPONSIVE_LIMIT = 300.0
 """Seconds without a banner after which the monitor fails."""
 
-STOP_TIMEOUT_WHEN_SILENT = 60.0
+STOP_TIMEOUT_WHEN_HUNG = 60.0
 """The stop timeout of such a server in seconds. InnoDB survives SIGKILL like a power loss."""
 
-SILENCE_DIRECTORY = "/run/mailha/mariadb-silent"
+UNRESPONSIVE_DIRECTORY = "/run/mailha/mariadb-silent"
 """Holds a file for each resource whose server is unresponsive, with the time when that began."""
 
 SETTINGS_DIRECTORY = "/run/mailha/mariadb-settings"
@@ -62,28 +62,28 @@ def _start(call: Call, machine: Machine) -> None:
     An InnoDB recovery that exceeds the timeout is not interrupted, because it would begin again.
     The start then succeeds, and the monitor reports "degraded" until the server is ready.
     """
-    deadline = machine.clock.monotonic() + call.left()
-    lock = records.take(machine, call.resource, call.left() / 4)
+    deadline = machine.clock.monotonic() + call.time_left()
+    lock = records.lock(machine, call.resource, call.time_left() / 4)
     try:
-        records.forget_stop(machine, call.resource)
+        records.clear_stop_request(machine, call.resource)
         name = _unit(call)
-        unit = machine.systemd.units([name], timeout=call.left() / 4)[name]
+        unit = machine.systemd.units([name], timeout=call.time_left() / 4)[name]
         if unit.load in ("masked", "not-found"):
             raise errors.NotInstalled(f"the unit {name} is {unit.load} on this node",
                                       remedy="install MariaDB, or correct the parameter unit")
-        _unresponsive_timer(call, machine).end()
-        Lasting(call, machine, SETTINGS_DIRECTORY, call.resource).end()
+        _unresponsive_timer(call, machine).reset()
+        FaultTimer(call, machine, SETTINGS_DIRECTORY, call.resource).reset()
         # Use the unit's real name instead of an alias, so that systemd finds its guard.
         group = _group(call, machine, unit.name)
         manager = SystemdManager(machine, group)
         begin = machine.clock.wall()
-        manager.prepare(call.left() / 4)
+        manager.prepare(call.time_left() / 4)
         try:
-            Start(machine, group, manager, deadline=deadline, log=call.log,
-                  explain=lambda service: _first_error(machine, service.unit, begin),
-                  full_disk=lambda: _full_disk(call, machine)).run()
-        except errors.BudgetSpent as error:
-            [state] = evidence.look(machine, group, timeout=1.0, sockets=False)
+            Launcher(machine, group, manager, deadline=deadline, log=call.log,
+                     explain=lambda service: _first_error(machine, service.unit, begin),
+                     full_disk=lambda: _full_disk(call, machine)).run()
+        except errors.ActionTimedOut as error:
+            [state] = health.read_states(machine, group, timeout=1.0, sockets=False)
             if state.phase != STARTING or not state.processes:
                 raise
             call.log.warning(f"{error.reason}; startup continues in the background")
@@ -107,7 +107,8 @@ def _first_error(machine: Machine, unit: str, since: float) -> str:
                             "mounted", remedy=f"see 'systemctl status {shlex.quote(unit)}'")
     # The first error is the cause. Later ones are like "Unknown/unsupported storage engine:
     # InnoDB".
-    return next((line.partition("[ERROR] ")[2] for line in managers.lines(machine, unit, since)
+    return next((line.partition("[ERROR] ")[2]
+                 for line in managers.journal_lines(machine, unit, since)
                  if "[ERROR] " in line), "")
 
 
@@ -118,15 +119,15 @@ class MariaDB(MailServer):
         """Return the unit as a group of one service, with a short stop timeout if it hangs."""
         group = _group(self.call, self.machine)
         timer = _unresponsive_timer(self.call, self.machine)
-        if timer.is_known() and timer.seconds() >= LONGEST_SILENCE:
+        if timer.is_running() and timer.seconds() >= UNRESPONSIVE_LIMIT:
             return group._replace(services=[
-                service._replace(stop_timeout=STOP_TIMEOUT_WHEN_SILENT)
+                service._replace(stop_timeout=STOP_TIMEOUT_WHEN_HUNG)
                 for service in group.services])
         return group
 
-    def tidy_up(self, group: Group) -> None:
+    def clean_up(self, group: Group) -> None:
         """Reset the timer for an unresponsive server."""
-        _unresponsive_timer(self.call, self.machine).end()
+        _unresponsive_timer(self.call, self.machine).reset()
 
 
 def _stop(call: Call, machine: Machine) -> None:
@@ -144,7 +145,8 @@ def _check(call: Call, machine: Machine) -> None:
     Raises errors.NotRunning if the server is stopped, and errors.Failed if it has been unresponsive
     for too long. Raises errors.Degraded before that, and for any other fault of a running server.
     """
-    [state] = evidence.look(machine, _group(call, machine), timeout=call.left() / 3, sockets=False)
+    [state] = health.read_states(machine, _group(call, machine), timeout=call.time_left() / 3,
+                                 sockets=False)
     in_transition = state.phase in (STARTING, STOPPING)
     if not state.processes:
         if call.is_probe or state.unit is not None and not in_transition:
@@ -172,8 +174,8 @@ def _check_banner(call: Call, machine: Machine) -> None:
     """Return if the server responds. Raises errors.Degraded, and later errors.Failed."""
     socket = _socket(call, machine)
     try:
-        database.reach(machine, Database("localhost", 0, socket, "", ""),
-                       min(BANNER_TIMEOUT, call.left() / 2), user=USER)
+        database.probe(machine, DatabaseAddress("localhost", 0, socket, "", ""),
+                       min(BANNER_TIMEOUT, call.time_left() / 2), user=USER)
     except database.DatabaseUnreachable as error:
         if error.cause == "timeout":
             _report_unresponsive(call, machine, socket)
@@ -181,12 +183,12 @@ def _check_banner(call: Call, machine: Machine) -> None:
             raise errors.Degraded(
                 f"MariaDB is running but does not accept connections at {socket}",
                 remedy="if that is not its socket, set the parameter socket") from None
-    _unresponsive_timer(call, machine).end()
+    _unresponsive_timer(call, machine).reset()
 
 
 def _check_settings(call: Call, machine: Machine) -> None:
     """Raise errors.Degraded while the server has settings that lose acknowledged mail."""
-    path = of_resource(SETTINGS_DIRECTORY, call.resource)
+    path = resource_path(SETTINGS_DIRECTORY, call.resource)
     now = machine.clock.monotonic()
     try:
         queried_at, reason, remedy = unpack(machine.files.read(path))
@@ -211,23 +213,26 @@ def _find_danger(call: Call, machine: Machine) -> tuple[str, str]:
     """
     dangers: list[Danger] = []
     try:
-        settings = durability.running(machine, _socket(call, machine), call.left() / 4)
-        dangers = durability.examine(machine, settings, ["/"])
+        settings = durability.running(machine, _socket(call, machine), call.time_left() / 4)
+        dangers = durability.find_dangers(machine, settings, ["/"])
         if not dangers:
-            shared = durability.moving(machine, cib.read(machine, call.left() / 4))
-            dangers = durability.examine(machine, settings, shared)
+            shared = durability.cluster_directories(machine,
+                                                    cib.read(machine, call.time_left() / 4))
+            dangers = durability.find_dangers(machine, settings, shared)
     except errors.MailhaError as error:
         call.log.info(f"cannot check all settings of MariaDB: {error}")
-    return (f"{dangers[0].found}: {dangers[0].why}", dangers[0].remedy) if dangers else ("", "")
+    return (f"{dangers[0].setting}: {dangers[0].damage}", dangers[0].remedy) if dangers else ("",
+                                                                                              "")
 
 
 def _report_unresponsive(call: Call, machine: Machine, socket: str) -> None:
     """Raise errors.Degraded for an unresponsive server, and errors.Failed after the limit."""
     duration = _unresponsive_timer(call, machine).seconds()
     reason = f"MariaDB is running but has sent no banner at {socket} for {duration:.0f} s"
-    if duration >= LONGEST_SILENCE:
+    if duration >= UNRESPONSIVE_LIMIT:
         raise errors.Failed(reason, remedy="it hangs and is restarted")
-    raise errors.Degraded(reason, remedy=f"it is restarted after {LONGEST_SILENCE:.0f} s; see its "
+    raise errors.Degraded(reason,
+                          remedy=f"it is restarted after {UNRESPONSIVE_LIMIT:.0f} s; see its "
                                          "log, and check that its disk responds")
 
 
@@ -237,9 +242,9 @@ def _socket(call: Call, machine: Machine) -> str:
     return configured or next(filter(machine.files.exists, database.SOCKETS), database.SOCKETS[0])
 
 
-def _unresponsive_timer(call: Call, machine: Machine) -> Lasting:
+def _unresponsive_timer(call: Call, machine: Machine) -> FaultTimer:
     """Return the timer for an unresponsive server."""
-    return Lasting(call, machine, SILENCE_DIRECTORY, call.resource)
+    return FaultTimer(call, machine, UNRESPONSIVE_DIRECTORY, call.resource)
 
 
 def _unit(call: Call) -> str:
@@ -307,6 +312,6 @@ that exists of /run/mysqld/mysqld.sock (Debian), /var/lib/mysql/mysql.sock (RHEL
         Action("start", _start, timeout=900),
         Action("stop", _stop, timeout=300),
         Action("monitor", _monitor, timeout=100, interval=20),
-        Action("reload-agent", take_over_parameters, timeout=20),
+        Action("reload-agent", reload_agent, timeout=20),
     ),
 )

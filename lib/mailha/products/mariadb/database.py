@@ -57,7 +57,7 @@ _REMEDIES = {
 }
 
 
-class Database(NamedTuple):
+class DatabaseAddress(NamedTuple):
     """The address, user and name of a database. The password is deliberately not included."""
 
     host: str
@@ -76,7 +76,8 @@ class DatabaseUnreachable(errors.Failed):
     cause = ""
 
 
-def reach(machine: Machine, database: Database, timeout: float, *, user: bytes = USER) -> None:
+def probe(machine: Machine, database: DatabaseAddress, timeout: float, *,
+          user: bytes = USER) -> None:
     """Raise DatabaseUnreachable unless MySQL sends its banner at the database's address.
 
     user: the user name for the login, which has no password.
@@ -100,7 +101,7 @@ def reach(machine: Machine, database: Database, timeout: float, *, user: bytes =
     raise last_error
 
 
-def name_of(database: Database) -> str:
+def name_of(database: DatabaseAddress) -> str:
     """Return name and address of the database for a message."""
     host = f"[{database.host}]" if ":" in database.host else database.host
     where = database.socket if host == "localhost" and database.socket else \
@@ -108,7 +109,7 @@ def name_of(database: Database) -> str:
     return f"database '{database.name}' at {where}"
 
 
-def _endpoints(machine: Machine, database: Database, timeout: float) -> list[Endpoint]:
+def _endpoints(machine: Machine, database: DatabaseAddress, timeout: float) -> list[Endpoint]:
     """Return the addresses of the database, the best first.
 
     MySQL's client library treats "localhost" as the unix socket, and only then uses the socket
@@ -132,7 +133,7 @@ def _endpoints(machine: Machine, database: Database, timeout: float) -> list[End
                            "set mysql_host in server.cfg to its address") from None
 
 
-def _handshake(machine: Machine, database: Database, endpoint: Endpoint, deadline: float,
+def _handshake(machine: Machine, database: DatabaseAddress, endpoint: Endpoint, deadline: float,
                user: bytes, *, first: bool = True) -> None:
     """Read the banner, and close the connection in a way that MySQL does not count as an error.
 
@@ -200,7 +201,7 @@ def _error(packet: bytes) -> tuple[int, str]:
     """Return number and text of an error packet."""
     number = int.from_bytes(packet[1:3], "little")
     text = packet[9:] if packet[3:4] == b"#" else packet[3:]
-    return number, errors.plain(text[:300].decode("utf-8", "replace"))
+    return number, errors.one_line(text[:300].decode("utf-8", "replace"))
 
 
 class _Packets:
@@ -244,5 +245,5 @@ def _time_left(machine: Machine, deadline: float) -> float:
     return max(0.05, deadline - machine.clock.monotonic())
 
 
-def _unreachable(database: Database, problem: str, remedy: str) -> DatabaseUnreachable:
+def _unreachable(database: DatabaseAddress, problem: str, remedy: str) -> DatabaseUnreachable:
     return DatabaseUnreachable(f"{name_of(database)} cannot be reached: {problem}", remedy=remedy)

@@ -14,7 +14,7 @@ import os
 import re
 from typing import Iterable, Iterator, Mapping, NamedTuple, Sequence
 
-from mailha.cluster.cib import Cib, every
+from mailha.cluster.cib import Cib, all_resources
 from mailha.common import errors
 from mailha.node import mounts, paths
 from mailha.node.machine import Machine
@@ -61,8 +61,8 @@ TIMEOUT = 10.0
 class Danger(NamedTuple):
     """A dangerous setting: the setting with its location, the damage, and the remedy."""
 
-    found: str
-    why: str
+    setting: str
+    damage: str
     remedy: str
 
 
@@ -99,7 +99,8 @@ def _option(text: str) -> tuple[str, str]:
 
 # Dangerous settings
 
-def examine(machine: Machine, settings: Mapping[str, str], shared: Sequence[str]) -> list[Danger]:
+def find_dangers(machine: Machine, settings: Mapping[str, str],
+                 shared: Sequence[str]) -> list[Danger]:
     """Return the dangerous settings.
 
     shared: the directories that fail over with the data. They need not be mounted here.
@@ -128,14 +129,14 @@ def examine(machine: Machine, settings: Mapping[str, str], shared: Sequence[str]
     return dangers
 
 
-def moving(machine: Machine, cib: Cib) -> list[str]:
+def cluster_directories(machine: Machine, cib: Cib) -> list[str]:
     """Return the directories that the cluster mounts, on any node."""
-    return [*(directory for resource in every(cib) if resource.agent == FILESYSTEM
+    return [*(directory for resource in all_resources(cib) if resource.agent == FILESYSTEM
               for directory in resource.values("directory") if directory),
             *contents.directories(machine)]
 
 
-def elsewhere(machine: Machine, settings: Mapping[str, str]) -> list[str]:
+def outside_directories(machine: Machine, settings: Mapping[str, str]) -> list[str]:
     """Return the directories of PLACES that are not in the data directory."""
     directories = [os.path.dirname(settings[name]) if name == "log_bin"
                    else settings[name].rstrip("/")

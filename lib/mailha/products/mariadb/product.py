@@ -22,7 +22,7 @@ class MariadbProduct(Product):
                    resource: ManagedResource) -> dict[str, Unit]:
         """Return the unit that the parameter names."""
         unit = f"{resource.possible('unit')[0].removesuffix('.service')}.service"
-        return {self.keeper: machine.systemd.units([unit], timeout=timeout)[unit]}
+        return {self.version_service: machine.systemd.units([unit], timeout=timeout)[unit]}
 
     def databases(self, machine: Machine) -> list[str]:
         """Return the directories with the data, and with the logs that the data depends on.
@@ -31,7 +31,7 @@ class MariadbProduct(Product):
         """
         settings = self._settings(machine)
         directories = [settings.get("datadir", durability.DATA)]
-        outside = durability.elsewhere(machine, settings)
+        outside = durability.outside_directories(machine, settings)
         if outside:
             # Take only directories that the database owns: /var/log/mysql, but not /var/log.
             output = machine.children.run(
@@ -43,7 +43,7 @@ class MariadbProduct(Product):
             raise errors.Failed(f"the table {table} has a separate DATA DIRECTORY, which may be "
                                 "missing after a failover",
                                 remedy="dump it, drop it, and load it without DATA DIRECTORY")
-        for setting, why, remedy in durability.examine(machine, settings, directories):
+        for setting, why, remedy in durability.find_dangers(machine, settings, directories):
             raise errors.Failed(f"{setting}: {why}", remedy=remedy)
         return directories
 
@@ -51,8 +51,9 @@ class MariadbProduct(Product):
         """Return the settings in its configuration files that lose acknowledged mail."""
         settings = self._settings(machine)
         # Without a cluster it is not known yet which directories will fail over.
-        return durability.examine(machine, settings, durability.moving(machine, cib) if cib
-                                  else ["/"])
+        return durability.find_dangers(machine, settings,
+                                       durability.cluster_directories(machine, cib) if cib
+                                       else ["/"])
 
     @staticmethod
     def _settings(machine: Machine) -> dict[str, str]:
@@ -67,4 +68,4 @@ PRODUCT = MariadbProduct(
     name="MariaDB", agent=AGENT, services={SERVICE.name: SERVICE},
     units=(SERVICE.unit, "mysql.service", "mysqld.service"), users=("mysql",),
     files=("/etc/mysql/mariadb.conf.d/*.cnf",), directories=(durability.DATA,),
-    resource="mysqld", package="mariadb-server", keeper=SERVICE.name, has_mailboxes=False)
+    resource="mysqld", package="mariadb-server", version_service=SERVICE.name, has_mailboxes=False)

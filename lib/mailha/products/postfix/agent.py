@@ -24,7 +24,7 @@ INSTANCE, PLAIN = "postfix@-.service", "postfix.service"
 STANDBY = "mailha-postfix.service"
 """The unit that sends the standby's local mail while the mail service runs on the other node."""
 
-USUAL_QUEUE = "/var/spool/postfix"
+DEFAULT_QUEUE = "/var/spool/postfix"
 
 
 class Postfix(MailServer):
@@ -34,16 +34,16 @@ class Postfix(MailServer):
         """Return the unit as a group of one service."""
         try:
             unit = unit_name(self.machine.systemd.units([INSTANCE, PLAIN],
-                                                        timeout=self.call.left() / 4))
+                                                        timeout=self.call.time_left() / 4))
         except SystemdUnavailable:
             unit = PLAIN
-        return self._group(unit, USUAL_QUEUE)
+        return self._group(unit, DEFAULT_QUEUE)
 
-    def examine(self) -> Group:
+    def validate(self) -> Group:
         """Return the group for a start. Raises an error if Postfix cannot run on this node."""
         group = self.bare_group()
         unit = group.services[0].unit
-        state = self.machine.systemd.units([unit], timeout=self.call.left() / 4)[unit]
+        state = self.machine.systemd.units([unit], timeout=self.call.time_left() / 4)[unit]
         if state.load in ("masked", "not-found"):
             raise errors.NotInstalled(f"the unit {unit} is {state.load} on this node",
                                       remedy="install postfix, or "
@@ -63,7 +63,7 @@ class Postfix(MailServer):
         """Return True if the start has recorded the only service of the resource."""
         return recorded == {"postfix"}
 
-    def make_room(self, group: Group) -> None:
+    def prepare_start(self, group: Group) -> None:
         """Mount the queue of the mail service. Raises errors.Failed."""
         [local] = group.mount_points
         shared = self.call.parameters["queue_dir"]
@@ -71,39 +71,39 @@ class Postfix(MailServer):
             raise errors.Failed(f"{shared} is on the root file system, but the queue must move "
                                 "with the mail", remedy="mount the mail disk first, with a "
                                 "Filesystem resource and an order constraint")
-        timeout = self.call.left() / 4
+        timeout = self.call.time_left() / 4
         self.machine.children.run(["systemctl", "stop", STANDBY, group.services[0].unit],
                                   timeout=timeout, accept=(0, 5))
         queue.mount(self.machine, shared, local, timeout)
 
-    def end(self, group: Group) -> None:
+    def after_start(self, group: Group) -> None:
         """Start postfix.service, so that 'systemctl reload postfix' works, as certbot needs."""
         if group.services[0].unit == INSTANCE:
             self.machine.systemd.start(PLAIN)
 
-    def tidy_up(self, group: Group) -> None:
+    def clean_up(self, group: Group) -> None:
         """Unmount the queue, and let the node send its local mail again."""
         [local] = group.mount_points
         try:
             queue.unmount(self.machine, self.call.parameters["queue_dir"], local,
-                          self.call.left() / 2)
+                          self.call.time_left() / 2)
         except errors.Failed as error:
             self.call.log.warning(f"cannot restore the mounts of Postfix's queue: {error}")
         try:
             self.machine.children.run(["systemctl", "start", "--no-block", STANDBY],
-                                      timeout=self.call.left() / 2)
+                                      timeout=self.call.time_left() / 2)
         except ChildFailed as error:
             self.call.log.warning(f"mail from local programs is delayed: {error.reason}")
 
     def _group(self, unit: str, local: str, listens: Sequence[Listening] = ()) -> Group:
         return Group(self.call.resource, SYSTEMD, [Service(
             "postfix", unit, touches_data=True, leader="master", listens=listens,
-            serves_at_once=True)], mount_points=[local])
+            ready_when_active=True)], mount_points=[local])
 
 
 def unit_name(units: Mapping[str, Unit]) -> str:
     """Return the unit that runs Postfix itself. units: the states of INSTANCE and PLAIN."""
-    return INSTANCE if units[PLAIN].only_groups else PLAIN
+    return INSTANCE if units[PLAIN].is_wrapper else PLAIN
 
 
 AGENT = Agent(

@@ -22,7 +22,7 @@ SETTINGS = ("postconf", "-n", "-x")
 TIMEOUT = 2.0
 """Seconds for Postfix to print its settings."""
 
-ANSWER = 0.8
+RESOLVER_TIMEOUT = 0.8
 """Seconds for the resolver; all lists are queried in parallel."""
 
 # RFC 5782, 5: no list may contain these two entries.
@@ -88,12 +88,12 @@ def _resolve(machine: Machine, names: Sequence[str]) -> dict[str, list[str]]:
     def resolve_all() -> bytes:
         executor = ThreadPoolExecutor(len(names))
         futures = {executor.submit(addresses, name): name for name in names}
-        done = wait(futures, timeout=ANSWER).done
+        done = wait(futures, timeout=RESOLVER_TIMEOUT).done
         return json.dumps({futures[future]: future.result() for future in done}).encode()
 
     try:
         answers: dict[str, list[str]] = json.loads(
-            machine.children.bounded(resolve_all, timeout=ANSWER + TIMEOUT))
+            machine.children.bounded(resolve_all, timeout=RESOLVER_TIMEOUT + TIMEOUT))
     except ChildFailed:
         return {}
     return answers

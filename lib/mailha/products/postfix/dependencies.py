@@ -10,7 +10,7 @@ from typing import Iterator, Mapping, NamedTuple
 
 from mailha.common import errors
 from mailha.node.machine import Machine
-from mailha.products.postfix.instances import TIMEOUT, Instance, words
+from mailha.products.postfix.instances import TIMEOUT, PostfixInstance, words
 
 FILTER, POLICY, DELIVERY, TABLE = KINDS = ("filter", "policy", "delivery", "table")
 
@@ -36,7 +36,7 @@ class Dependency(NamedTuple):
 
 # Services
 
-def services(instance: Instance) -> list[Dependency]:
+def services(instance: PostfixInstance) -> list[Dependency]:
     """Return each service once. A service is optional only if all its uses are optional."""
     variants: list[Mapping[str, str]] = [{}, *instance.overrides.values()]
     uses = [dependency for overrides in variants
@@ -45,7 +45,7 @@ def services(instance: Instance) -> list[Dependency]:
     return list({dependency.address: dependency for dependency in uses}.values())
 
 
-def _dependencies(instance: Instance, settings: Mapping[str, str]) -> Iterator[Dependency]:
+def _dependencies(instance: PostfixInstance, settings: Mapping[str, str]) -> Iterator[Dependency]:
     for milter in words(f"{settings.get('smtpd_milters', '')} "
                         f"{settings.get('non_smtpd_milters', '')}"):
         address, action = _with_default(milter, settings.get("milter_default_action", ""))
@@ -99,7 +99,7 @@ def _nexthop(program: str, nexthop: str, settings: Mapping[str, str]) -> str:
     return f"{server[1]}:{server[2] or settings.get(f'{program}_tcp_port', '25')}"
 
 
-def connect(instance: Instance, address: str) -> socket.socket:
+def connect(instance: PostfixInstance, address: str) -> socket.socket:
     """Connect to a service. Raises OSError."""
     host, _, port = address.rpartition(":")
     if host and "/" not in address:
@@ -121,7 +121,7 @@ def connect(instance: Instance, address: str) -> socket.socket:
 
 # Tables
 
-def tables(instance: Instance) -> list[str]:
+def tables(instance: PostfixInstance) -> list[str]:
     """Return the tables that the administrator has configured. A default table may not exist."""
     explicit = {name: instance.settings.get(name, "") for name in sorted(instance.explicit)}
     return list(dict.fromkeys(
@@ -141,7 +141,7 @@ def _named_tables(settings: Mapping[str, str], all_settings: Mapping[str, str]) 
                 yield table[1]
 
 
-def look_up(machine: Machine, instance: Instance, table: str, key: str) -> bool:
+def look_up(machine: Machine, instance: PostfixInstance, table: str, key: str) -> bool:
     """Return True if a table has a key. Raises errors.Failed with postmap's error message."""
     # postmap exits with 1 both for "not found" and for an error.
     result = machine.children.run(instance.command("postmap", "-q", key, table), timeout=TIMEOUT,

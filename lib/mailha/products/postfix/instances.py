@@ -15,7 +15,7 @@ TIMEOUT = 15.0
 _BOOT_LINK = "/etc/systemd/system/multi-user.target.wants/postfix.service"
 
 
-class Instance(NamedTuple):
+class PostfixInstance(NamedTuple):
     """A running instance of Postfix.
 
     settings: all of main.cf, expanded.
@@ -55,7 +55,7 @@ def starts_at_boot(machine: Machine) -> bool:
     return machine.files.exists(_BOOT_LINK)
 
 
-def running(machine: Machine) -> list[Instance]:
+def running(machine: Machine) -> list[PostfixInstance]:
     """Return the instances that run here, the primary one first. Raises errors.Failed."""
     try:
         primary = _read(machine, "/etc/postfix")
@@ -69,7 +69,7 @@ def running(machine: Machine) -> list[Instance]:
         timeout=TIMEOUT, accept=(0, 1)).code]
 
 
-def _read(machine: Machine, directory: str) -> Instance:
+def _read(machine: Machine, directory: str) -> PostfixInstance:
     def postconf(option: str) -> str:
         return os.fsdecode(machine.children.run(["postconf", "-c", directory, option],
                                                 timeout=TIMEOUT).stdout)
@@ -77,7 +77,8 @@ def _read(machine: Machine, directory: str) -> Instance:
     return parse(directory, postconf("-x"), postconf("-n"), postconf("-xP"), postconf("-M"))
 
 
-def parse(directory: str, expanded: str, explicit: str, options: str, master: str) -> Instance:
+def parse(directory: str, expanded: str, explicit: str, options: str,
+          master: str) -> PostfixInstance:
     """Return an instance from the output of postconf with -x, -n, -xP and -M."""
     def pairs(text: str) -> dict[str, str]:
         return {name: value.strip() for line in text.splitlines()
@@ -87,8 +88,9 @@ def parse(directory: str, expanded: str, explicit: str, options: str, master: st
     for key, value in pairs(options).items():
         service, _, name = key.rpartition("/")
         overrides.setdefault(service, {})[name] = value
-    return Instance(directory, pairs(expanded), frozenset(pairs(explicit)), overrides,
-                    {row[0]: row[7] for row in map(str.split, master.splitlines()) if len(row) > 7})
+    return PostfixInstance(directory, pairs(expanded), frozenset(pairs(explicit)), overrides,
+                           {row[0]: row[7]
+                            for row in map(str.split, master.splitlines()) if len(row) > 7})
 
 
 def words(value: str) -> list[str]:

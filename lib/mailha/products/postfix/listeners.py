@@ -14,7 +14,7 @@ import socket
 from typing import Iterator, Mapping, NamedTuple
 
 from mailha.node.machine import Machine
-from mailha.node.sockets import ANYWHERE
+from mailha.node.sockets import ANY_ADDRESS
 from mailha.services.service import Listening
 
 SMTP = 25
@@ -75,7 +75,7 @@ def choose(master: str, settings: str) -> list[Listening]:
     sharing = [service for service in services if service.port == port]
     checked = [service for service in sharing if service.host in _LOOPBACK] or sharing
     return [Listening("smtp" if all(service.sends_banner() for service in checked) else "tcp",
-                      ANYWHERE, port)]
+                      ANY_ADDRESS, port)]
 
 
 def _services(master: str, settings: str) -> Iterator[InetService]:

@@ -11,7 +11,7 @@ from typing import NamedTuple, Sequence
 from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.products.postfix.dependencies import look_up
-from mailha.products.postfix.instances import TIMEOUT, Instance, words
+from mailha.products.postfix.instances import TIMEOUT, PostfixInstance, words
 
 MOST_DOMAINS = 30
 """The most domains that are looked up in tables. Those with the most recipients come first."""
@@ -22,7 +22,7 @@ NULL_SENDER = "MAILER-DAEMON"
 _UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 604800}
 
 
-class Waiting(NamedTuple):
+class QueuedMail(NamedTuple):
     """One recipient of a message. reason: why the last attempt failed, "" before the first one."""
 
     identifier: str
@@ -38,13 +38,13 @@ class Waiting(NamedTuple):
         return self.recipient.rpartition("@")[2]
 
 
-def read(machine: Machine, instance: Instance) -> list[Waiting]:
+def read(machine: Machine, instance: PostfixInstance) -> list[QueuedMail]:
     """Return each recipient of each queued message. Raises errors.Failed."""
     listing = machine.children.run(instance.command("postqueue", "-j"), timeout=TIMEOUT)
     try:
-        return [Waiting(message["queue_id"], message["queue_name"], message["arrival_time"],
-                        message["sender"], recipient["address"].lower(),
-                        recipient.get("delay_reason", ""))
+        return [QueuedMail(message["queue_id"], message["queue_name"], message["arrival_time"],
+                           message["sender"], recipient["address"].lower(),
+                           recipient.get("delay_reason", ""))
                 for line in listing.stdout.splitlines()
                 for message in [json.loads(os.fsdecode(line), strict=False)]
                 for recipient in message["recipients"]]
@@ -52,7 +52,8 @@ def read(machine: Machine, instance: Instance) -> list[Waiting]:
         raise errors.Failed("cannot parse the output of 'postqueue -j'") from None
 
 
-def local(machine: Machine, instance: Instance, candidates: Sequence[Waiting]) -> list[Waiting]:
+def local(machine: Machine, instance: PostfixInstance,
+          candidates: Sequence[QueuedMail]) -> list[QueuedMail]:
     """Return the mail for the domains that Postfix delivers itself."""
     elements = words(" ".join(instance.settings.get(name, "")
                               for name in ("mydestination", "virtual_mailbox_domains")))
@@ -66,7 +67,7 @@ def local(machine: Machine, instance: Instance, candidates: Sequence[Waiting]) -
     return [mail for mail in candidates if mail.domain in domains]
 
 
-def _matches(machine: Machine, instance: Instance, element: str, domain: str) -> bool:
+def _matches(machine: Machine, instance: PostfixInstance, element: str, domain: str) -> bool:
     """Return True if an element of a domain list matches: a name, a file or a table."""
     try:
         if element.startswith("/"):
@@ -78,12 +79,12 @@ def _matches(machine: Machine, instance: Instance, element: str, domain: str) ->
     return element.lower() == domain
 
 
-def retry(machine: Machine, instance: Instance, mail: Waiting) -> None:
+def retry(machine: Machine, instance: PostfixInstance, mail: QueuedMail) -> None:
     """Schedule the immediate delivery of a deferred message. Raises errors.Failed."""
     machine.children.run(instance.command("postqueue", "-i", mail.identifier), timeout=TIMEOUT)
 
 
-def retry_interval(instance: Instance) -> float:
+def retry_interval(instance: PostfixInstance) -> float:
     """Return the longest time between the first two delivery attempts, in seconds."""
     return _seconds(instance.settings.get("minimal_backoff_time", "")) \
         + _seconds(instance.settings.get("queue_run_delay", ""))

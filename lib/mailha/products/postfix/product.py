@@ -10,7 +10,7 @@ from mailha.common import errors
 from mailha.node.machine import Machine
 from mailha.node.packages import Version
 from mailha.node.systemd import Unit
-from mailha.products.postfix.agent import AGENT, INSTANCE, PLAIN, USUAL_QUEUE, unit_name
+from mailha.products.postfix.agent import AGENT, DEFAULT_QUEUE, INSTANCE, PLAIN, unit_name
 from mailha.products.postfix.settings import MAIN_CF, MASTER_CF
 from mailha.products.product import ManagedResource, Primitive, Product, Volume
 from mailha.services.service import Service
@@ -44,6 +44,7 @@ class PostfixProduct(Product):
 PRODUCT = PostfixProduct(
     name="Postfix", agent=AGENT, services={AGENT.name: Service(AGENT.name, PLAIN)},
     units=(INSTANCE, PLAIN), users=("postfix",),
-    files=(MAIN_CF, MASTER_CF), directories=(USUAL_QUEUE,),
-    resource="postfix", package="postfix", keeper=AGENT.name, has_mailboxes=False, any_number=True,
+    files=(MAIN_CF, MASTER_CF), directories=(DEFAULT_QUEUE,),
+    resource="postfix", package="postfix", version_service=AGENT.name, has_mailboxes=False,
+    any_uid=True,
     certificate_options=(r"\w*tls_cert_file", r"smtpd_tls_\w*cert_file", "smtpd_tls_chain_files"))

@@ -19,7 +19,7 @@ from typing import Callable, Iterator, Sequence
 from mailha.common import errors
 from mailha.node import mounts
 from mailha.node.machine import Machine
-from mailha.node.mounts import Table
+from mailha.node.mounts import MountTable
 from mailha.products.postfix import ownership
 from mailha.products.postfix.ownership import MAILDROP
 from mailha.services.contents import REHEARSAL
@@ -111,7 +111,7 @@ def _kept_parts(machine: Machine, local: str, timeout: float) -> list[str]:
                     .split("\0"))]
 
 
-def _socket_directories(local: str, table: Table) -> Iterator[str]:
+def _socket_directories(local: str, table: MountTable) -> Iterator[str]:
     """Yield the directories of the chroot with a socket, which may be bound through a link."""
     skipped = {*table.points(),
                *(f"{local}/{part}" for part in (*ownership.MESSAGES, MAILDROP, PRIVATE, "public"))}
@@ -122,7 +122,7 @@ def _socket_directories(local: str, table: Table) -> Iterator[str]:
             yield parent
 
 
-def _origin(table: Table, path: str) -> tuple[str, str]:
+def _origin(table: MountTable, path: str) -> tuple[str, str]:
     """Return the device that is visible at a path, and the path within its file system."""
     mount = table.find(path)
     inside = os.path.relpath(path, mount.mount_point)
@@ -164,7 +164,7 @@ def unmount(machine: Machine, shared: str, local: str, timeout: float) -> None:
             machine.children.run(["systemctl", "start", *units], timeout=timeout)
 
 
-def _is_ours(machine: Machine, table: Table, shared: str, local: str, timeout: float) -> bool:
+def _is_ours(machine: Machine, table: MountTable, shared: str, local: str, timeout: float) -> bool:
     """Return True if a start has mounted the file system that is visible at the queue directory."""
     if table.find(local).mount_point != local:
         return False

@@ -32,7 +32,7 @@ def find(machine: Machine, name: str, product_name: str | None, products: Sequen
     Raises errors.Failed if the name is invalid or unknown, if the resource runs a different
     product, or if its product cannot be determined.
     """
-    check_name(name)
+    validate_name(name)
     requested = next((product for product in products if product.agent.name == product_name), None)
     try:
         configuration = cib.read(machine, CIB_TIMEOUT)
@@ -45,7 +45,7 @@ def find(machine: Machine, name: str, product_name: str | None, products: Sequen
     agents = [product.type for product in products]
     resource = cib.find(configuration, name)
     if resource is None:
-        raise unknown(configuration, name, agents)
+        raise unknown_resource_error(configuration, name, agents)
     actual = next((product for product in products if product.type == resource.agent), None)
     if actual is None:
         raise errors.Failed(f"'{resource.identifier}' uses the agent {resource.agent}, which is "
@@ -68,7 +68,7 @@ def _only_installed(machine: Machine, error: CibUnreadable) -> Product:
                         remedy="give --product, or start the cluster on this node")
 
 
-def check_name(name: str) -> None:
+def validate_name(name: str) -> None:
     """Raise errors.Failed for an invalid resource name."""
     try:
         Name().parse(name)
@@ -76,12 +76,13 @@ def check_name(name: str) -> None:
         raise errors.Failed(str(error), remedy="give the name of a resource") from None
 
 
-def unknown(configuration: Cib, name: str, agents: Sequence[str]) -> errors.Failed:
+def unknown_resource_error(configuration: Cib, name: str, agents: Sequence[str]) -> errors.Failed:
     """Return the error for an unknown resource name, which may be the name of a group or clone.
 
     agents: the agents of the resources to suggest instead.
     """
-    contained = [resource for resource in cib.every(configuration) if name in resource.containers]
+    contained = [resource
+                 for resource in cib.all_resources(configuration) if name in resource.containers]
     if contained:
         element = configuration.by_id(name)
         kind = "group" if element is not None and element.tag == "group" else "clone"
@@ -97,7 +98,7 @@ def unknown(configuration: Cib, name: str, agents: Sequence[str]) -> errors.Fail
 def _suggest(configuration: Cib, agents: Sequence[str]) -> str:
     """Return a remedy that lists the resources of these agents."""
     names = [resource.identifier
-             for resource in cib.every(configuration) if resource.agent in agents]
+             for resource in cib.all_resources(configuration) if resource.agent in agents]
     return f"name {_one_of(names)}" if names else f"no resource uses {_one_of(agents)}"
 
 

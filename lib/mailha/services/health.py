@@ -19,7 +19,7 @@ from __future__ import annotations
 
 from typing import NamedTuple, Sequence
 
-from mailha.node.cgroups import usual
+from mailha.node.cgroups import default_path
 from mailha.node.machine import Machine
 from mailha.node.processes import Process
 from mailha.node.sockets import TcpListener, listens
@@ -27,7 +27,7 @@ from mailha.node.systemd import SystemdUnavailable, Unit
 from mailha.services.service import SYSTEMD, Group, Service
 
 # The phases of a service.
-SERVES = "serves"
+READY = "serves"
 STARTING = "starting"
 STOPPING = "stopping"
 BROKEN = "broken"
@@ -50,9 +50,9 @@ class Health(NamedTuple):
     processes: Sequence[Process] = ()
 
     @property
-    def serves(self) -> bool:
+    def is_ready(self) -> bool:
         """True if the service passed all checks."""
-        return self.phase == SERVES
+        return self.phase == READY
 
     @property
     def missing(self) -> bool:
@@ -71,8 +71,8 @@ class Health(NamedTuple):
             or self.unit.sub.startswith("auto-restart"))
 
 
-def look(machine: Machine, group: Group, *, timeout: float, sockets: bool = True,
-         leaders: bool = False) -> list[Health]:
+def read_states(machine: Machine, group: Group, *, timeout: float, sockets: bool = True,
+                leaders: bool = False) -> list[Health]:
     """Return the state of each service, in the order of the group.
 
     timeout: seconds for the queries to systemd.
@@ -91,7 +91,7 @@ def look(machine: Machine, group: Group, *, timeout: float, sockets: bool = True
     return states
 
 
-def pause(waited: float) -> float:
+def poll_interval(waited: float) -> float:
     """Return the seconds to wait before checking starting or stopping services again.
 
     Each check runs systemctl and scans /proc on a node that is already busy, so the interval grows
@@ -100,18 +100,18 @@ def pause(waited: float) -> float:
     return min(1.0, max(0.03, waited / 15))
 
 
-def whole(states: list[Health]) -> bool:
+def all_ready(states: list[Health]) -> bool:
     """Return True if every service is ready."""
-    return all(state.serves for state in states)
+    return all(state.is_ready for state in states)
 
 
-def complaint(states: list[Health]) -> str:
+def format_problems(states: list[Health]) -> str:
     """Return the problem of each service that is not ready, or "" if all are."""
     return "; ".join(f"{state.service.name}: {state.reason}"
-                     for state in states if not state.serves)
+                     for state in states if not state.is_ready)
 
 
-def nothing_lives(machine: Machine, group: Group, states: list[Health]) -> bool:
+def is_stopped(machine: Machine, group: Group, states: list[Health]) -> bool:
     """Return True if no process of the group runs, inside or outside its units."""
     if any(state.phase != DOWN for state in states):
         return False
@@ -135,7 +135,7 @@ def find_processes(machine: Machine, services: list[Service], *, tools: bool = F
     for service in services:
         for program in service.search:
             result[service.name] += [process for process in running.get(program.path, [])
-                                     if program.fits(process)]
+                                     if program.matches(process)]
     mains = {service.main: service.name for service in services if service.main}
     for main, processes in (machine.processes.find_java(mains) if mains else {}).items():
         result[mains[main]] += processes
@@ -159,7 +159,7 @@ def _check_units(machine: Machine, group: Group, timeout: float, leaders: bool) 
         for service in group.services:
             if service.unit in active:
                 state = _check_unit(machine, service, active[service.unit], leaders)
-                if state.serves:
+                if state.is_ready:
                     ready[service.name] = state
         unclear = [service.unit for service in group.services if service.name not in ready]
         if unclear:
@@ -176,7 +176,8 @@ def _check_units(machine: Machine, group: Group, timeout: float, leaders: bool) 
 def _check_unit(machine: Machine, service: Service, unit: Unit | None, leaders: bool) -> Health:
     """Return the state of a service that runs in a unit."""
     # Read the cgroup of an inactive unit too, because KillMode=process leaves processes behind.
-    path = usual(service.unit) if unit is None else unit.control_group or usual(unit.name)
+    path = default_path(service.unit) if unit is None else unit.control_group \
+        or default_path(unit.name)
     processes: list[Process] = []
     for process in map(machine.processes.read, machine.cgroups.processes(path)):
         if process is not None and process.alive:
@@ -254,7 +255,7 @@ def _check_processes(service: Service, unit: Unit | None, processes: list[Proces
     if stopped:
         return Health(service, BROKEN, f"process {stopped[0].pid} is stopped by a signal (state T)",
                       unit, processes)
-    return Health(service, SERVES, "", unit, processes)
+    return Health(service, READY, "", unit, processes)
 
 
 def _is_leader(service: Service, process: Process) -> bool:
@@ -269,14 +270,14 @@ def _check_sockets(machine: Machine, states: list[Health]) -> None:
     pipes: dict[str, list[int]] | None = None
     listeners: list[TcpListener] | None = None
     for number, state in enumerate(states):
-        if not state.serves:
+        if not state.is_ready:
             continue
         expected: list[tuple[str, set[int]]] = []
         if state.service.listens:
             if listeners is None:
                 listeners = machine.sockets.listeners()
-            cgroup = 0 if state.unit is None else machine.cgroups.number(
-                state.unit.control_group or usual(state.unit.name))
+            cgroup = 0 if state.unit is None else machine.cgroups.cgroup_id(
+                state.unit.control_group or default_path(state.unit.name))
             for address in state.service.listens:
                 matching = [listener for listener in listeners
                             if listens(listener, address.host, address.port)]

@@ -27,7 +27,7 @@ _SYSTEM_ERRORS = {
 }
 
 
-def failure_of(error: BaseException, action: str, log: Output) -> errors.MailhaError:
+def to_failure(error: BaseException, action: str, log: Output) -> errors.MailhaError:
     """Convert an exception to the MailhaError that the action reports.
 
     A MailhaError is returned unchanged. Any other exception is an internal error or a problem of
@@ -36,7 +36,7 @@ def failure_of(error: BaseException, action: str, log: Output) -> errors.MailhaE
     if isinstance(error, errors.MailhaError):
         return error
     kind = type(error).__name__
-    location = place_of(error)
+    location = location_of(error)
     if isinstance(error, MemoryError):
         return errors.Failed(f"{action} ran out of memory ({kind} at {location}): this machine is "
                              "low on memory, or the agent has a bug",
@@ -63,7 +63,7 @@ def _log_traceback(error: BaseException, log: Output) -> None:
     log.trace(f"{type(error).__name__}: {error}")
 
 
-def place_of(error: BaseException) -> str:
+def location_of(error: BaseException) -> str:
     """Return the file and line of the innermost mailha frame in the traceback."""
     location = "an unknown place"
     entry = error.__traceback__
@@ -75,7 +75,7 @@ def place_of(error: BaseException) -> str:
     return location
 
 
-def place_of_frame(frame: FrameType | None) -> str:
+def location_of_frame(frame: FrameType | None) -> str:
     """Return the file and line of the innermost mailha frame on the stack."""
     while frame is not None:
         name = frame.f_code.co_filename
