@@ -27,8 +27,8 @@ MAX_REASON = 128
 2.0, 2.1 and 3.0). Pacemaker logs little more, so a longer reason also goes to syslog, with its
 remedy."""
 
-FALLBACK_REASON = ("the agent failed and could not report the reason; this machine is probably out of "
-                   "memory or has too many open files")
+FALLBACK_REASON = ("the agent failed and could not report the reason; this machine is probably out "
+                   "of memory or has too many open files")
 """The exit reason if formatting the real reason fails."""
 
 SOCKET = "/dev/log"

@@ -75,8 +75,8 @@ def _dispatch(call: Call) -> None:
     resource = call.resource
     # The name is part of file names, and it is the only thing that distinguishes two resources.
     if not resource or resource[0] in ".-" or "/" in resource or not resource.isprintable():
-        raise errors.Failed(f"OCF_RESOURCE_INSTANCE is {quote_value(resource)}, which is not a valid "
-                            "resource name", remedy="set it when you call the agent by hand")
+        raise errors.Failed(f"OCF_RESOURCE_INSTANCE is {quote_value(resource)}, which is not a "
+                            "valid resource name", remedy="set it when you call the agent by hand")
     if call.action == "start":
         _require_parameters(call)
     # Only warn: a monitor or stop that failed because of a typo in the configuration would take

@@ -142,7 +142,7 @@ def _attempt(machine: Machine, settings: WatchSettings, alert: Alert, name: str)
     except ChildTimedOut:
         return DeliveryAttempt(name, False,
                                f"{path.title} did not accept the alert within {TIMEOUT:g} s; "
-                                            "check the server, DNS and the firewall")
+                               "check the server, DNS and the firewall")
     except ChildFailed as error:
         return DeliveryAttempt(name, False, str(error))
     return DeliveryAttempt(name, True, refused.decode())

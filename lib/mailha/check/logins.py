@@ -127,8 +127,8 @@ def _different_uids(logins: Mapping[str, Logins]) -> Iterator[Finding]:
     if differing:
         first = shlex.quote(differing[0])
         yield Finding("user-number", WARNING,
-                      f"{join_names(differing)} {'has' if len(differing) == 1 else 'have'} a different "
-                      "uid on each node", "After a failover they cannot open their mail.",
+                      f"{join_names(differing)} {'has' if len(differing) == 1 else 'have'} a "
+                      "different uid on each node", "After a failover they cannot open their mail.",
                       f"on the standby: usermod --uid N {first}, with the uid that 'id -u {first}' "
                       "shows on the active node")
 

@@ -93,7 +93,8 @@ def _cause(situation: Situation, needed: list[Resource], disabled: list[Resource
     if not status.quorate:
         return "there is no quorum", "start the missing nodes"
     if status.online and not usable:
-        return (f"{join_names(status.online)} {'is' if len(status.online) == 1 else 'are'} in standby",
+        return (f"{join_names(status.online)} {'is' if len(status.online) == 1 else 'are'} in "
+                "standby",
                 leave_standby(situation, status.online[0]))
     for name in (resource.identifier
                  for resource in needed if not status.places.get(resource.identifier)):

@@ -79,9 +79,10 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
         raise NegativeAnswer(f"{result.lost} acknowledged messages are lost")
     if refused:
         node = drill.group.node
-        raise NegativeAnswer(f"{node} is back, but the mail service refuses it. {'; '.join(refused)}",
-                             remedy=f"check the firewall of {drill.target}, and whether its Postfix "
-                             f"accepts mail from {node}")
+        raise NegativeAnswer(f"{node} is back, but the mail service refuses it. "
+                             f"{'; '.join(refused)}",
+                             remedy=f"check the firewall of {drill.target}, and whether its "
+                             f"Postfix accepts mail from {node}")
 
 
 def _ask_account(options: argparse.Namespace, server: str) -> DrillAccount:

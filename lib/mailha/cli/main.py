@@ -235,8 +235,9 @@ def perform(argv: Sequence[str], machine: Machine, screen: Terminal, program: st
         return INTERRUPTED
     # The only place that may catch everything: a traceback does not help an administrator.
     except Exception as error:
-        screen.error(f"internal error: {type(error).__name__} at {internal_error.location_of(error)}: "
-                     f"{error}; please report this bug to the authors of mailha")
+        screen.error(f"internal error: {type(error).__name__} at "
+                     f"{internal_error.location_of(error)}: {error}; please report this bug to the "
+                     "authors of mailha")
         return trouble
     if screen.failure:
         screen.error(f"the command succeeded, but cannot write to stdout: {screen.failure}")

@@ -147,7 +147,8 @@ def _raise_unless_passed(result: Proof) -> None:
     if result.counter_examples:
         data_at_risk = any(finding.severity == verdict.DATA for finding in result.counter_examples)
         raise NegativeAnswer("data are in danger after a fault; see above" if data_at_risk
-                             else "some resources do not recover automatically after a fault; see above")
+                             else "some resources do not recover automatically after a fault; see "
+                                  "above")
     if result.missed:
         raise errors.Failed(f"nothing was found, but {result.missed}",
                             remedy="allow more time with --limit")

@@ -120,7 +120,8 @@ def run(machine: Machine, terminal: Terminal, options: argparse.Namespace) -> No
     unfit = [verdict.path for verdict in verdicts if verdict.error is None and not verdict.fit]
     unknown = [verdict.path for verdict in verdicts if verdict.error is not None]
     if unfit:
-        raise NegativeAnswer(f"{len(unfit)} of {len(verdicts)} paths are unfit for Cyrus on this node: "
+        raise NegativeAnswer(f"{len(unfit)} of {len(verdicts)} paths are unfit for Cyrus on this "
+                             "node: "
                              + ", ".join(unfit))
     if unknown:
         raise errors.Failed(f"{len(unknown)} of {len(verdicts)} paths could not be checked: "

@@ -31,8 +31,8 @@ differences. With PATH, show how that path differs line by line, or why it is no
 ACTIONS = {"created": "would be created", "replaced": "would be replaced; a copy is kept",
            "deleted": "would be deleted; a copy is kept",
            "left alone": "exists only on the peer, was never replicated, and stays",
-           "withheld": "contains the peer's name or address, and stays; copy the correct version by "
-                       "hand"}
+           "withheld": "contains the peer's name or address, and stays; copy the correct version "
+                       "by hand"}
 
 
 def declare(verbs: _SubParsersAction[argparse.ArgumentParser]) -> None:

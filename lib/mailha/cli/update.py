@@ -90,8 +90,9 @@ def _is_agreed(machine: Machine, terminal: Terminal, options: argparse.Namespace
     if planned.is_empty:
         terminal.say("There is nothing to update, and no node needs a reboot.")
         if planned.differing:
-            terminal.warn(f"the nodes have different versions of {errors.join_names(planned.differing)}"
-                          ", and apt offers no update; compare 'apt-cache policy NAME' on both")
+            terminal.warn("the nodes have different versions of "
+                          f"{errors.join_names(planned.differing)}, and apt offers no update; "
+                          "compare 'apt-cache policy NAME' on both")
         return False
     _introduce(terminal, planned)
     for step in update.steps(machine, planned, options.ignore, lambda member: False):

@@ -92,8 +92,8 @@ def _fence(machine: Machine, resource: str, peers: set[str], fenced: FencedPeers
     if not mirrors.clone_of(configuration, resource):
         _log(resource, "is not a cluster resource, so the cluster promotes no other copy of it")
         return GONE
-    this_node, states = pacemaker.own_name(machine, QUERY_TIMEOUT), pacemaker.node_states(machine,
-                                                                                          QUERY_TIMEOUT)
+    this_node = pacemaker.own_name(machine, QUERY_TIMEOUT)
+    states = pacemaker.node_states(machine, QUERY_TIMEOUT)
     if sure:
         fenced.require_off(configuration, this_node, QUERY_TIMEOUT)
     others = [member.name for member in configuration.members() if member.name != this_node]

@@ -144,8 +144,9 @@ class Redfish:
         self._is_fresh = False
         target = _lookup(self._system, "Actions", RESET, "target")
         if not isinstance(target, str):
-            raise PowerCommandRefused(f"{self._name} does not offer {self._user_label} a reset action for "
-                                      f"{self._uri}", remedy="give the user the role Operator")
+            raise PowerCommandRefused(f"{self._name} does not offer {self._user_label} a reset "
+                                      f"action for {self._uri}", remedy="give the user the role "
+                                                                        "Operator")
         reset_type = "On" if on else "ForceOff"
         response = self._request("POST", target, {"ResetType": reset_type})
         if response.status == 400 and on and "ForceOn" in self._reset_types():

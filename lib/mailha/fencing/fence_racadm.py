@@ -171,8 +171,8 @@ class Racadm:
         reply = self._quoted(output) if output else "nothing"
         raise BadResponse(f"{self._address} did not report the power state: it replied {reply}",
                           transient=not _UNKNOWN.search(output),
-                          remedy="check that the BMC is a Dell iDRAC; for a chassis controller, set "
-                                 "module")
+                          remedy="check that the BMC is a Dell iDRAC; for a chassis controller, "
+                                 "set module")
 
     def set_power(self, on: bool) -> None:
         """Send a hard power-on or power-off command. Raises FencingFailed.
@@ -187,7 +187,8 @@ class Racadm:
             self._raise_known_error(output)
         if is_already or _REFUSED.search(output):
             # Not every firmware prints "already", so read the power state after any refusal.
-            raise PowerCommandRefused(f"{self._address} refused the power command: {self._quoted(output)}",
+            raise PowerCommandRefused(f"{self._address} refused the power command: "
+                                      f"{self._quoted(output)}",
                                       maybe_done=True)
         # Older DRACs print nothing on success (DRAC 4 User's Guide, serveraction). An unknown reply
         # is also not an error here, because the caller reads the power state next.

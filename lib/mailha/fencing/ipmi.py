@@ -335,7 +335,8 @@ class IpmiSession:
             raise BadResponse(f"{self._login.name} responds, but not with IPMI 2.0",
                               remedy="check that ip and ipport point to the BMC")
         raise NoResponse(f"{self._login.name} did not respond within {seconds:.1f} s",
-                         remedy="check the address, the firewalls, and that IPMI over LAN is enabled")
+                         remedy="check the address, the firewalls, and that IPMI over LAN is "
+                                "enabled")
 
     def _log_in(self) -> None:
         """Open a session, with mutual authentication by RAKP (13.15 to 13.24)."""
@@ -539,7 +540,8 @@ class IpmiSession:
                    errno.EPERM: "the firewall of this node blocks it"}
         return BmcUnreachable(f"cannot connect to {self._login.name}: "
                               f"{reasons.get(error.errno or 0) or error.strerror}",
-                              remedy="check ip, ipport, and that IPMI over LAN is enabled on the BMC")
+                              remedy="check ip, ipport, and that IPMI over LAN is enabled on the "
+                                     "BMC")
 
 
 def connect(settings: FenceSettings) -> IpmiSession:

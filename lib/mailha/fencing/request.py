@@ -108,8 +108,8 @@ def from_arguments(arguments: Sequence[str], options: Iterable[FenceOption]) -> 
             rest = pending if argument == "--" else [argument]
             if rest:
                 # fence_ipmilan ignores such arguments, so "fence_ipmilan -a bmc off" reboots.
-                raise InvalidOption("unexpected argument on the command line (not shown, because it "
-                                    "may be a password)", remedy="pass the action with -o")
+                raise InvalidOption("unexpected argument on the command line (not shown, because "
+                                    "it may be a password)", remedy="pass the action with -o")
         elif argument.startswith("--"):
             name, equals, value = argument[2:].partition("=")
             option = _find_option(names, name)
@@ -125,8 +125,8 @@ def from_arguments(arguments: Sequence[str], options: Iterable[FenceOption]) -> 
                                "this machine can see it; pass it on stdin")
     if "plug" in given.texts and names["plug"] in CONNECTION \
             and given.texts.get("port_as_ip") != "1":
-        raise InvalidOption("option plug: a BMC has no plugs; on the command line, use it only with "
-                            "--port-as-ip")
+        raise InvalidOption("option plug: a BMC has no plugs; on the command line, use it only "
+                            "with --port-as-ip")
     return given
 
 

@@ -263,8 +263,8 @@ class FenceCall:
         if self._settings is None:
             return FenceTimedOut(
                 f"reading the options timed out after {elapsed}: stdin was not closed")
-        return FenceTimedOut(f"{self._action} at {self._settings.address()} timed out after {elapsed}: "
-                             "the agent was blocked")
+        return FenceTimedOut(f"{self._action} at {self._settings.address()} timed out after "
+                             f"{elapsed}: the agent was blocked")
 
     def _report(self) -> None:
         """Log the summary line, and print the result or the reason."""

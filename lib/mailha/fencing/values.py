@@ -20,8 +20,8 @@ def parse_line(text: str) -> str:
     """Parse any printable text and strip surrounding spaces. Raises Invalid."""
     value = text.strip()
     if not value.isprintable():
-        raise Invalid(f"{quote_value(text)} contains an unprintable character or is not UTF-8, expected "
-                      "a line of text")
+        raise Invalid(f"{quote_value(text)} contains an unprintable character or is not UTF-8, "
+                      "expected a line of text")
     return value
 
 

@@ -121,8 +121,9 @@ class Children:
                 command=command, stdout=stdout, stderr=stderr)
         code = child.returncode
         if code not in accept:
-            raise ChildFailed(f"{format_command(command)} {describe_exit(code)}{_last_line(stderr or stdout)}",
-                              command=command, exit_code=code, stdout=stdout, stderr=stderr)
+            raise ChildFailed(
+                f"{format_command(command)} {describe_exit(code)}{_last_line(stderr or stdout)}",
+                command=command, exit_code=code, stdout=stdout, stderr=stderr)
         return ChildResult(code, stdout, stderr)
 
     def bounded(self, function: Callable[[], bytes], *, timeout: float) -> bytes:

@@ -65,8 +65,8 @@ def access_in_child(machine: Machine, path: str, work: Callable[[], bytes],
         return machine.children.bounded(work, timeout=timeout)
     except ChildTimedOut:
         raise DiskTimedOut(f"'{path}' did not respond within {timeout:g} s",
-                           remedy="check its disk or server: 'ps -eo pid,stat,wchan,args' shows the "
-                                  "processes that hang in state D") from None
+                           remedy="check its disk or server: 'ps -eo pid,stat,wchan,args' shows "
+                                  "the processes that hang in state D") from None
 
 
 def resolve(machine: Machine, path: str, *, timeout: float,

@@ -214,8 +214,8 @@ class Backup:
         deadline = clock.monotonic() + SERVING_TIMEOUT
         while running := self._running(self._check()):
             if clock.monotonic() > deadline:
-                raise errors.Failed(f"'{running[0]}' did not stop within {SERVING_TIMEOUT:.0f} s, so no "
-                                    "backup was made", remedy="'mailha why' shows the cause")
+                raise errors.Failed(f"'{running[0]}' did not stop within {SERVING_TIMEOUT:.0f} s, "
+                                    "so no backup was made", remedy="'mailha why' shows the cause")
             clock.sleep(POLL / 4)
         self._are_stopped = True
 

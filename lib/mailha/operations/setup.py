@@ -74,4 +74,5 @@ def prove(machine: Machine, here: SiteNode, site: Site) -> str:
                 remedy=finding.remedy or f"'mailha prove {cluster.DRAFT}' shows the details")
     return f"Pacemaker's scheduler has simulated {report.single} faults of this configuration: " \
         f"the data are never active on two nodes. The mail recovers automatically from " \
-        f"{report.single - report.with_outage} of them; 'mailha prove {cluster.DRAFT}' lists the others."
+        f"{report.single - report.with_outage} of them; 'mailha prove {cluster.DRAFT}' lists the " \
+        "others."

@@ -32,7 +32,8 @@ from mailha.steps.step import Step
 from mailha.steps.updating import PauseSync, Reboot, RequireMail, TakeOut, WaitForSync
 from mailha.steps.upgrades import Download, Install, UpgradeOffer
 
-MANUAL_REMEDY = "update each node by hand, between 'mailha maintenance on' and 'mailha maintenance off'"
+MANUAL_REMEDY = "update each node by hand, between 'mailha maintenance on' and 'mailha " \
+    "maintenance off'"
 
 READY_TIMEOUT = 900.0
 """Seconds for a returning standby to become ready to take over, including the DRBD resync."""

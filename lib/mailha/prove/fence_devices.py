@@ -48,8 +48,8 @@ def _without_device(configuration: ProvedConfiguration) -> Iterator[Hazard]:
     named = {name for device in all_devices if device.device for name in device.device.nodes or ()}
     unknown = sorted(named - {node.lower() for node in configuration.all_nodes})
     if disabled and len(disabled) == len(all_devices):
-        reason, remedy = f"{join_names(disabled)} {'are' if len(disabled) > 1 else 'is'} disabled " \
-            "(target-role=Stopped)", f"enable {join_names(disabled)}"
+        reason, remedy = f"{join_names(disabled)} {'are' if len(disabled) > 1 else 'is'} " \
+            "disabled (target-role=Stopped)", f"enable {join_names(disabled)}"
     else:
         reason = "it has no fence device" if len(unfenceable) == 1 else "they have no fence device"
         if unknown:
@@ -125,7 +125,8 @@ def _fence_race(configuration: ProvedConfiguration) -> Hazard:
     seconds = (15 if slow else 5) + max(
         _seconds(_base_delay(device, node)) for device in _devices_for(configuration, node))
     return Hazard(SERVICE, MUTUAL, "The nodes lose contact and fence each other, so both are down",
-                  f"pcmk_delay_base={seconds}s for {join_names(devices[node])}, so that {node} survives"
+                  f"pcmk_delay_base={seconds}s for {join_names(devices[node])}, so that {node} "
+                  "survives"
                   if is_separate else f"pcmk_delay_max={seconds}s for {join_names(devices[node])}",
                   "both fence at the same time")
 

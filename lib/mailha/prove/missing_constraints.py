@@ -121,8 +121,9 @@ def _before_disk(configuration: ProvedConfiguration, tied: dict[str, set[str]]) 
                             and {mount.name, mount.top} & order
                             for order in orders) for mount in mounts):
             yield Hazard(SERVICE, UNORDERED, f"{resource.name} may start before "
-                         f"{join_names([mount.name for mount in mounts])} is mounted: no constraint "
-                         "sets the order", f"an order: {mounts[0].name}, then {resource.name}",
+                         f"{join_names([mount.name for mount in mounts])} is mounted: no "
+                         "constraint sets the order", f"an order: {mounts[0].name}, then "
+                                                      f"{resource.name}",
                          f"{resource.name} has its data on it", frozenset((resource.name,)))
 
 

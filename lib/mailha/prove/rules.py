@@ -55,8 +55,8 @@ def _active_twice(configuration: ProvedConfiguration, start: World) -> Iterator[
     for subject, doubles in by_subject.items():
         names = frozenset(name for double in doubles for name in double.both)
         nodes = sorted({node for double in doubles for node in (double.old, double.new)})
-        story = f"With all nodes healthy, {join_names(nodes)} {'all' if len(nodes) > 2 else 'both'} " \
-            f"use {subject} ({join_names(sorted(names))})"
+        story = f"With all nodes healthy, {join_names(nodes)} " \
+            f"{'all' if len(nodes) > 2 else 'both'} use {subject} ({join_names(sorted(names))})"
         if any(configuration.resources[name].holds_data for name in names):
             yield Hazard(DATA, DOUBLED, f"{story}: they write to the same data",
                          "a single resource that is not cloned, or a cluster file system such as "

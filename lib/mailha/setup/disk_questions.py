@@ -101,7 +101,7 @@ class DiskQuestions:
         """
         if self.mirrored \
                 and all(drbd.has_metadata(host, list(map(disk.device, self.named[host.name])))
-                                 for host in self._hosts):
+                        for host in self._hosts):
             return
         if seconds and self._questions.is_unattended:
             # No administrator is waiting, so there is time for a longer scan.

@@ -130,8 +130,8 @@ class SiteQuestions:
         """Return the machine that runs the mail server now. Ask if both have one."""
         candidates = {node.name: node for node in self._nodes if surveys[node.name].title}
         if not candidates:
-            raise FatalError("neither machine runs a mail server: nothing listens for IMAP or POP3, "
-                             "except perhaps in a container",
+            raise FatalError("neither machine runs a mail server: nothing listens for IMAP or "
+                             "POP3, except perhaps in a container",
                              remedy="start the mail server, and run 'mailha setup' again")
         default = next(iter(candidates))
         if len(candidates) > 1 and not (self._reuse and self._questions.known("mail")):

@@ -11,11 +11,11 @@ ANSWER = "node-timeout"
 
 QUESTION = f"node timeout in seconds, 1 to {MAXIMUM}"
 
-EXPLANATION = "A node that does not respond within the node timeout is fenced. A failover takes the " \
-    "node timeout plus about 4 s, or plus 32 s with a watchdog, plus the start of databases and " \
-    "filters. With a short timeout, a node that only stalls is also fenced. Physical machines " \
-    f"need {PHYSICAL} s. Virtual machines need {VIRTUAL} s, because a busy host can pause them " \
-    "for seconds."
+EXPLANATION = "A node that does not respond within the node timeout is fenced. A failover takes " \
+    "the node timeout plus about 4 s, or plus 32 s with a watchdog, plus the start of databases " \
+    "and filters. With a short timeout, a node that only stalls is also fenced. Physical " \
+    f"machines need {PHYSICAL} s. Virtual machines need {VIRTUAL} s, because a busy host can " \
+    "pause them for seconds."
 
 
 def choose(terminal: Terminal, questions: Questions, default: int, *, reuse: bool) -> int:

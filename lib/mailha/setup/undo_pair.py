@@ -62,5 +62,5 @@ def follow(machine: Machine, terminal: Terminal) -> None:
                   f"{single.SCRIPT}. It does not need mailha."),
         ("The other machine:", f"its guards keep the site's services stopped. {disk} It still "
                                f"relays its local mail through {single_machine.address}. When you "
-                               f"retire it, delete its addresses from {programs.TRUSTED_TABLE}, if that "
-                               "file exists.")])
+                               f"retire it, delete its addresses from {programs.TRUSTED_TABLE}, if "
+                               "that file exists.")])

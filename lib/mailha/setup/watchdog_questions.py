@@ -23,9 +23,9 @@ ANSWER, SBD_DISK, SOFTDOG = "watchdog", "sbd-disk", "softdog"
 
 TIE_BREAKERS = {WITNESS: "the witness", DISK: "the sbd disk"}
 
-PAUSE_WARNING = "{} is a virtual machine, and its watchdog stops while it is paused. If the hypervisor " \
-    "is unreachable at that time, the other node takes over, and the paused node {} when it " \
-    "resumes. Never resume a paused node: power it off"
+PAUSE_WARNING = "{} is a virtual machine, and its watchdog stops while it is paused. If the " \
+    "hypervisor is unreachable at that time, the other node takes over, and the paused node {} " \
+    "when it resumes. Never resume a paused node: power it off"
 
 
 def validate_kind(text: str) -> str:
@@ -114,9 +114,9 @@ class WatchdogQuestions:
         watchdog.require_not_paused(self._site, self._nodes)
         for node in self._nodes:
             require_usable(node)
-        self._terminal.say(f"Note: a node that loses both the other node and {TIE_BREAKERS[kind]} resets "
-                           "itself, even if its mail services are healthy. A failover takes about "
-                           "30 s longer with the watchdog than with a BMC.")
+        self._terminal.say(f"Note: a node that loses both the other node and {TIE_BREAKERS[kind]} "
+                           "resets itself, even if its mail services are healthy. A failover takes "
+                           "about 30 s longer with the watchdog than with a BMC.")
         if virtual := next(filter(corosync.is_virtual, self._nodes), None):
             self._terminal.warn(PAUSE_WARNING.format(virtual.name, "causes a DRBD split brain"
                                                      if self._site.mirror else "destroys mail"))

@@ -169,7 +169,7 @@ def databases(machine: Machine, members: Sequence[Resource], site: Contents) -> 
     running = machine.children.run(
         ["systemctl", "list-units", "--plain", "--no-legend", "--full", "--state=running", "--",
          *(pattern for dump in DUMPS for pattern in dump.units)],
-         timeout=QUERY_TIMEOUT).stdout.decode()
+        timeout=QUERY_TIMEOUT).stdout.decode()
     units = {*(line.split()[0] for line in running.splitlines() if line.strip()),
              *(unit.name for unit in site.units if unit.daemon)}
     if site.group:      # the others belong to the machine

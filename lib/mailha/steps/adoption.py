@@ -141,8 +141,8 @@ class CopyDirectories(Step):
         free = int(self.node.run(f"df --output=avail --block-size=1M {place} | tail -n 1"))
         needed = data.size(self.node, list(adoption.sources), site.contents.machine)
         if free * 0.9 < needed < data.UNKNOWN:
-            raise errors.Failed(f"{errors.join_names(list(adoption.sources))} needs {needed} MiB, and "
-                                f"{place} has {free} MiB free", remedy="free space on the mail "
+            raise errors.Failed(f"{errors.join_names(list(adoption.sources))} needs {needed} MiB, "
+                                f"and {place} has {free} MiB free", remedy="free space on the mail "
                                 "disk, or answer that the directory belongs to the machine")
         adoption.start_time = data.clock(self.node)
         data.copy(self.node, adoption.sources, site.contents.machine)

@@ -206,9 +206,9 @@ class AddPostfix(Step):
                         timeout=units.STOP_TIMEOUT)
         for node in self._pair.nodes:
             node.query(f"systemctl disable --now {STANDBY}; mailha guards off {PRODUCT.resource}\n"
-                       "for unit in $(systemctl list-unit-files --plain --no-legend --state=enabled "
-                       f"{shlex.join(PRODUCT.units)} | cut -d ' ' -f 1); do systemctl start $unit; "
-                       "done", timeout=units.STOP_TIMEOUT)
+                       "for unit in $(systemctl list-unit-files --plain --no-legend "
+                       f"--state=enabled {shlex.join(PRODUCT.units)} | cut -d ' ' -f 1); do "
+                       "systemctl start $unit; done", timeout=units.STOP_TIMEOUT)
 
     def _load(self) -> None:
         """Add the running Postfix to the cluster, and copy its configuration to the standby."""

@@ -41,7 +41,7 @@ class CreateMirror(Step):
             if not answer.startswith("/"):
                 disk.make_volume(self.node, answer,
                                  min(disk.capacity(node, backing[node.name][number])
-                                                        for node in nodes))
+                                     for node in nodes))
             disk.require_free([self.node], names[0])
             # Erase an empty file system, too, or it would reappear on the mirrored disk.
             disk.erase(self.node, names[0])

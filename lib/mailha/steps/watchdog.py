@@ -120,7 +120,8 @@ def require_usable(node: SiteNode) -> None:
                             remedy="load its driver with the option nowayout=0")
     if others := [name for name in holders(node) if name != "sbd" or not settings(node)]:
         raise errors.Failed(
-            f"{errors.join_names(others)} holds the watchdog of {node.name}, and would keep feeding it",
+            f"{errors.join_names(others)} holds the watchdog of {node.name}, and would keep "
+            "feeding it",
             remedy="disable that program; for systemd set RuntimeWatchdogSec=0 in "
                    "/etc/systemd/system.conf, and run 'systemctl daemon-reexec'")
 

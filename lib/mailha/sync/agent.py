@@ -342,8 +342,8 @@ def _wait_for_sender(call: Call, machine: Machine) -> None:
         except errors.MailhaError:
             unit = _unit(call, machine)
         active = unit.active if unit else ""
-        if (active in ("failed", "inactive") and unit
-            and not unit.job) or call.time_left() < MIN_TIME_LEFT:
+        if (active in ("failed", "inactive") and unit and not unit.job) \
+                or call.time_left() < MIN_TIME_LEFT:
             try:
                 # systemd keeps exit codes only.
                 reason = os.fsdecode(machine.files.read(SyncPlaces(call.resource).ended))

@@ -36,7 +36,8 @@ OPEN = (CONFLICT, UNSENT, UNDELETED)
 DESCRIPTIONS = {REPLACED: "replaced", DELETED: "deleted",
                 CONFLICT: "changed on the standby",
                 UNSENT: "changed on the active node, but not sent before the failover",
-                UNDELETED: "deleted on the active node, but not sent before the failover, so it is back"}
+                UNDELETED: "deleted on the active node, but not sent before the failover, so it is "
+                           "back"}
 """The text for each reason. It describes a copy, or a file that still differs."""
 
 MAX_PER_PATH = 10

@@ -173,8 +173,9 @@ class Replica(threading.Thread):
             # Catch bugs too: if the thread ended, this peer would get no more changes.
             except Exception as error:
                 self._fail(error if isinstance(error, errors.MailhaError) else errors.Failed(
-                    f"internal error: {type(error).__name__} at {internal_error.location_of(error)}: "
-                    f"{error}", remedy="report it to the authors of mailha"))
+                    f"internal error: {type(error).__name__} at "
+                    f"{internal_error.location_of(error)}: {error}", remedy="report it to the "
+                                                                            "authors of mailha"))
                 with self._changed:
                     self._changed.wait_for(lambda: self._retry_now or self._stopping, pause)
                 pause = min(COMPARE_INTERVAL, 2 * pause)

@@ -377,8 +377,8 @@ def _without_quorum(now: SchedulerInput) -> OpenItem:
     text = f"Nothing starts on {present} without quorum"
     if not absent:
         return OpenItem("quorum", f"{text}. To see the votes, run", "corosync-quorumtool")
-    text += (f". These records do not show what runs on {join_names(absent)}: start the cluster there, "
-             "or repair the network")
+    text += (f". These records do not show what runs on {join_names(absent)}: start the cluster "
+             "there, or repair the network")
     if len(names) == 2 and membership(now.states.get(absent[0])) == LEFT:
         return OpenItem("quorum",
                         f"{text}. Only if you have verified that {absent[0]} has no power, "

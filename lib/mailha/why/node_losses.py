@@ -150,7 +150,8 @@ class LossAnalyzer:
             more.append(f"Corosync was stopped on {join_names(stopped)}.")
         if unknown:
             more.append(
-                f"No record shows what happened on {join_names(unknown)} after {time_of_day(since)}.")
+                f"No record shows what happened on {join_names(unknown)} after "
+                f"{time_of_day(since)}.")
         guess = "The cause may be a power failure, a reset or a crash" if crashed \
             else "The cause may be a power failure"
         more.append(f"{guess}. Check the BMC with --bmc {shlex.quote([*crashed, *unknown][0])}.")

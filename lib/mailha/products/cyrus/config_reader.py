@@ -38,7 +38,8 @@ def read_imapd(machine: Machine, path: str, timeout: float, partitions: str = ""
             raise       # an included file is missing
         raise ConfigurationMissing(error.reason,
                                    remedy="install and configure Cyrus on this node, or set "
-                                   "imapd_conf to its imapd.conf (--imapd-conf of 'mailha storage')") from None
+                                   "imapd_conf to its imapd.conf (--imapd-conf of 'mailha "
+                                   "storage')") from None
 
 
 def read_file(machine: Machine, path: str, timeout: float) -> bytes:
@@ -77,7 +78,8 @@ def _load(machine: Machine, table: MountTable, path: str) -> bytes:
                                    remedy="create it, or specify the right file") from None
     except PermissionError as error:
         raise ConfigurationForbidden(f"cannot read {path}: {error.strerror}",
-                                     remedy="run this as root, or make the file readable for root") from None
+                                     remedy="run this as root, or make the file readable for "
+                                            "root") from None
     except OSError as error:
         raise ConfigurationUnusable(f"cannot read {path}: {error.strerror}",
                                     remedy="check that it is a regular file") from None

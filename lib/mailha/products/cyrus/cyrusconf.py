@@ -274,7 +274,8 @@ def _entry(section: str, text: str, path: str, number: int) -> MasterEntry:
     entry = MasterEntry(section, text[:end], {}, path, number)
     if not end or text[end:end + 1] not in ("", *_BLANKS):
         raise ConfigurationUnusable(
-            f"{entry.place} does not begin with an alphanumeric name: '{errors.one_line(text[:60])}'",
+            f"{entry.place} does not begin with an alphanumeric name: "
+            f"'{errors.one_line(text[:60])}'",
             remedy="correct it; Cyrus exits on this line")
     rest = text[end:].strip(_BLANKS)
     while rest:

@@ -159,7 +159,8 @@ class MailboxRepair:
         Raises errors.MailhaError and OSError, and then leaves the mailbox as it is.
         """
         if set(mailbox.name) & set("*%"):
-            raise NotRepairable("its name contains a wildcard, so reconstruct would match others, too",
+            raise NotRepairable("its name contains a wildcard, so reconstruct would match others, "
+                                "too",
                                 remedy="rename it, or restore it from a backup")
         with LockedIndex(f"{mailbox.directory}/{index.NAME}") as locked:
             is_damaged = locked.is_damaged()

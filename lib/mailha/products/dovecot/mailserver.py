@@ -129,12 +129,13 @@ class Dovecot(MailServer):
         refused = [name for name in names if name not in users]
         if refused and not users:
             raise errors.NotAllowedHere(
-                f"Dovecot rejects mail for {errors.join_names(refused)}, although its user database "
-                "lists them, so that mail would bounce", remedy="check auth_username_format in "
-                "'doveconf -n', also in 'protocol lmtp', where Debian 13 strips the domain")
+                f"Dovecot rejects mail for {errors.join_names(refused)}, although its user "
+                "database lists them, so that mail would bounce", remedy="check "
+                "auth_username_format in 'doveconf -n', also in 'protocol lmtp', where Debian 13 "
+                "strips the domain")
         if refused:
-            self.call.log.warning(f"Dovecot rejects mail for {errors.join_names(refused)}, although "
-                                  "its user database lists them")
+            self.call.log.warning(f"Dovecot rejects mail for {errors.join_names(refused)}, "
+                                  "although its user database lists them")
         return users
 
     def _stop_now(self, service: Service) -> None:

@@ -201,8 +201,8 @@ class _Server:
         if error.cause in ("refused", "missing"):
             return ServerDead(f"kopano-server does not listen at {self._path}: {error.reason}")
         if error.cause == "timeout":
-            return ServerUnresponsive(f"kopano-server at {self._path} does not reply to {call} within "
-                                      f"{self._timeout:.3g} s: it hangs, waits for its database, or "
-                                      "upgrades it")
+            return ServerUnresponsive(f"kopano-server at {self._path} does not reply to {call} "
+                                      f"within {self._timeout:.3g} s: it hangs, waits for its "
+                                      "database, or upgrades it")
         return errors.Failed(f"the connection to kopano-server failed at {call}: {error.reason}",
                              remedy="see its log")

@@ -233,7 +233,7 @@ def _report_unresponsive(call: Call, machine: Machine, socket: str) -> None:
         raise errors.Failed(reason, remedy="it hangs and is restarted")
     raise errors.Degraded(reason,
                           remedy=f"it is restarted after {UNRESPONSIVE_LIMIT:.0f} s; see its "
-                                         "log, and check that its disk responds")
+                          "log, and check that its disk responds")
 
 
 def _socket(call: Call, machine: Machine) -> str:
