@@ -1,31 +1,31 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The library that the agents of mailha share. Each package imports only those above it:
+"""The library of mailha. Each package imports only the packages above it in this list:
 
+common      errors, and the decoding of text files
 node        this machine: commands, systemd, processes, sockets, files, mounts, disks, packages
-agent       what an OCF agent is: parameters, meta-data, timeout, the one reason, exit codes
-cluster     what Pacemaker says, the guard that asks it, the table of fence agents
-services    a group of services as one resource: start, stop, monitor, evidence, guards, records
-kopano, cyrus, bluemind, dovecot, mariadb, postfix
-                one package a product: agent, configuration, checks
-fencing     verified power off and on, and the controllers that do it
-sync        configuration that follows the active node
-prove       the faults of any Pacemaker cluster, played before they happen
-why         what happened in any Pacemaker cluster, and what caused it
-product     what the administrator's commands know of a product; products: one line for each
+agent       the frame of an OCF agent: loading, parameters, metadata, timeout, exit reason
+cluster     Pacemaker and Corosync: configuration, status, fence devices, the agent fencing-guard
+services    a group of services as one resource: start, stop, monitor, guards, records
+fencing     the fence agents: power control with a verified result
+sync        config-sync: the replication of configuration from the active node
+products    one package for each mail server, MTA or database; a table of the other programs
+prove       the simulation of faults, for every Pacemaker cluster
+why         the analysis of past incidents, for every Pacemaker cluster
 site        the model of a pair, the inventory of its site, and the two agents that run a site
-flow        whether mail flows: one probe of its whole path
-alerts      when an alert is sent, and how it leaves the cluster
-check       whether a cluster is safe now: what its nodes and Pacemaker say, and the rules
-status      the state of the pair on one screen, as JSON and as metrics
-drill       a failover on purpose, with messages all the while
-steps       what can be done to a node, each with done() and apply(); the runner
-operations  setup, the move of a site, its extension: a list of steps each
-cli         the tool mailha: one module a command
+flow        the probe of the mail path
+alerts      the rules for alerts, and their delivery
+check       the facts that are collected from a running cluster, and the rules about them
+status      the state of the pair as text, JSON and metrics
+drill       a test failover with test messages
+steps       the changes to a node, each with done() and apply(); the runner
+console     the administrator's terminal: output, progress and questions
+operations  switchover, update, backup and the other tasks: a list of steps each
+setup       the questions and the phases of `mailha setup`
+cli         the tool mailha: options and printing, one module for each command
 
-mailha.agent.loading knows in which module each agent is declared.
+The commands and the agents are the interface of mailha. These modules may change in any release.
 
-Of the many timeouts, users rely on a dozen. The word "Promise" stands beside each of them:
-grep -rn Promise: lib
+Users rely on a dozen of the many timeouts. Each of those is marked: grep -rn Promise: lib
 """
 
 __version__ = "0.3.0"

@@ -88,8 +88,8 @@ def run(name: str) -> None:
     except Exception as error:      # a mix of two releases can raise any exception
         failure = error
     try:
-        quiet, limit = (QUIET_PERIOD, MAX_WAIT) if failure is None else (RECENT,
-                                                                         _max_upgrade_wait())
+        quiet, limit = (QUIET_PERIOD, MAX_WAIT) if failure is None \
+            else (RECENT, _max_upgrade_wait())
         if _has_changed(quiet) and not _is_shortage(failure) \
                 and time.monotonic() < start_time() + limit:
             _reexecute(start_time() + limit)

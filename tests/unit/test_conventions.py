@@ -1,0 +1,46 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The library keeps its layout, and the vocabulary of Postfix's and Pacemaker's manuals."""
+
+import re
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+import mailha
+
+LIBRARY = Path(mailha.__file__).parent
+SOURCES = {path.relative_to(LIBRARY): path.read_text() for path in LIBRARY.rglob("*.py")}
+PACKAGES = re.findall(r"^([a-z]+)  ", mailha.__doc__, re.MULTILINE)
+
+# Names of findings, JSON keys and old options keep such words, so only prose is matched.
+AVOID = {
+    r"\b(a|the|each) letter\b(?!\")": "message",
+    r"\bnode with the mail\b|\bpassive node\b": "active node, standby",
+    r"(?<= )changeover\b": "failover, switchover",
+    r"\b(a|the|its) (neighbour|greeting)\b": "companion service, banner",
+    r"\b(somebody|whoever|anew)\b|(?<= )nobody(?= [a-z]+s\b)": "the administrator, again",
+    r"(?<= )(examine|mend|settle)s?\b": "validate, repair, decide",
+    r"\bfor (each|found) in (?!\*)|\b(found|said) = ": "a name for what the variable holds",
+}
+
+
+def test_every_module_is_in_a_listed_package():
+    assert {path.parts[0] for path in SOURCES} == {*PACKAGES, "__init__.py"}
+
+
+def test_packages_import_only_packages_listed_before_them():
+    assert [(str(path), imported) for path, source in SOURCES.items() if len(path.parts) > 1
+            for imported in re.findall(r"^\s*from mailha\.(\w+)", source, re.MULTILINE)
+            if PACKAGES.index(imported) > PACKAGES.index(path.parts[0])] == []
+
+
+def test_class_names_are_unique():
+    names = Counter(re.findall(r"^class ([A-Z]\w*)", "\n".join(SOURCES.values()), re.MULTILINE))
+    assert [name for name, count in names.items() if count > 1] == []
+
+
+@pytest.mark.parametrize("pattern, better", AVOID.items(), ids=AVOID.values())
+def test_vocabulary(pattern, better):
+    assert [f"{path}: {match[0]}" for path, source in SOURCES.items()
+            for match in re.finditer(pattern, source)] == [], f"write: {better}"
