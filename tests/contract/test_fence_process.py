@@ -31,8 +31,8 @@ import os, sys, time
 sys.path.insert(0, {str(CHECKOUT / "lib")!r})
 from mailha.fencing import deadline, fence_ipmi, run, transition
 from mailha.fencing.declaration import FenceAgent
-from mailha.fencing.failures import OrderRefused
-deadline.WHOLE = deadline.LOOK = {seconds}
+from mailha.fencing.failures import PowerCommandRefused
+deadline.ACTION_TIMEOUT = deadline.READ_TIMEOUT = {seconds}
 deadline.RESERVE = 0.1
 transition.SPACING = 0.05
 {more}
@@ -84,7 +84,7 @@ def test_whatever_hangs_the_process_ends_at_its_deadline_with_a_reason(tmp_path,
 
 
 @pytest.mark.parametrize("order, code, reason", [
-    ("pass", 0, ""), ("raise OrderRefused('192.0.2.7 refuses')", 1, "192.0.2.7 refuses\n")])
+    ("pass", 0, ""), ("raise PowerCommandRefused('192.0.2.7 refuses')", 1, "192.0.2.7 refuses\n")])
 def test_a_session_that_cannot_be_ended_does_not_change_the_result(tmp_path, order, code, reason):
     done = run(make(tmp_path, f"def refuse(self, on):\n    {order}\nSession.set_power = refuse\n"
                     "Session.close = lambda self: time.sleep(1000)", seconds=3.0))

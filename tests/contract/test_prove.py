@@ -330,7 +330,7 @@ def test_only_what_is_worse_and_not_accepted_is_told(sandbox: Sandbox) -> None:
     sandbox.path("/old").write_text(old)
     new = old + ("pcs resource create address IPaddr2 ip=192.0.2.10 --group service\n"
                  "pcs resource op remove address monitor\n")
-    more = prove(sandbox, new, "--than", "/old", "--junit", "/junit.xml", code=1)
+    more = prove(sandbox, new, "--baseline", "/old", "--junit", "/junit.xml", code=1)
     assert found(more) == {"service unwatched crash:address@alice"} and more["known"]
     suite = ElementTree.fromstring(sandbox.path("/junit.xml").read_text())
     assert [each.get("name") for each in suite if len(each)] == ["crash:address@alice"]

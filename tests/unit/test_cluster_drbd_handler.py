@@ -6,7 +6,7 @@ from __future__ import annotations
 import re
 
 import pytest
-from fake_machine import FakeMachine, Finished
+from fake_machine import ChildResult, FakeMachine
 
 from mailha.cluster import drbd_handler
 
@@ -41,9 +41,9 @@ class Cluster:
         monkeypatch.setattr(drbd_handler.syslog, "syslog", self.said.append)
         answer = self.machine.children.answer
         answer(["/usr/sbin/crm_node"], stdout=b"alice\n")
-        answer(["drbdsetup", "status"], function=lambda ran: Finished(
+        answer(["drbdsetup", "status"], function=lambda ran: ChildResult(
             0, STATUS.format(self.role, self.disk, self.peer_disk).encode()))
-        answer(["/usr/sbin/crmadmin"], function=lambda ran: Finished(
+        answer(["/usr/sbin/crmadmin"], function=lambda ran: ChildResult(
             0, b"Controller on bob in state S_NOT_DC: ok" if self.answers else b""))
         answer(["/usr/sbin/cibadmin"], function=self._cibadmin)
 
@@ -54,8 +54,8 @@ class Cluster:
         elif "--delete" in ran.argv:
             self.constraints = ""
         elif "//node_state" in ran.argv:
-            return Finished(0, STATES.format(self.bob).encode())
-        return Finished(0, CIB.format(constraints=self.constraints, version=self.version).encode())
+            return ChildResult(0, STATES.format(self.bob).encode())
+        return ChildResult(0, CIB.format(constraints=self.constraints, version=self.version).encode())
 
     def fence(self):
         return drbd_handler.fence(self.machine, "mail", {"bob.example.com"})
