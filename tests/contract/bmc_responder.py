@@ -1,16 +1,15 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A controller that misbehaves as it is told to: IPMI 2.0 over LAN, small and our own.
+"""A small IPMI 2.0 over LAN server that simulates a BMC with configurable faults.
 
-ipmi_sim is a controller that works. What a fence agent has to survive are those that do not, and
-those that speak cipher suite 17, which ipmi_sim does not. This one runs in a sandbox:
+ipmi_sim simulates only a working BMC, and lacks cipher suite 17. A fence agent must also handle
+faulty BMCs and that suite. Run this program in a sandbox:
 
-    bmc_responder.py '{"port": 6231, "ignore_orders": true}'
+    bmc_responder.py '{"port": 6231, "ignore_commands": true}'
 
-It prints "ready" and serves until it is killed. What happens goes to the file `log`, one JSON
-object a line, with the time of the monotonic clock: power changes, readings, orders, logins,
-closings, and in each line how many datagrams have been taken and sent. Needs python3-cryptography,
-for AES only.
+It prints "ready" and serves until it is killed. It writes one JSON object per event to the file
+`log`: power changes, readings, power commands, logins and logouts. Each object has the monotonic
+time and the number of datagrams received and sent. Needs python3-cryptography, for AES only.
 """
 
 from __future__ import annotations
@@ -38,40 +37,40 @@ DEFAULTS: Dict[str, Any] = {
     "users": {"admin": ["secret", 4]},     # name: password, highest privilege
     "kg": "",                   # hexadecimal
     "suites": [17, 3],
-    "ipmi15": False,            # knows no IPMI 2.0
-    "silent": False,            # says nothing at all
-    "echo": False,              # says what it hears
-    "garbage": False,           # says noise instead of answers
+    "ipmi15": False,            # does not support IPMI 2.0
+    "silent": False,            # never replies
+    "echo": False,              # sends each datagram back
+    "garbage": False,           # replies with random bytes
     "stop_after": "",           # event after which it stops itself with SIGSTOP
-    "forget_after": "",         # event after which it forgets its sessions, once
-    "reset_after": "",          # event after which it forgets them and is deaf for a while, once
-    "deaf_for": 1.5,
-    "forget_always": False,     # forgets after every such event
-    "ignore_orders": False,     # says OK and does nothing
-    "off_takes": 0.0,           # seconds from the order to the deed
-    "lie": [],                  # what the first readings say, whatever the power is
+    "forget_after": "",         # event after which it drops its sessions, once
+    "reset_after": "",          # event after which it drops them and stops responding, once
+    "reset_takes": 1.5,         # seconds for which it does not respond after the reset
+    "forget_always": False,     # drops its sessions after every forget_after event
+    "ignore_commands": False,   # acknowledges a power command and does nothing
+    "off_takes": 0.0,           # seconds from the command until the power is off
+    "false_readings": [],       # results of the first readings, whatever the power state is
     "refuse_off_when_off": False,
-    "order_code": 0, "order_code_times": 1000000,
+    "command_code": 0, "command_code_times": 1000000,
     "reading_code": 0, "reading_code_times": 1000000,
     "reading_length": 4,
     "privilege_code": 0, "privilege_code_times": 1000000,
-    "slow": 0.0,                # seconds that every answer takes
-    "loss": 0.0, "seed": 1,     # part of the datagrams lost, each way
-    "no_room": 0,               # how many logins find no free session
-    "slots": 0,                 # sessions that it has, begun ones included; 0 for enough
-    "slow_steps": {},           # payload of a login -> seconds in which it does nothing else
-    "open_status": {},          # cipher suite -> status with which it refuses that
-    "ignores_strangers": False,     # says nothing to a user whom it does not know
-    "greeting_code": 0, "greeting_code_times": 1000000,
-    "password_bytes": 20,       # how much of a password it keeps
-    "last_step_once": False,    # its answer to RAKP 3 gets lost, and it takes no second copy
-    "twice": False,             # sends every answer twice
+    "slow": 0.0,                # delay of every reply in seconds
+    "loss": 0.0, "seed": 1,     # fraction of the datagrams that is lost, in each direction
+    "no_room": 0,               # number of logins that find no free session
+    "slots": 0,                 # maximum of sessions, including half-open ones; 0: no limit
+    "slow_steps": {},           # payload type of a login step -> seconds for which it blocks
+    "open_status": {},          # cipher suite -> status with which it refuses the suite
+    "ignore_unknown_users": False,
+    "capabilities_code": 0, "capabilities_code_times": 1000000,
+    "password_bytes": 20,       # length to which it truncates a password
+    "last_step_once": False,    # its reply to RAKP 3 is lost, and it ignores a repeated RAKP 3
+    "twice": False,             # sends every reply twice
     "ignore_close": False,
 }
 
 HASHES: Dict[int, Tuple[Callable[..., Any], int]] = {17: (hashlib.sha256, 16),
                                                      3: (hashlib.sha1, 12)}
-"""Cipher suite -> hash, and bytes of it that are sent."""
+"""Cipher suite -> hash function, and the number of digest bytes that are sent."""
 
 ALGORITHMS = {(3, 4, 1): 17, (1, 1, 1): 3}
 HEADER = b"\x06\x00\xff\x07"
@@ -79,7 +78,7 @@ GUID = bytes(range(16))
 
 
 class Session:
-    """A session, from "open session" on."""
+    """An IPMI session, from the "open session" request on."""
 
     def __init__(self, number: int, console: int, suite: int, sender: Any) -> None:
         self.number = number
@@ -98,99 +97,100 @@ class Session:
 
 
 class Responder:
-    """The controller."""
+    """The simulated BMC."""
 
-    def __init__(self, more: Dict[str, Any]) -> None:
-        unknown = set(more) - set(DEFAULTS)
+    def __init__(self, overrides: Dict[str, Any]) -> None:
+        unknown = set(overrides) - set(DEFAULTS)
         if unknown:
             raise SystemExit(f"unknown settings: {unknown}")
-        self.how = {**DEFAULTS, **more}
-        self.power = self.how["power"]
+        self.settings = {**DEFAULTS, **overrides}
+        self.power = self.settings["power"]
         self.sessions: Dict[int, Session] = {}
-        self.chance = random.Random(self.how["seed"])
-        self.later: List[Tuple[float, int, Callable[[], None]]] = []
-        self.ticket = 0
-        self.deaf_until = 0.0
-        self.taken = self.sent = 0
-        self.log = open(self.how["log"], "a", buffering=1)
-        # Loads the library now, which takes a busy machine longer than an agent waits.
+        self.random = random.Random(self.settings["seed"])
+        self.timers: List[Tuple[float, int, Callable[[], None]]] = []
+        self.timer_count = 0
+        self.reset_ends = 0.0
+        self.received = self.sent = 0
+        self.log = open(self.settings["log"], "a", buffering=1)
+        # Load the library now: on a busy machine that takes longer than an agent waits.
         Cipher(algorithms.AES(bytes(16)), modes.CBC(bytes(16)), default_backend()).encryptor()
-        family = socket.AF_INET6 if ":" in self.how["address"] else socket.AF_INET
+        family = socket.AF_INET6 if ":" in self.settings["address"] else socket.AF_INET
         self.socket = socket.socket(family, socket.SOCK_DGRAM)
-        self.socket.bind((self.how["address"], self.how["port"]))
+        self.socket.bind((self.settings["address"], self.settings["port"]))
 
     def serve(self) -> None:
-        """Answer for ever."""
+        """Serve until the process is killed."""
         print("ready", flush=True)
         while True:
-            wait = max(0.0, self.later[0][0] - time.monotonic()) if self.later else None
+            wait = max(0.0, self.timers[0][0] - time.monotonic()) if self.timers else None
             if select.select([self.socket], [], [], wait)[0]:
                 datagram, sender = self.socket.recvfrom(4096)
-                self.taken += 1
-                self.hear(datagram, sender)
-            while self.later and self.later[0][0] <= time.monotonic():
-                heapq.heappop(self.later)[2]()
+                self.received += 1
+                self.receive(datagram, sender)
+            while self.timers and self.timers[0][0] <= time.monotonic():
+                heapq.heappop(self.timers)[2]()
 
-    def after(self, seconds: float, do: Callable[[], None]) -> None:
-        """Do something later."""
-        self.ticket += 1
-        heapq.heappush(self.later, (time.monotonic() + seconds, self.ticket, do))
+    def after(self, seconds: float, action: Callable[[], None]) -> None:
+        """Schedule an action."""
+        self.timer_count += 1
+        heapq.heappush(self.timers, (time.monotonic() + seconds, self.timer_count, action))
 
-    def note(self, event: str, **more: Any) -> None:
-        """Write an event to the log, and misbehave after it if told to."""
-        self.log.write(json.dumps({"time": time.monotonic(), "event": event, "taken": self.taken,
-                                   "sent": self.sent, "power": self.power, **more}) + "\n")
-        how = self.how
-        if how["stop_after"] == event:
+    def log_event(self, event: str, **details: Any) -> None:
+        """Log an event, and trigger the faults that are configured for it."""
+        self.log.write(json.dumps({
+            "time": time.monotonic(), "event": event, "received": self.received, "sent": self.sent,
+            "power": self.power, **details}) + "\n")
+        settings = self.settings
+        if settings["stop_after"] == event:
             self.after(0, lambda: os.kill(os.getpid(), signal.SIGSTOP))
-        if how["forget_after"] == event:
+        if settings["forget_after"] == event:
             self.after(0, self.sessions.clear)
-            if not how["forget_always"]:
-                how["forget_after"] = ""
-        if how["reset_after"] == event:
-            how["reset_after"] = ""
+            if not settings["forget_always"]:
+                settings["forget_after"] = ""
+        if settings["reset_after"] == event:
+            settings["reset_after"] = ""
             self.after(0, self._reset)
 
     def _reset(self) -> None:
         self.sessions.clear()
-        self.deaf_until = time.monotonic() + self.how["deaf_for"]
+        self.reset_ends = time.monotonic() + self.settings["reset_takes"]
 
-    # What comes in
+    # Incoming datagrams
 
-    def hear(self, datagram: bytes, sender: Any) -> None:
-        """Take a datagram."""
-        how = self.how
-        if how["silent"] or self.chance.random() < how["loss"] \
-                or time.monotonic() < self.deaf_until:
+    def receive(self, datagram: bytes, sender: Any) -> None:
+        """Handle a datagram."""
+        settings = self.settings
+        if settings["silent"] or self.random.random() < settings["loss"] \
+                or time.monotonic() < self.reset_ends:
             return
-        if how["echo"]:
-            self.say(datagram, sender)
-        elif how["garbage"]:
-            self.say(self.chance.randbytes(self.chance.randrange(4, 200)), sender)
+        if settings["echo"]:
+            self.send(datagram, sender)
+        elif settings["garbage"]:
+            self.send(self.random.randbytes(self.random.randrange(4, 200)), sender)
         elif datagram[:4] == HEADER and len(datagram) >= 16:
             if datagram[4] == 0:
-                self._outside(datagram, sender)
+                self._sessionless(datagram, sender)
             elif datagram[4] == 6:
-                self._inside(datagram, sender)
+                self._session_packet(datagram, sender)
 
-    def _outside(self, datagram: bytes, sender: Any) -> None:
+    def _sessionless(self, datagram: bytes, sender: Any) -> None:
         """Answer "get channel authentication capabilities", outside of a session."""
         message = datagram[14:14 + datagram[13]]
         if len(message) < 7 or (message[1] >> 2, message[5]) != (6, 0x38):
             return
-        support = 0x16 if self.how["ipmi15"] else 0x96
-        kg = 0x20 if self.how["kg"] else 0
-        data = bytes([1, support, 0x04 | kg, 0x01 if self.how["ipmi15"] else 0x03, 0, 0, 0, 0])
-        code = self._code("greeting_code")
+        support = 0x16 if self.settings["ipmi15"] else 0x96
+        kg = 0x20 if self.settings["kg"] else 0
+        data = bytes([1, support, 0x04 | kg, 0x01 if self.settings["ipmi15"] else 0x03, 0, 0, 0, 0])
+        code = self._code("capabilities_code")
         answer = self._message(message, code, b"" if code else data)
-        self.say(HEADER + bytes(9) + bytes([len(answer)]) + answer, sender)
+        self.send(HEADER + bytes(9) + bytes([len(answer)]) + answer, sender)
 
-    def _inside(self, datagram: bytes, sender: Any) -> None:
+    def _session_packet(self, datagram: bytes, sender: Any) -> None:
         kind = datagram[5]
         number, = struct.unpack_from("<I", datagram, 6)
         length, = struct.unpack_from("<H", datagram, 14)
         body = datagram[16:16 + length]
-        time.sleep(self.how["slow_steps"].get(str(kind), 0))
+        time.sleep(self.settings["slow_steps"].get(str(kind), 0))
         if kind == 0x10:
             self._open(body, sender)
         elif kind == 0x12:
@@ -205,22 +205,23 @@ class Responder:
     def _open(self, body: bytes, sender: Any) -> None:
         console, = struct.unpack_from("<I", body, 4)
         suite = ALGORITHMS.get((body[12], body[20], body[28]))
-        if self.how["no_room"] > 0:
-            self.how["no_room"] -= 1
-            self.note("no room")
+        if self.settings["no_room"] > 0:
+            self.settings["no_room"] -= 1
+            self.log_event("no room")
             self._plain(0x11, bytes([body[0], 0x01, 0, 0]) + body[4:8], sender)
             return
-        status = self.how["open_status"].get(str(suite), 0 if suite in self.how["suites"] else 0x11)
-        if self.how["slots"] and len(self.sessions) >= self.how["slots"]:
+        status = self.settings["open_status"].get(str(suite), 0
+                                                  if suite in self.settings["suites"] else 0x11)
+        if self.settings["slots"] and len(self.sessions) >= self.settings["slots"]:
             status = 0x01
         if status:
-            self.note("refused", status=status)
+            self.log_event("refused", status=status)
             self._plain(0x11, bytes([body[0], status, 0, 0]) + body[4:8], sender)
             return
         assert suite is not None
-        number = self.chance.randrange(1, 2 ** 32)
+        number = self.random.randrange(1, 2 ** 32)
         self.sessions[number] = Session(number, console, suite, sender)
-        self.note("open", suite=suite)
+        self.log_event("open", suite=suite)
         self._plain(0x11, bytes([body[0], 0, 4, 0]) + body[4:8] + struct.pack("<I", number)
                     + body[8:32], sender)
 
@@ -230,28 +231,28 @@ class Responder:
             return
         role, length = body[24], body[27]
         name = body[28:28 + length]
-        password, highest = self.how["users"].get(name.decode("utf-8", "replace"), (None, 0))
-        if password is None and self.how["ignores_strangers"]:
+        password, highest = self.settings["users"].get(name.decode("utf-8", "replace"), (None, 0))
+        if password is None and self.settings["ignore_unknown_users"]:
             return
         console = struct.pack("<I", session.console)
         status = 0x0d if password is None else 0x09 if role & 0x0f > highest else 0
         if status:
-            self.note("refused", status=status)
+            self.log_event("refused", status=status)
             del self.sessions[session.number]
             self._plain(0x13, bytes([body[0], status, 0, 0]) + console, session.sender)
             return
-        key = password.encode()[:self.how["password_bytes"]]
-        theirs, ours = body[8:24], self.chance.randbytes(16)
-        who = bytes([role, length]) + name
-        sik = session.digest(bytes.fromhex(self.how["kg"]) or key, theirs + ours + who)
+        key = password.encode()[:self.settings["password_bytes"]]
+        theirs, ours = body[8:24], self.random.randbytes(16)
+        user = bytes([role, length]) + name
+        sik = session.digest(bytes.fromhex(self.settings["kg"]) or key, theirs + ours + user)
         session.sik = sik
         session.k1 = session.digest(sik, b"\x01" * 20)
         session.k2 = session.digest(sik, b"\x02" * 20)
-        session.proof = session.digest(key, ours + console + who)
+        session.proof = session.digest(key, ours + console + user)
         session.level = 0
-        own = struct.pack("<I", session.number)
-        answer = session.digest(key, console + own + theirs + ours + GUID + who)
-        self.icv = session.digest(sik, theirs + own + GUID)[:HASHES[session.suite][1]]
+        session_id = struct.pack("<I", session.number)
+        answer = session.digest(key, console + session_id + theirs + ours + GUID + user)
+        self.icv = session.digest(sik, theirs + session_id + GUID)[:HASHES[session.suite][1]]
         self._plain(0x13, bytes([body[0], 0, 0, 0]) + console + ours + GUID + answer,
                     session.sender)
 
@@ -259,10 +260,10 @@ class Responder:
         session = self.sessions.get(struct.unpack_from("<I", body, 4)[0])
         if session is None:
             return
-        if self.how["last_step_once"]:
+        if self.settings["last_step_once"]:
             if not session.established:
                 session.established = True
-                self.note("login", session=session.number)
+                self.log_event("login", session=session.number)
             return
         console = struct.pack("<I", session.console)
         status = 0 if body[8:] == session.proof else 0x0f
@@ -271,7 +272,7 @@ class Responder:
             self._plain(0x15, bytes([body[0], status, 0, 0]) + console, session.sender)
             return
         session.established = True
-        self.note("login", session=session.number)
+        self.log_event("login", session=session.number)
         self._plain(0x15, bytes([body[0], 0, 0, 0]) + console + self.icv, session.sender)
 
     # Requests in a session
@@ -289,13 +290,13 @@ class Responder:
         if (function, command) == (0, 1):
             code, answer = self._reading(session)
         elif (function, command) == (0, 2):
-            code = self._order(session, data[0])
+            code = self._power_command(session, data[0])
         elif (function, command) == (6, 0x3b):
             code, answer = self._code("privilege_code"), data
-            self.note("privilege", session=session.number, level=data[0])
+            self.log_event("privilege", session=session.number, level=data[0])
         elif (function, command) == (6, 0x3c):
-            self.note("close", session=session.number)
-            if self.how["ignore_close"]:
+            self.log_event("close", session=session.number)
+            if self.settings["ignore_close"]:
                 return
             code, after = 0, lambda: self.sessions.pop(session.number, None) and None
         elif (function, command) == (6, 1):
@@ -305,35 +306,36 @@ class Responder:
             after()
 
     def _code(self, name: str) -> int:
-        """Return a completion code that is given some times only."""
-        if self.how[f"{name}_times"] <= 0:
+        """Return the configured completion code, or 0 once its count is used up."""
+        if self.settings[f"{name}_times"] <= 0:
             return 0
-        self.how[f"{name}_times"] -= 1
-        return int(self.how[name])
+        self.settings[f"{name}_times"] -= 1
+        return int(self.settings[name])
 
     def _reading(self, session: Session) -> Tuple[int, bytes]:
-        if self.how["reading_code"] and self.how["reading_code_times"] > 0:
-            self.how["reading_code_times"] -= 1
-            self.note("refused reading", session=session.number)
-            return self.how["reading_code"], b""
-        said = self.how["lie"].pop(0) if self.how["lie"] else self.power
-        self.note("read", session=session.number, said=said)
-        return 0, bytes([0x60 | int(said), 0, 0x40, 0])[:self.how["reading_length"]]
+        if self.settings["reading_code"] and self.settings["reading_code_times"] > 0:
+            self.settings["reading_code_times"] -= 1
+            self.log_event("refused reading", session=session.number)
+            return self.settings["reading_code"], b""
+        false_readings = self.settings["false_readings"]
+        reported = false_readings.pop(0) if false_readings else self.power
+        self.log_event("read", session=session.number, reported=reported)
+        return 0, bytes([0x60 | int(reported), 0, 0x40, 0])[:self.settings["reading_length"]]
 
-    def _order(self, session: Session, what: int) -> int:
-        if self.how["order_code"] and self.how["order_code_times"] > 0:
-            self.how["order_code_times"] -= 1
-            self.note("refused order", session=session.number, what=what)
-            return int(self.how["order_code"])
-        if what == 0 and not self.power and self.how["refuse_off_when_off"]:
-            self.note("refused order", session=session.number, what=what)
+    def _power_command(self, session: Session, control: int) -> int:
+        if self.settings["command_code"] and self.settings["command_code_times"] > 0:
+            self.settings["command_code_times"] -= 1
+            self.log_event("refused command", session=session.number, control=control)
+            return int(self.settings["command_code"])
+        if control == 0 and not self.power and self.settings["refuse_off_when_off"]:
+            self.log_event("refused command", session=session.number, control=control)
             return 0xd5
-        self.note("order", session=session.number, what=what)
-        if what in (0, 1) and not self.how["ignore_orders"]:
-            if what == 0 and self.how["off_takes"]:
-                self.after(self.how["off_takes"], lambda: self.switch(False))
+        self.log_event("command", session=session.number, control=control)
+        if control in (0, 1) and not self.settings["ignore_commands"]:
+            if control == 0 and self.settings["off_takes"]:
+                self.after(self.settings["off_takes"], lambda: self.switch(False))
             else:
-                self.switch(bool(what))
+                self.switch(bool(control))
         return 0
 
     def switch(self, on: bool) -> None:
@@ -341,9 +343,9 @@ class Responder:
         if on == self.power:
             return
         self.power = on
-        self.note("on" if on else "off")
+        self.log_event("on" if on else "off")
 
-    # What goes out
+    # Outgoing datagrams
 
     def _message(self, request: bytes, code: int, data: bytes) -> bytes:
         head = bytes([request[3], request[1] + 4])
@@ -351,13 +353,14 @@ class Responder:
         return head + bytes([-sum(head) & 0xff]) + body + bytes([-sum(body) & 0xff])
 
     def _plain(self, kind: int, body: bytes, sender: Any) -> None:
-        self.say(HEADER + bytes([6, kind]) + bytes(8) + struct.pack("<H", len(body)) + body, sender)
+        self.send(HEADER + bytes([6, kind]) + bytes(8) + struct.pack("<H", len(body)) + body,
+                  sender)
 
     def _cipher(self, session: Session, vector: bytes) -> Any:
         return Cipher(algorithms.AES(session.k2[:16]), modes.CBC(vector), default_backend())
 
     def _encrypted(self, session: Session, message: bytes) -> None:
-        vector = self.chance.randbytes(16)
+        vector = self.random.randbytes(16)
         pad = -(len(message) + 1) % 16
         body = vector + self._cipher(session, vector).encryptor().update(
             message + bytes(range(1, pad + 1)) + bytes([pad]))
@@ -366,19 +369,19 @@ class Responder:
                                                 len(body)) + body
         fill = -(len(packet) + 2) % 4
         packet += b"\xff" * fill + bytes([fill, 7])
-        self.say(HEADER + packet + session.digest(session.k1, packet)[:HASHES[session.suite][1]],
-                 session.sender)
+        self.send(HEADER + packet + session.digest(session.k1, packet)[:HASHES[session.suite][1]],
+                  session.sender)
 
-    def say(self, datagram: bytes, sender: Any) -> None:
-        """Send a datagram, as late, as often and as surely as told to."""
+    def send(self, datagram: bytes, sender: Any) -> None:
+        """Send a datagram with the configured delay, duplication and loss."""
         def send() -> None:
-            for _ in range(2 if self.how["twice"] else 1):
+            for _ in range(2 if self.settings["twice"] else 1):
                 self.sent += 1
                 self.socket.sendto(datagram, sender)
-        if self.chance.random() < self.how["loss"]:
+        if self.random.random() < self.settings["loss"]:
             return
-        if self.how["slow"]:
-            self.after(self.how["slow"], send)
+        if self.settings["slow"]:
+            self.after(self.settings["slow"], send)
         else:
             send()
 

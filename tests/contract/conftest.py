@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A machine for each module."""
+"""The fixture that gives each test module a sandbox."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from twonode.sandbox import Sandbox
 
 @pytest.fixture(scope="module")
 def sandbox() -> Iterator[Sandbox]:
-    """A machine with the suite's package."""
+    """A sandbox in which mailha is installed."""
     if os.geteuid():
         pytest.skip("the sandbox needs root")
-    with Sandbox(image.ensure(os.environ.get("LAB_SUITE", "bookworm"))) as made:
-        yield made
+    with Sandbox(image.ensure(os.environ.get("LAB_SUITE", "bookworm"))) as machine:
+        yield machine

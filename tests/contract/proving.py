@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Small configurations for ``mailha prove``, and what it answers to them."""
+"""Small configurations for ``mailha prove``, and helpers that run it."""
 
 from __future__ import annotations
 
@@ -75,19 +75,19 @@ location reachable service rule {rule}
 def prove(machine: Sandbox, text: str, *options: str, code: Optional[int]) -> Dict[str, Any]:
     """Return the JSON document about a configuration."""
     machine.path("/draft").write_text(text)
-    done = machine.run(["mailha", "prove", "--json", "/draft", *options], timeout=LIMIT)
-    assert done.returncode in ((0, 1) if code is None else (code,)), done.stdout + done.stderr
-    found: Dict[str, Any] = json.loads(done.stdout)
-    return found
+    result = machine.run(["mailha", "prove", "--json", "/draft", *options], timeout=LIMIT)
+    assert result.returncode in ((0, 1) if code is None else (code,)), result.stdout + result.stderr
+    document: Dict[str, Any] = json.loads(result.stdout)
+    return document
 
 
 def found(document: Dict[str, Any]) -> Set[str]:
-    """Return severity, cause and faults of each finding, but for what every pair has."""
-    return {f"{each['severity']} {each['cause']} {' '.join(each['fault'])}"
-            for each in document["findings"] if each["cause"] != "cold-start"}
+    """Return severity, cause and faults of each finding, except cold-start: every pair has it."""
+    return {f"{finding['severity']} {finding['cause']} {' '.join(finding['fault'])}"
+            for finding in document["findings"] if finding["cause"] != "cold-start"}
 
 
 def dangers(machine: Sandbox, text: str) -> Set[str]:
-    """Return severity and cause of what is found in a configuration, without hints."""
-    return {" ".join(each.split()[:2]) for each in found(prove(machine, text, code=None))
-            if not each.startswith("hint")}
+    """Return severity and cause of each finding for a configuration, without hints."""
+    return {" ".join(finding.split()[:2]) for finding in found(prove(machine, text, code=None))
+            if not finding.startswith("hint")}

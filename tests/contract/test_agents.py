@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Every agent, as the tools of a cluster see it: schemas, ocf-tester, crm, pcs, crm_resource.
 
-An agent is found by its executable, so a new one is tested by being there; it only has to be given
-a value for each of its parameters below.
+The tests find each agent by its executable. A new agent only needs an entry in VALUES.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ pytestmark = pytest.mark.releases
 AGENTS = sorted(path.name for path in (Path(__file__).resolve().parents[2] / "agents").iterdir()
                 if path.is_file())
 
-PLACE = "/usr/lib/ocf/resource.d/mailha"
+AGENT_DIR = "/usr/lib/ocf/resource.d/mailha"
 
 SUITE = os.environ.get("LAB_SUITE", "bookworm")
 
@@ -38,7 +37,7 @@ OCF_SCHEMA = "/usr/share/pacemaker/api/ocf-ra-1.1.rng"
 
 
 VALID = "/document.xml validates\n"
-"""What xmllint says of a good document."""
+"""The output of xmllint for a valid document."""
 
 LIMIT = 120.0
 """Seconds that any tool may take on a busy machine."""
@@ -71,14 +70,14 @@ VALUES: Dict[str, Dict[str, str]] = {
     "site-mounts": {},
     "site-services": {"part": "jobs"},
 }
-"""A good value for every parameter of every agent."""
+"""A valid value for every parameter of every agent."""
 
 NEEDED: Dict[str, Tuple[str, ...]] = {"config-sync": ("profile",),
                                       "cyrus": ("ip", "instance_root"), "postfix": ("queue_dir",)}
 """Parameters without which an agent refuses to start."""
 
 WITHOUT_SOFTWARE = ("fencing-guard", "cyrus-storage")
-"""Agents that can start on a bare machine. The others are given to ocf-tester in tests/lab."""
+"""Agents that can start on a bare machine. tests/lab runs ocf-tester on the others."""
 
 IMAPD_CONF = """\
 configdirectory: /srv/cyrus/lib
@@ -89,7 +88,7 @@ partition-default: /srv/cyrus/spool
 
 every_agent = pytest.mark.parametrize("agent", AGENTS)
 one_agent = pytest.mark.parametrize("agent", [
-    pytest.param(each, marks=[] if each == "kopano" else pytest.mark.matrix) for each in AGENTS])
+    pytest.param(agent, marks=[] if agent == "kopano" else pytest.mark.matrix) for agent in AGENTS])
 
 
 @pytest.fixture(scope="module")
@@ -127,118 +126,119 @@ def run(machine: Sandbox, *argv: str) -> subprocess.CompletedProcess[str]:
 @functools.lru_cache(maxsize=None)
 def metadata(machine: Sandbox, agent: str) -> str:
     """Return the meta-data as root reads them."""
-    done = run(machine, f"{PLACE}/{agent}", "meta-data")
-    assert (done.returncode, done.stderr) == (0, "")
-    return done.stdout
+    result = run(machine, f"{AGENT_DIR}/{agent}", "meta-data")
+    assert (result.returncode, result.stderr) == (0, "")
+    return result.stdout
 
 
 def options(agent: str, form: str = "{}={}") -> List[str]:
-    """Return a good value for every parameter, as arguments."""
+    """Return a valid value for every parameter, as arguments."""
     return [form.format(name, value) for name, value in VALUES[agent].items()]
 
 
 def validates(machine: Sandbox, schema: str, document: str) -> Tuple[bool, str]:
-    """Say whether a schema of the machine takes a document, and what it says of it."""
+    """Return whether a document is valid by a schema on the machine, and xmllint's output."""
     machine.path("/document.xml").write_text(document)
-    done = run(machine, "xmllint", "--noout", "--relaxng", schema, "/document.xml")
-    return done.returncode == 0, done.stderr
+    result = run(machine, "xmllint", "--noout", "--relaxng", schema, "/document.xml")
+    return result.returncode == 0, result.stderr
 
 
 @every_agent
-def test_every_parameter_has_a_value_to_be_tested_with(machine: Sandbox, agent: str) -> None:
+def test_every_parameter_has_a_test_value(machine: Sandbox, agent: str) -> None:
     root = ElementTree.fromstring(metadata(machine, agent))
     assert [element.get("name") for element in root.iter("parameter")] == list(VALUES[agent])
 
 
 @every_agent
 def test_the_meta_data_follow_the_specification(machine: Sandbox, agent: str) -> None:
-    """As the schema has it that pcs asks, and Pacemaker's own."""
-    schemas = [each for each in (PCS_SCHEMA, OCF_SCHEMA) if machine.path(each).exists()]
-    assert schemas or SUITE == "bullseye"       # its pcs checks nothing by a schema
+    """Validate against the schema of pcs and that of Pacemaker."""
+    schemas = [schema for schema in (PCS_SCHEMA, OCF_SCHEMA) if machine.path(schema).exists()]
+    assert schemas or SUITE == "bullseye"       # its pcs has no schema
     for schema in schemas:
         assert validates(machine, schema, metadata(machine, agent)) == (True, VALID)
 
 
 @every_agent
-def test_nobody_is_told_that_this_needs_root(machine: Sandbox, agent: str) -> None:
-    done = run(machine, "setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups",
-               "env", "OCF_RESOURCE_INSTANCE=test", f"{PLACE}/{agent}", "start")
-    assert (done.returncode, done.stdout) == (4, "")
-    assert done.stderr.startswith("ocf-exit-reason:start needs root")
+def test_start_needs_root(machine: Sandbox, agent: str) -> None:
+    result = run(machine, "setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups",
+                 "env", "OCF_RESOURCE_INSTANCE=test", f"{AGENT_DIR}/{agent}", "start")
+    assert (result.returncode, result.stdout) == (4, "")
+    assert result.stderr.startswith("ocf-exit-reason:start needs root")
 
 
 @pytest.mark.parametrize("agent", WITHOUT_SOFTWARE)
 @pytest.mark.parametrize("with_all", [False, True], ids=["zero", "all"])
-def test_ocf_tester_has_nothing_against_it_with_zero_and_with_all_parameters(
+def test_ocf_tester_passes(
         machine: Sandbox, agent: str, with_all: bool) -> None:
     arguments = [word for option in options(agent) for word in ("-o", option)] if with_all else []
-    done = run(machine, "ocf-tester", "-n", "test", *arguments, f"{PLACE}/{agent}")
-    said = done.stdout + done.stderr
-    assert done.returncode == 0, said
-    assert said.endswith(f"{PLACE}/{agent} passed all tests\n") and "* rc=" not in said
+    result = run(machine, "ocf-tester", "-n", "test", *arguments, f"{AGENT_DIR}/{agent}")
+    output = result.stdout + result.stderr
+    assert result.returncode == 0, output
+    assert output.endswith(f"{AGENT_DIR}/{agent} passed all tests\n") and "* rc=" not in output
 
 
 @one_agent
 def test_crm_shows_every_parameter_and_every_action(machine: Sandbox, agent: str) -> None:
-    done = run(machine, "crm", "ra", "info", f"ocf:mailha:{agent}")
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert "ERROR" not in done.stdout + done.stderr
-    check_shown(done.stdout, machine, agent)
+    result = run(machine, "crm", "ra", "info", f"ocf:mailha:{agent}")
+    assert result.returncode == 0, result.stdout + result.stderr
+    assert "ERROR" not in result.stdout + result.stderr
+    check_shown(result.stdout, machine, agent)
 
 
 @one_agent
 def test_pcs_shows_every_parameter_and_every_action(machine: Sandbox, agent: str) -> None:
-    done = run(machine, "pcs", "resource", "describe", f"ocf:mailha:{agent}", "--full")
-    assert (done.returncode, done.stderr) == (0, "")
-    check_shown(done.stdout, machine, agent)
+    result = run(machine, "pcs", "resource", "describe", f"ocf:mailha:{agent}", "--full")
+    assert (result.returncode, result.stderr) == (0, "")
+    check_shown(result.stdout, machine, agent)
 
 
 def check_shown(page: str, machine: Sandbox, agent: str) -> None:
-    """Find on a page what the meta-data say; the tools break its lines as they please."""
+    """Assert that a page contains the meta-data. Ignore whitespace: the tools wrap lines."""
     root = ElementTree.fromstring(metadata(machine, agent))
-    found = "".join(page.split())
+    shown = "".join(page.split())
     for element in [root, *root.iter("parameter")]:
         text = element.findtext("longdesc")
-        assert text is not None and "".join(text.split()) in found
-        assert str(element.get("name")) in found
+        assert text is not None and "".join(text.split()) in shown
+        assert str(element.get("name")) in shown
     for action in root.iter("action"):
         if action.get("name") not in ("meta-data", "validate-all"):
-            assert str(action.get("name")) in found and str(action.get("timeout")) in found
+            assert str(action.get("name")) in shown and str(action.get("timeout")) in shown
 
 
 @one_agent
-def test_crm_resource_takes_good_parameters_and_the_defaults(machine: Sandbox, agent: str) -> None:
-    least = [f"--option={name}={VALUES[agent][name]}" for name in NEEDED.get(agent, ())]
-    for arguments in (least, options(agent, "--option={}={}")):
-        done = run(machine, "crm_resource", "--validate", "--class", "ocf", "--provider", "mailha",
-                   "--agent", agent, *arguments)
-        assert done.returncode == 0, done.stdout + done.stderr
+def test_crm_resource_accepts_valid_parameters(machine: Sandbox, agent: str) -> None:
+    required = [f"--option={name}={VALUES[agent][name]}" for name in NEEDED.get(agent, ())]
+    for arguments in (required, options(agent, "--option={}={}")):
+        result = run(machine, "crm_resource", "--validate", "--class", "ocf", "--provider",
+                     "mailha",
+                     "--agent", agent, *arguments)
+        assert result.returncode == 0, result.stdout + result.stderr
 
 
 @one_agent
 @pytest.mark.parametrize("value", [     # crm_resource drops one with a newline
     "-x", pytest.param("two words'", marks=pytest.mark.matrix)])
-def test_crm_resource_shows_what_is_wrong_with_a_parameter(
+def test_crm_resource_reports_an_invalid_parameter(
         machine: Sandbox, agent: str, value: str) -> None:
     for name in VALUES[agent]:
-        # -V, or Pacemaker 2.0 keeps to itself what the agent said.
-        done = run(machine, "crm_resource", "-V", "--validate", "--class", "ocf",
-                   "--provider", "mailha", "--agent", agent, f"--option={name}={value}")
-        said = done.stdout + done.stderr
-        assert done.returncode == 6, said
-        assert f"parameter {name}: " in said and "Traceback" not in said
+        # Without -V, Pacemaker 2.0 does not print the agent's output.
+        result = run(machine, "crm_resource", "-V", "--validate", "--class", "ocf",
+                     "--provider", "mailha", "--agent", agent, f"--option={name}={value}")
+        output = result.stdout + result.stderr
+        assert result.returncode == 6, output
+        assert f"parameter {name}: " in output and "Traceback" not in output
 
 
 @one_agent
-def test_crm_ra_validate_takes_good_parameters_and_sorts_what_it_is_told(
+def test_crm_ra_validate_accepts_only_valid_parameters(
         machine: Sandbox, agent: str) -> None:
-    done = run(machine, "crm", "ra", "validate", f"ocf:mailha:{agent}", *options(agent))
-    assert done.returncode == 0, done.stdout + done.stderr
-    # What it is told of the others, crm_resource shows.
+    result = run(machine, "crm", "ra", "validate", f"ocf:mailha:{agent}", *options(agent))
+    assert result.returncode == 0, result.stdout + result.stderr
+    # One parameter is enough: the test of crm_resource covers the others.
     for name in list(VALUES[agent])[:1]:
-        done = run(machine, "crm", "ra", "validate", f"ocf:mailha:{agent}", f"{name}=-x")
-        said = done.stdout + done.stderr
-        assert done.returncode != 0 and "ERROR" in said and f"parameter {name}: " in said
+        result = run(machine, "crm", "ra", "validate", f"ocf:mailha:{agent}", f"{name}=-x")
+        output = result.stdout + result.stderr
+        assert result.returncode != 0 and "ERROR" in output and f"parameter {name}: " in output
 
 
 # The agents of the site
@@ -250,13 +250,13 @@ SITE = contents.Contents("mail", mounts={"/var/vmail": "/srv/cyrus/var/vmail"},
 def call(machine: Sandbox, agent: str, *actions: str) -> List[int]:
     """Return the exit code of each action. The monitor is a probe."""
     return [run(machine, "env", "OCF_RESOURCE_INSTANCE=site", "OCF_RESKEY_CRM_meta_on_node=alice",
-                "OCF_RESKEY_CRM_meta_timeout=60000", f"{PLACE}/{agent}", action).returncode
+                "OCF_RESKEY_CRM_meta_timeout=60000", f"{AGENT_DIR}/{agent}", action).returncode
             for action in actions]
 
 
 @pytest.fixture
 def site(machine: Sandbox) -> Iterator[Path]:
-    """The file with the list of what moves, and a message on the mail disk."""
+    """Create the site's contents file, and a message on the mail disk."""
     run(machine, "sh", "-ec", "mkdir -p /etc/mailha /srv/cyrus/var/vmail /var/vmail/backup; "
         "touch /srv/cyrus/var/vmail/message /var/vmail/backup/dump").check_returncode()
     machine.path(contents.FILE).write_text(SITE.to_json())
@@ -265,12 +265,12 @@ def site(machine: Sandbox) -> Iterator[Path]:
 
 
 @pytest.mark.parametrize("agent", ["site-mounts", "site-services"])
-def test_a_node_without_the_list_cannot_start_the_site_and_is_not_fenced(
+def test_missing_contents_file_fails_start_but_not_stop(
         machine: Sandbox, agent: str) -> None:
     assert call(machine, agent, "monitor", "start", "stop", "monitor") == [7, 5, 0, 7]
 
 
-def test_site_mounts_shows_the_mail_disk_and_what_belongs_to_the_machine(
+def test_site_mounts_shows_mail_disk_and_local_directories(
         machine: Sandbox, site: Path) -> None:
     def files() -> List[str]:
         return sorted(run(machine, "find", "/var/vmail", "-type", "f").stdout.split())

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""fence_ipmi against controllers on loopback: one that works, and many that misbehave.
+"""fence_ipmi against BMCs on loopback: one that works, and many faulty ones.
 
-How off is proven is tested in tests/unit/test_fencing_transition.py; here it is IPMI. Each success
-is looked into, all the same: in the log of the controller itself the last two readings before it
-are "off", truly, in one session, at least half a second apart.
+tests/unit/test_fencing_transition.py tests how power-off is verified; this file tests IPMI. It
+still checks each success in the BMC's log: two true readings of "off" in one session, at least
+half a second apart.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ AGENT = "/usr/sbin/fence_ipmi"
 LIBRARY = "/usr/lib/ocf/lib/mailha"
 
 LIMIT = 120.0
-"""Seconds after which a program hangs. No deadline of the agent's is that long."""
+"""Seconds after which a program counts as hung. All timeouts of the agent are shorter."""
 
-AT_ONCE = 12
-"""Agents that run side by side, as they mostly wait."""
+PARALLEL = 12
+"""The number of agents that run in parallel. They mostly wait."""
 
-# ipmi_sim, a controller that does as it should
+# Configuration of ipmi_sim, a BMC that works
 SIMULATOR = {
     "lan.conf": """\
 name "bob"
@@ -57,24 +57,24 @@ esac
     "power": "1\n"}
 
 
-class Controller:
-    """A controller that misbehaves; see DEFAULTS of bmc_responder.py."""
+class Bmc:
+    """A faulty BMC; see DEFAULTS in bmc_responder.py."""
 
     ports = iter(range(7000, 8000))
 
-    def __init__(self, sandbox, how):
+    def __init__(self, sandbox, faults):
         self.sandbox = sandbox
         self.port = next(self.ports)
         self.log = sandbox.path(f"/tmp/bmc-{self.port}.log")
-        self.address = how.get("address", "127.0.0.1")
+        self.address = faults.get("address", "127.0.0.1")
         self.child = sandbox.door.popen(
             ["python3", "/responder.py", json.dumps({
-                "port": self.port, "log": f"/tmp/bmc-{self.port}.log", **how})],
+                "port": self.port, "log": f"/tmp/bmc-{self.port}.log", **faults})],
             stdout=subprocess.PIPE)
         assert self.child.stdout.readline() == b"ready\n"
 
     def events(self, *names):
-        """Return what happened, or only events of these names."""
+        """Return the logged events: all, or those with these names."""
         lines = map(json.loads, self.log.read_text().splitlines())
         return [line for line in lines if not names or line["event"] in names]
 
@@ -97,17 +97,17 @@ def as_lines(definition):
 
 def fence(sandbox, definition):
     """Return the exit code and stderr of the agent."""
-    done = sandbox.run([AGENT], input=as_lines(definition), timeout=LIMIT,
-                       environment={"PCMK_service": "pacemaker-fenced"})
-    assert "Traceback" not in done.stderr and "secret" not in done.stderr + done.stdout
-    return done.returncode, done.stderr
+    result = sandbox.run([AGENT], input=as_lines(definition), timeout=LIMIT,
+                         environment={"PCMK_service": "pacemaker-fenced"})
+    assert "Traceback" not in result.stderr and "secret" not in result.stderr + result.stdout
+    return result.returncode, result.stderr
 
 
 def assert_proven(events):
-    """Fail unless the log shows two true readings as off, spaced, in a session, no on between."""
+    """Assert two true readings of "off" in one session, 0.5 s apart, with no power-on between."""
     ups = [event["time"] for event in events if event["event"] == "on"
-           or event["event"] == "order" and event["what"] == 1]
-    downs = [event for event in events if event["event"] == "read" and not event["said"]
+           or event["event"] == "command" and event["control"] == 1]
+    downs = [event for event in events if event["event"] == "read" and not event["reported"]
              and not event["power"]]
     assert any(second["session"] == first["session"] and second["time"] - first["time"] >= 0.49
                and not any(first["time"] <= moment <= second["time"] for moment in ups)
@@ -116,58 +116,59 @@ def assert_proven(events):
 
 @pytest.fixture(scope="module")
 def host(sandbox):
-    """The machine, with the program that plays the controllers."""
+    """The sandbox, with the BMC simulator installed."""
     responder = Path(__file__).with_name("bmc_responder.py")
     sandbox.path("/responder.py").write_bytes(responder.read_bytes())
     return sandbox
 
 
 @pytest.fixture
-def controller(host):
-    """Return what starts a controller; it ends with the test."""
-    made = []
-    yield lambda **how: made.append(Controller(host, how)) or made[-1]
-    for each in made:
-        each.stop()
+def make_bmc(host):
+    """Return a function that starts a BMC. The BMC is stopped after the test."""
+    bmcs = []
+    yield lambda **faults: bmcs.append(Bmc(host, faults)) or bmcs[-1]
+    for bmc in bmcs:
+        bmc.stop()
 
 
 FENCED = {
     **{f"a fifth of all datagrams is lost {seed}": {"loss": 0.2, "seed": seed}
        for seed in range(5)},
-    "slower than the first repetition": {"slow": 0.7},
+    "slower than the first retransmission": {"slow": 0.7},
     "steps of the login are slow and sessions few": {
         "slots": 4, "slow_steps": {"16": 1.5, "18": 1.5, "20": 1.5}},
-    "the last step of the login is taken once": {"last_step_once": True},
-    "everything comes twice": {"twice": True},
-    "reset after the order": {"reset_after": "order"},
+    "ignores a repeated last login step": {"last_step_once": True},
+    "replies twice": {"twice": True},
+    "resets after the command": {"reset_after": "command"},
     "forgets the session after a reading": {"forget_after": "read"},
-    "busy for a while": {"order_code": 0xc0, "order_code_times": 3, "reading_code": 0xc3,
-                         "reading_code_times": 3, "greeting_code": 0xd2, "greeting_code_times": 2,
+    "busy for a while": {"command_code": 0xc0, "command_code_times": 3, "reading_code": 0xc3,
+                         "reading_code_times": 3,
+                         "capabilities_code": 0xd2, "capabilities_code_times": 2,
                          "privilege_code": 0xc0, "privilege_code_times": 2},
     "no free session for a while": {"no_room": 3},
-    "off is refused as it is off": {"power": False, "refuse_off_when_off": True},
-    "says off before it knows": {"lie": [False], "off_takes": 1.0},
-    "does not answer the goodbye": {"ignore_close": True},
-    # Supermicro's X11 answer "invalid role" where suite 17 is switched off.
-    "the other cipher suite": {"open_status": {"17": 0x09}},
+    "refuses off when already off": {"power": False, "refuse_off_when_off": True},
+    "reports off too early": {"false_readings": [False], "off_takes": 1.0},
+    "does not answer the logout": {"ignore_close": True},
+    # Supermicro X11 boards reply "invalid role" if suite 17 is disabled.
+    "supports only the other cipher suite": {"open_status": {"17": 0x09}},
     "keeps 16 bytes of a password": {"users": {"admin": ["twenty characters...", 4]},
                                      "password_bytes": 16},
-    "has a key of its own": {"kg": "00112233445566778899aabbccddeeff"},
+    "has a Kg key": {"kg": "00112233445566778899aabbccddeeff"},
     "IPv6": {"address": "::1"}}
-"""Controllers at which off succeeds."""
+"""BMCs with which off succeeds."""
 
 OPTIONS = {"keeps 16 bytes of a password": {"password": "twenty characters..."},
-           "has a key of its own": {"hexadecimal_kg": "00112233445566778899AABBCCDDEEFF"}}
+           "has a Kg key": {"hexadecimal_kg": "00112233445566778899AABBCCDDEEFF"}}
 
 REFUSED = {
     "did not respond": {"silent": True},
     "responds, but not with IPMI 2.0": {"garbage": True},
     "not with IPMI 2.0": {"echo": True},
     "only IPMI 1.5": {"ipmi15": True},
-    "still on": {"ignore_orders": True},
-    "present state": {"order_code": 0xd5},
-    "invalid command": {"order_code": 0xc1},
-    "user 'admin' has an insufficient privilege level": {"order_code": 0xd4},
+    "still on": {"ignore_commands": True},
+    "present state": {"command_code": 0xd5},
+    "invalid command": {"command_code": 0xc1},
+    "user 'admin' has an insufficient privilege level": {"command_code": 0xd4},
     "busy": {"reading_code": 0xc0},
     "0 bytes": {"reading_length": 0},
     "has no free session": {"no_room": 1000000},
@@ -175,82 +176,83 @@ REFUSED = {
     "does not accept cipher suite 17 or 3": {"suites": []},
     "has another password for user 'admin'": {"users": {"admin": ["other", 4]}},
     "rejected user 'admin': unauthorized name": {"users": {}},
-    "ignores the login of user 'admin'; check username": {"users": {}, "ignores_strangers": True},
+    "ignores the login of user 'admin'; check username": {
+        "users": {}, "ignore_unknown_users": True},
     "refused the privilege level administrator for user 'admin'; set privlvl=operator": {
         "users": {"admin": ["secret", 3]}},
     "refused the privilege level administrator for user 'admin'": {"privilege_code": 0x81},
     "key (Kg)": {"kg": "ff" * 20}}
-"""Controllers at which off fails, by a part of the reason."""
+"""BMCs with which off fails, by a part of the error message."""
 
 
 @pytest.fixture(scope="module")
 def cases(host):
-    """What became of off at each of them: the controller, the exit code, stderr, the seconds."""
+    """Run off against each BMC. Return the BMC, exit code, stderr and duration by name."""
     def off(name):
-        controller = Controller(host, {**FENCED, **REFUSED}[name])
-        begun = time.monotonic()
-        outcome = controller.fence("off", **OPTIONS.get(name, {}))
-        seconds = time.monotonic() - begun
-        controller.stop()
-        return controller, *outcome, seconds
+        bmc = Bmc(host, {**FENCED, **REFUSED}[name])
+        started = time.monotonic()
+        outcome = bmc.fence("off", **OPTIONS.get(name, {}))
+        seconds = time.monotonic() - started
+        bmc.stop()
+        return bmc, *outcome, seconds
 
-    with ThreadPoolExecutor(AT_ONCE) as pool:
+    with ThreadPoolExecutor(PARALLEL) as pool:
         names = [*REFUSED, *FENCED]
         return dict(zip(names, pool.map(off, names)))
 
 
 @pytest.mark.parametrize("name", FENCED)
-def test_a_controller_that_is_merely_difficult(cases, name):
-    controller, code, errors, _ = cases[name]
+def test_off_succeeds_despite_bmc_faults(cases, name):
+    bmc, code, errors, _ = cases[name]
     assert (code, errors) == (0, "")
-    assert_proven(controller.events())
+    assert_proven(bmc.events())
 
 
 @pytest.mark.parametrize("reason", REFUSED)
-def test_a_controller_that_does_not_do_it(cases, reason):
+def test_off_fails_with_the_reason(cases, reason):
     _, code, errors, seconds = cases[reason]
     assert code == 1 and errors.count("\n") == 1
     assert reason in errors
     assert seconds < 25 + 15
 
 
-def test_the_session_is_closed_after_a_failure(controller):
-    bmc = controller(order_code=0xd4)
+def test_the_session_is_closed_after_a_failure(make_bmc):
+    bmc = make_bmc(command_code=0xd4)
     assert bmc.fence("off")[0] == 1
     until = time.monotonic() + LIMIT
-    while not bmc.events("close"):      # a busy controller reads it a moment later
+    while not bmc.events("close"):      # a busy BMC reads the request a moment later
         assert time.monotonic() < until
         time.sleep(0.02)
 
 
-def test_off_is_proven_with_few_datagrams(controller):
-    for _ in range(10):                 # a busy machine may have made it repeat something
-        bmc = controller()
+def test_off_is_proven_with_few_datagrams(make_bmc):
+    for _ in range(10):                 # a busy machine may cause a retransmission
+        bmc = make_bmc()
         assert bmc.fence("off") == (0, "")
         last = bmc.events()[-1]
-        if last["taken"] + last["sent"] + 1 <= 20:
+        if last["received"] + last["sent"] + 1 <= 20:
             break
     assert [event["event"] for event in bmc.events()] == [
-        "open", "login", "privilege", "read", "order", "off", "read", "read", "close"]
-    assert last["taken"] + last["sent"] + 1 == 20, "fence_ipmilan: 66"
+        "open", "login", "privilege", "read", "command", "off", "read", "read", "close"]
+    assert last["received"] + last["sent"] + 1 == 20, "fence_ipmilan: 66"
 
 
-def test_a_controller_that_cannot_be_reached(controller):
-    bmc = controller()
+def test_monitor_fails_if_bmc_is_unreachable(make_bmc):
+    bmc = make_bmc()
     bmc.stop()
     code, errors = bmc.fence("monitor")
     assert code == 1 and "connection refused" in errors
 
 
-def test_an_agent_that_has_begun_fences_although_its_library_is_gone(host, controller):
+def test_running_agent_survives_removal_of_its_library(host, make_bmc):
     """An upgrade replaces the files of the library one by one."""
-    bmc = controller()
+    bmc = make_bmc()
     agent = host.door.popen([AGENT], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
     until = time.monotonic() + LIMIT
-    # Not ps -C: an agent that met the end of an upgrade began again as "python3".
+    # Not ps -C: an agent that starts during an upgrade re-executes itself as "python3".
     while not re.search(rf"(?m)^\S*pipe_read .*{AGENT}$", host.run(
             ["ps", "-e", "-o", "wchan:32=,args="], timeout=LIMIT).stdout):
-        assert agent.poll() is None and time.monotonic() < until, "it reads nothing"
+        assert agent.poll() is None and time.monotonic() < until, "the agent does not read stdin"
         time.sleep(0.05)
     host.run(["mv", LIBRARY, "/away"], timeout=LIMIT, check=True)
     try:
@@ -262,11 +264,11 @@ def test_an_agent_that_has_begun_fences_although_its_library_is_gone(host, contr
 
 
 def test_every_action_with_ipmi_sim(host):
-    place = host.path("/simulator")
-    (place / "state").mkdir(parents=True)
+    directory = host.path("/simulator")
+    (directory / "state").mkdir(parents=True)
     for name, text in SIMULATOR.items():
-        (place / name).write_text(text)
-    (place / "chassis").chmod(0o755)
+        (directory / name).write_text(text)
+    (directory / "chassis").chmod(0o755)
     simulator = host.door.popen(
         ["ipmi_sim", "-n", "-c", "/simulator/lan.conf", "-f", "/simulator/emulation",
          "-s", "/simulator/state"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
@@ -275,7 +277,7 @@ def test_every_action_with_ipmi_sim(host):
         for action, code, power in (("status", 0, "1\n"), ("off", 0, "0\n"), ("status", 2, "0\n"),
                                     ("monitor", 0, "0\n"), ("on", 0, "1\n"), ("reboot", 0, "1\n")):
             assert fence(host, {**definition, "action": action}) == (code, "")
-            assert (place / "power").read_text() == power
+            assert (directory / "power").read_text() == power
     finally:
         simulator.kill()
         simulator.wait()

@@ -14,7 +14,7 @@ import pytest
 
 AGENT = Path(__file__).resolve().parents[2] / "fence/fence_libvirt"
 
-# The remote command is the last argument, as for the real one.
+# The remote command is the last argument, as with the real ssh.
 SSH = """#!/bin/sh
 for last; do :; done
 echo "Authenticated to 127.0.0.9 using publickey" >&2
@@ -28,7 +28,7 @@ state=$(cat state)
 [ "$3" = uri ] && exec echo "$2"
 [ "$4" != --force-boot ] || {{ rm -f saved; set -- $1 $2 $3 $5 $6; }}
 [ "$4 $5" = "-- mail-bob" ] || {{ echo "error: failed to get domain '$5'" >&2; exit 1; }}
-echo $3 >>asked
+echo $3 >>commands
 case "$LC_ALL $3 $state" in
     "C dominfo "*) printf '%-15s %s\n' Name: mail-bob State: "$state" Persistent: yes \
         "Managed save:" $([ -e saved ] && echo yes || echo no) ;;
@@ -36,7 +36,7 @@ case "$LC_ALL $3 $state" in
     *" managedsave-remove "*) rm -f saved ;;
     *" destroy shut off") printf "%s\n" "error: Failed to destroy domain 'mail-bob'" \
         "error: Requested operation is not valid: domain is not running" >&2; exit 1 ;;
-    *" destroy "*) [ -e deaf ] || echo "shut off" >state ;;
+    *" destroy "*) [ -e unresponsive ] || echo "shut off" >state ;;
     *" start "*) echo running >state ;;
 esac
 echo
@@ -48,7 +48,7 @@ class Host:
 
     def __init__(self, directory):
         self._directory = directory
-        for name, text in (("ssh", SSH), ("virsh", VIRSH), ("key", "private"), ("asked", "")):
+        for name, text in (("ssh", SSH), ("virsh", VIRSH), ("key", "private"), ("commands", "")):
             (directory / name).write_text(text.format(directory))
             (directory / name).chmod(0o700)
         self.state = "running"
@@ -62,20 +62,20 @@ class Host:
         (self._directory / "state").write_text(f"{state}\n")
 
     @property
-    def asked(self):
-        return (self._directory / "asked").read_text().split()
+    def commands(self):
+        return (self._directory / "commands").read_text().split()
 
     def fence(self, action, **more):
         """Call the agent as Pacemaker does; return its exit code and stderr."""
-        given = {"ip": "127.0.0.9", "identity_file": self._directory / "key", "node": "bob",
-                 "known_hosts_file": self._directory / "key", "ssh_path": self._directory / "ssh",
-                 "nodename": "bob", "plug": "mail-bob", "action": action, **more}
-        done = subprocess.run(
-            [AGENT], input="".join(f"{name}={value}\n" for name, value in given.items() if value),
+        options = {"ip": "127.0.0.9", "identity_file": self._directory / "key", "node": "bob",
+                   "known_hosts_file": self._directory / "key", "ssh_path": self._directory / "ssh",
+                   "nodename": "bob", "plug": "mail-bob", "action": action, **more}
+        result = subprocess.run(
+            [AGENT], input="".join(f"{name}={value}\n" for name, value in options.items() if value),
             capture_output=True, encoding="utf-8", timeout=60,
             env={"PATH": os.defpath, "PCMK_service": "pacemaker-fenced"})
-        assert "Traceback" not in done.stderr
-        return done.returncode, done.stderr
+        assert "Traceback" not in result.stderr
+        return result.returncode, result.stderr
 
 
 @pytest.fixture
@@ -84,22 +84,22 @@ def host(tmp_path):
 
 
 @pytest.mark.parametrize("state", ["running", "in shutdown", "pmsuspended", "paused", "shut off"])
-def test_off_is_ordered_whatever_the_state_is(host, state):
-    """fence_virsh 4.12 says "Already OFF" of the second and the third, and gives no order."""
+def test_off_destroys_the_machine_in_every_state(host, state):
+    """fence_virsh 4.12 reports "Already OFF" for the second and third state, and does nothing."""
     host.state = state
     assert host.fence("off") == (0, "")
-    assert host.state == "shut off" and "destroy" in host.asked
-    assert host.asked[-2:] == ["dominfo", "dominfo"], "two readings"
+    assert host.state == "shut off" and "destroy" in host.commands
+    assert host.commands[-2:] == ["dominfo", "dominfo"], "two readings"
 
 
-def test_a_reboot_starts_it_again(host):
+def test_reboot_starts_the_machine_again(host):
     assert host.fence("reboot") == (0, "")
-    assert host.state == "running" and "start" in host.asked
+    assert host.state == "running" and "start" in host.commands
 
 
 @pytest.mark.parametrize("action", ["off", "reboot", "on"])
 def test_a_saved_virtual_machine_is_never_resumed(host, tmp_path, action):
-    """It has its disks still mounted."""
+    """The saved machine still has its disks mounted."""
     host.state = "shut off"
     (tmp_path / "saved").touch()
     assert host.fence("status")[0] == 0 and (tmp_path / "saved").exists()
@@ -108,25 +108,25 @@ def test_a_saved_virtual_machine_is_never_resumed(host, tmp_path, action):
     assert host.state == ("shut off" if action == "off" else "running")
 
 
-def test_only_one_answer_means_off(host):
+def test_only_shut_off_counts_as_off(host):
     assert host.fence("status")[0] == 0
     host.state = "in shutdown"
     assert host.fence("status")[0] == 0
     host.state = "shut off"
     assert host.fence("status")[0] == 2
     host.state = "ausgeschaltet"
-    code, said = host.fence("status")
-    assert code == 1 and 'does not report the state of the virtual machine mail-bob' in said
+    code, errors = host.fence("status")
+    assert code == 1 and 'does not report the state of the virtual machine mail-bob' in errors
 
 
-def test_what_is_on_another_host_is_not_off(host):
-    code, said = host.fence("off", plug="mail-alice")
-    assert code == 1 and "failed to get domain 'mail-alice'" in said
+def test_machine_on_another_host_does_not_count_as_off(host):
+    code, errors = host.fence("off", plug="mail-alice")
+    assert code == 1 and "failed to get domain 'mail-alice'" in errors
 
 
-def test_pacemaker_s_monitor_names_no_virtual_machine(host):
+def test_monitor_needs_no_machine_name(host):
     assert host.fence("monitor", plug="", nodename="") == (0, "")
 
 
-def test_it_acts_for_no_other_node(host):
-    assert host.fence("off", nodename="alice")[0] == 1 and host.asked == []
+def test_request_for_another_node_is_refused(host):
+    assert host.fence("off", nodename="alice")[0] == 1 and host.commands == []

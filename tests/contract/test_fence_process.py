@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A fence agent as a process: it ends in time whatever hangs, and closes its session."""
+"""A fence agent as a process: it exits in time whatever hangs, and closes its session."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ pytestmark = pytest.mark.anywhere
 CHECKOUT = Path(__file__).resolve().parents[2]
 
 LIMIT = 60.0
-"""Seconds after which a test has failed; none waits for them if all is well."""
+"""Seconds after which a test fails. A passing test does not wait that long."""
 
 OFF = "ip=192.0.2.7\naction=off\nnodename=bob\n"
 
 
 def make(directory, body="pass", seconds=5.0, more=""):
-    """Return an executable fence agent whose way to the controller is some lines of Python."""
+    """Return an executable fence agent whose connect() runs the Python code in `body`."""
     lines = "".join(f"    {line}\n" for line in body.splitlines())
     path = directory / "fence_test"
     path.write_text(f"""#!/usr/bin/python3 -I
@@ -76,29 +76,30 @@ def wait_for(path):
 @pytest.mark.parametrize("body", [
     "time.sleep(1000)", "import threading\nthreading.Event().wait()", "while True:\n    pass"],
     ids=["sleep", "event", "spins"])
-def test_whatever_hangs_the_process_ends_at_its_deadline_with_a_reason(tmp_path, body):
-    done = run(make(tmp_path, body, seconds=0.4))
-    assert (done.returncode, done.stdout) == (1, "")
-    assert done.stderr.startswith("off at 192.0.2.7 timed out after ")
-    assert "the agent was blocked" in done.stderr
+def test_hung_agent_exits_at_its_deadline(tmp_path, body):
+    result = run(make(tmp_path, body, seconds=0.4))
+    assert (result.returncode, result.stdout) == (1, "")
+    assert result.stderr.startswith("off at 192.0.2.7 timed out after ")
+    assert "the agent was blocked" in result.stderr
 
 
-@pytest.mark.parametrize("order, code, reason", [
+@pytest.mark.parametrize("set_power, code, reason", [
     ("pass", 0, ""), ("raise PowerCommandRefused('192.0.2.7 refuses')", 1, "192.0.2.7 refuses\n")])
-def test_a_session_that_cannot_be_ended_does_not_change_the_result(tmp_path, order, code, reason):
-    done = run(make(tmp_path, f"def refuse(self, on):\n    {order}\nSession.set_power = refuse\n"
-                    "Session.close = lambda self: time.sleep(1000)", seconds=3.0))
-    assert (done.returncode, done.stderr) == (code, reason)
+def test_hanging_logout_does_not_change_the_result(tmp_path, set_power, code, reason):
+    result = run(make(tmp_path, f"def refuse(self, on):\n    {set_power}\n"
+                      "Session.set_power = refuse\n"
+                      "Session.close = lambda self: time.sleep(1000)", seconds=3.0))
+    assert (result.returncode, result.stderr) == (code, reason)
 
 
-def test_a_hang_in_on_after_a_reboots_off_does_not_change_the_result(tmp_path):
-    done = run(make(tmp_path, "Session.set_power = lambda self, on: on and time.sleep(1000)",
-                    seconds=3.0, more="transition.POWER_ON_TIMEOUT = 1.0"),
-               given=OFF.replace("off", "reboot"))
-    assert (done.returncode, done.stdout) == (0, "Success: Powered OFF\n")
+def test_reboot_succeeds_if_power_on_hangs(tmp_path):
+    result = run(make(tmp_path, "Session.set_power = lambda self, on: on and time.sleep(1000)",
+                      seconds=3.0, more="transition.POWER_ON_TIMEOUT = 1.0"),
+                 given=OFF.replace("off", "reboot"))
+    assert (result.returncode, result.stdout) == (0, "Success: Powered OFF\n")
 
 
-def test_who_is_told_to_end_ends_the_session_first(tmp_path):
+def test_sigterm_closes_the_session(tmp_path):
     ready = tmp_path / "ready"
     child = start(make(tmp_path, f"""
 def is_on(self):
@@ -112,17 +113,17 @@ Session.is_on = is_on""", seconds=LIMIT))
     assert child.returncode == 1 and (tmp_path / "closed").exists()
 
 
-def test_stdin_that_is_never_closed_is_not_waited_for(tmp_path):
+def test_reading_stdin_times_out(tmp_path):
     reader, writer = os.pipe()
     try:
-        done = run(make(tmp_path, more="run._STDIN_TIMEOUT = 0.3"), given=None, stdin=reader)
+        result = run(make(tmp_path, more="run._STDIN_TIMEOUT = 0.3"), given=None, stdin=reader)
     finally:
         os.close(reader)
         os.close(writer)
-    assert (done.returncode, done.stdout) == (1, "") and "stdin" in done.stderr
+    assert (result.returncode, result.stdout) == (1, "") and "stdin" in result.stderr
 
 
-def test_a_person_at_a_terminal_may_take_his_time_and_the_action_then_has_its_own(tmp_path):
+def test_reading_a_terminal_has_no_timeout(tmp_path):
     agent = make(tmp_path, seconds=3.0, more="run._STDIN_TIMEOUT = 0.3")
     ours, theirs = pty.openpty()
     child = subprocess.Popen([agent], stdin=theirs, stdout=subprocess.PIPE, env={}, text=True,
@@ -141,9 +142,9 @@ def test_a_person_at_a_terminal_may_take_his_time_and_the_action_then_has_its_ow
 
 @pytest.mark.parametrize("closed", ["<&-", ">&-", "2>&-", "<&- >&- 2>&-", ">/dev/full"])
 def test_a_closed_or_full_descriptor_changes_nothing(tmp_path, closed):
-    done = run("/bin/sh", "-c", f"exec {make(tmp_path)} -a 192.0.2.7 -o off {closed}")
-    assert (done.returncode, done.stderr) == (0, "")
-    assert done.stdout == ("" if " >" in f" {closed}" else "Success: Powered OFF\n")
+    result = run("/bin/sh", "-c", f"exec {make(tmp_path)} -a 192.0.2.7 -o off {closed}")
+    assert (result.returncode, result.stderr) == (0, "")
+    assert result.stdout == ("" if " >" in f" {closed}" else "Success: Powered OFF\n")
 
 
 def test_no_secret_is_in_the_arguments_or_the_environment(tmp_path):

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""fence_racadm against a real OpenSSH server, behind which the laboratory's iDRAC answers.
+"""fence_racadm against a real OpenSSH server that runs the lab's iDRAC simulator.
 
-The power is a file, and every login, command and end of a session leaves a line (twonode/idrac.py).
+The power state is a file. The simulator (twonode/idrac.py) logs each login, command and logout.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from twonode import idrac as shell
 TOP = "/idrac"
 PORT = "2022"
 PASSWORD = " a'b$\"c\\%d \u00f6 "
-"""With everything that a shell, a terminal or a strip() would spoil."""
+"""Contains every character that a shell, a terminal or strip() would damage."""
 
 LIMIT = 60.0
 
@@ -61,16 +61,17 @@ ForceCommand exec /usr/bin/python3 -IS {TOP}/idrac.py --chassis {TOP}/chassis \
 """
 
 OFF = ["login", "powerdown", "powerstatus", "powerstatus", "left"]
-"""What off is at the iDRAC: one login, one order, two readings, a proper end."""
+"""The iDRAC's log of an off action: one login, one command, two readings, a logout."""
 
 
 class Idrac:
-    """An iDRAC with good manners and the power on, until behave() says otherwise."""
+    """A simulated iDRAC. It works and the power is on, unless behave() configures otherwise."""
 
     def __init__(self, sandbox):
         self.sandbox = sandbox
         sandbox.run(["sh", "-ec", PREPARE], timeout=LIMIT, input=f"fencer:{PASSWORD}\n", check=True)
-        # ssh shows a banner before it asks; what is typed too early is shown, or read by the shell.
+        # ssh prints the banner before its prompt. Input that comes too early is echoed, or is read
+        # by the shell.
         self.write("banner", "fencer@127.0.0.1's password: ")
         self.write("idrac.py", Path(shell.__file__).read_text())
         self.write("chassis", CHASSIS).chmod(0o755)
@@ -105,9 +106,9 @@ class Idrac:
         """Start the agent as Pacemaker does."""
         agent = self.sandbox.door.popen(["/usr/sbin/fence_racadm"], stdin=subprocess.PIPE,
                                         stdout=subprocess.PIPE, stderr=subprocess.PIPE)
-        given = {"action": action, "ip": "127.0.0.1", "ipport": PORT, "username": "fencer",
-                 "password": PASSWORD, "known_hosts_file": f"{TOP}/known-hosts", **options}
-        agent.stdin.write("".join(f"{name}={value}\n" for name, value in given.items()
+        definition = {"action": action, "ip": "127.0.0.1", "ipport": PORT, "username": "fencer",
+                      "password": PASSWORD, "known_hosts_file": f"{TOP}/known-hosts", **options}
+        agent.stdin.write("".join(f"{name}={value}\n" for name, value in definition.items()
                                   if value is not None).encode())
         agent.stdin.close()
         agent.stdin = None
@@ -155,26 +156,26 @@ def test_every_shell_is_understood(idrac, manners):
     assert idrac.fence("off")[0] == 0 and idrac.log == OFF
 
 
-def test_a_session_that_is_lost_once_is_begun_anew_with_the_order(idrac):
+def test_lost_session_is_reopened_and_command_repeated(idrac):
     idrac.behave(logins=[{"answers": {"powerstatus": [None, {"cut": True}]}}])
     assert idrac.fence("off")[0] == 0
     assert idrac.log.count("login") == 2 and idrac.log[-3:] == OFF[-3:]
 
 
 def test_a_wrong_password_is_typed_once(idrac):
-    """A second wrong try may lock the user out, and with it every later attempt to fence."""
+    """A second attempt may lock the account, and then all later fencing fails."""
     code, output, errors = idrac.fence("off", password="wr0ng")
     assert (code, output) == (1, "") and "as fencer failed" in errors
     assert idrac.read("sshd.log").count("Failed password for fencer") == 1
 
 
-def test_nobody_hears_the_password_whose_host_key_is_unknown(idrac):
+def test_no_password_is_sent_if_host_key_is_unknown(idrac):
     code, _, errors = idrac.fence("off", known_hosts_file="/dev/null")
     assert code == 1 and "is not in /dev/null" in errors and idrac.log == []
 
 
-def test_a_controller_that_falls_silent_is_a_failure_and_nobody_sees_the_password(idrac):
-    """Neither in the arguments nor in the environment of any process, while ssh runs."""
+def test_unresponsive_bmc_fails_and_password_stays_hidden(idrac):
+    """While ssh runs, no process has the password in its arguments or environment."""
     idrac.behave(answers={"powerdown": [{"silent": True}]})
     agent = idrac.start("off")
     until = time.monotonic() + LIMIT

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """fence_bmc_redfish, run from the source, against services on loopback.
 
-One is the laboratory's, which misbehaves as it is told to (twonode/redfish.py), the other one is
-OpenStack's emulator. That off is never said of a node that runs is looked at in each call.
+One service is the lab's, with configurable faults (twonode/redfish.py). The other is OpenStack's
+emulator. fence() checks on each call that off never succeeds while the node has power.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ LIMIT = 90.0
 
 OFF = ["GET Systems/1 200", "POST Systems/1/Actions/ComputerSystem.Reset 204",
        "GET Systems/1 200", "GET Systems/1 200"]
-"""What off is at the controller: where to send the order, the order, two readings."""
+"""The requests of an off action: find the reset URI, send the command, read twice."""
 
 EMULATOR = "sushy-tools==2.2.0"
 
@@ -63,36 +63,36 @@ openssl x509 -in pem -noout -fingerprint -sha256
 
 @pytest.fixture(scope="module")
 def certificate(tmp_path_factory):
-    """The file and the fingerprint of a certificate that a controller has made itself, long ago."""
+    """The file and the fingerprint of an expired, self-signed certificate."""
     directory = tmp_path_factory.mktemp("keys")
-    done = subprocess.run(["sh", "-ec", MAKE], check=True, cwd=directory, capture_output=True,
-                          text=True)
-    return str(directory / "pem"), done.stdout.partition("=")[2].strip()
+    result = subprocess.run(["sh", "-ec", MAKE], check=True, cwd=directory, capture_output=True,
+                            text=True)
+    return str(directory / "pem"), result.stdout.partition("=")[2].strip()
 
 
 @pytest.fixture(scope="module")
 def make(certificate):
-    """Return what makes a controller; all of them end with the module."""
-    made = []
+    """Return a function that starts a BMC. The BMCs are stopped after the module."""
+    bmcs = []
 
-    def controller(**manners):
+    def start_bmc(**manners):
         bmc = Service("127.0.0.1", 0, certificate[0], {"password": PASSWORD, **manners})
         bmc.options = {"ip": "127.0.0.1", "ipport": str(bmc.server_port), "username": "admin",
                        "password": PASSWORD, "systems_uri": "/redfish/v1/Systems/1",
                        "certificate_sha256": certificate[1]}
         threading.Thread(target=bmc.serve_forever, daemon=True).start()
-        made.append(bmc)
+        bmcs.append(bmc)
         return bmc
-    yield controller
-    for bmc in made:
+    yield start_bmc
+    for bmc in bmcs:
         bmc.released.set()
         threading.Thread(target=bmc.shutdown, daemon=True).start()
 
 
-def talk(bmc):
-    """Return the requests that were answered, without the root of all addresses."""
-    return [f"{each.method} {each.path.replace('/redfish/v1/', '')} {each.status}"
-            for each in bmc.requests]
+def request_log(bmc):
+    """Return the answered requests, with paths relative to the service root."""
+    return [f"{request.method} {request.path.replace('/redfish/v1/', '')} {request.status}"
+            for request in bmc.requests]
 
 
 def start(options):
@@ -117,15 +117,15 @@ def fence(bmc, action, **more):
 
 
 FENCED = {
-    "is slow": {"delay": 1.0}, "hangs at the order": {"vices": {"order": [["hang"], None]}},
-    "says nothing sensible": {"vices": {"read": [["empty"], "null", None]}},
-    "breaks off": {"vices": {"any": [None, ["cut"], ["cut"], 503, None]}},
+    "is slow": {"delay": 1.0}, "hangs at the command": {"vices": {"order": [["hang"], None]}},
+    "sends invalid replies": {"vices": {"read": [["empty"], "null", None]}},
+    "drops the connection": {"vices": {"any": [None, ["cut"], ["cut"], 503, None]}},
     "forgets the session": {"vices": {"read": [None, 401, None]}},
-    "closes after each answer, unsaid": {"closes": "silent"},
+    "closes after each reply without notice": {"closes": "silent"},
     "redirects": {"slash": True, "basic": "disabled"},
-    "takes the password and does not ask for it": {"basic": "unadvertised"},
-    "refuses as it is off": {"conflict": 409}}
-"""Controllers at which off succeeds."""
+    "does not advertise basic authentication": {"basic": "unadvertised"},
+    "refuses off when already off": {"conflict": 409}}
+"""BMCs with which off succeeds."""
 
 REFUSED = {
     "stopped responding during GET": {"vices": {"any": [["hang"]]}},
@@ -134,27 +134,27 @@ REFUSED = {
     "(HTTP 503)": {"vices": {"any": [503]}},
     "still on": {"obeys": False},
     "refused ForceOff": {"allowed": ["On", "GracefulShutdown"], "info": True}}
-"""Controllers at which off fails, by a part of the reason."""
+"""BMCs with which off fails, by a part of the error message."""
 
 
 @pytest.fixture(scope="module")
 def cases(make):
-    """What became of off at each of them, and the controller."""
-    bmcs = {name: make(**how) for name, how in {**FENCED, **REFUSED}.items()}
-    bmcs["refuses as it is off"].switch(False)
+    """Run off against each BMC. Return the outcome and the BMC by name."""
+    bmcs = {name: make(**faults) for name, faults in {**FENCED, **REFUSED}.items()}
+    bmcs["refuses off when already off"].switch(False)
     with ThreadPoolExecutor(len(bmcs)) as pool:
         outcomes = pool.map(lambda bmc: fence(bmc, "off"), bmcs.values())
         return {name: (outcome, bmcs[name]) for name, outcome in zip(bmcs, outcomes)}
 
 
 @pytest.mark.parametrize("name", FENCED)
-def test_a_controller_that_is_merely_difficult(cases, name):
+def test_off_succeeds_despite_bmc_faults(cases, name):
     outcome, bmc = cases[name]
     assert outcome == (0, "") and bmc.tokens == set()
 
 
 @pytest.mark.parametrize("reason", REFUSED)
-def test_a_controller_that_does_not_do_it(cases, reason):
+def test_off_fails_with_the_reason(cases, reason):
     (code, errors), _ = cases[reason]
     assert code == 1 and reason in errors and errors.count("\n") == 1
 
@@ -162,13 +162,13 @@ def test_a_controller_that_does_not_do_it(cases, reason):
 def test_off_is_four_requests_in_one_connection(make):
     bmc = make()
     assert fence(bmc, "off") == (0, "")
-    assert talk(bmc) == OFF and len({each.connection for each in bmc.requests}) == 1
+    assert request_log(bmc) == OFF and len({request.connection for request in bmc.requests}) == 1
 
 
-def test_the_only_system_is_found_and_of_several_none_is_guessed(make):
+def test_system_is_detected_only_if_there_is_one(make):
     bmc = make()
     assert fence(bmc, "off", systems_uri=None) == (0, "")
-    assert talk(bmc) == ["GET Systems 200", *OFF]
+    assert request_log(bmc) == ["GET Systems 200", *OFF]
     bmc = make(systems=["blade1", "blade2"])
     code, errors = fence(bmc, "off", systems_uri=None)
     assert (code, bmc.orders) == (1, []) and "has several systems" in errors
@@ -177,11 +177,11 @@ def test_the_only_system_is_found_and_of_several_none_is_guessed(make):
 def test_a_wrong_password_is_tried_once(make):
     bmc = make()
     code, errors = fence(bmc, "off", password="wrong")
-    assert (code, talk(bmc)) == (1, ["GET Systems/1 401"])
+    assert (code, request_log(bmc)) == (1, ["GET Systems/1 401"])
     assert "as user 'admin' failed" in errors
 
 
-def test_a_session_is_ended_when_the_agent_is_told_to_end(make):
+def test_sigterm_closes_the_session(make):
     bmc = make(basic="disabled", vices={"order": [["hang"]]})
     process = start({**bmc.options, "action": "off"})
     assert bmc.hangs.wait(LIMIT) and bmc.tokens
@@ -191,25 +191,25 @@ def test_a_session_is_ended_when_the_agent_is_told_to_end(make):
     assert bmc.tokens == set()
 
 
-def test_nobody_hears_the_password_whose_certificate_is_unknown(make, certificate):
+def test_no_password_is_sent_if_certificate_is_unknown(make, certificate):
     bmc = make()
     for more in ({}, {"ssl_insecure": "1"}, {"certificate_sha256": "ab" * 32}):
         code, errors = fence(bmc, "off", **{"certificate_sha256": None, **more})
-        assert (code, talk(bmc), bmc.orders) == (1, [], [])
-        # The one command that finds and shows the fingerprint is the one that fails.
+        assert (code, request_log(bmc), bmc.orders) == (1, [], [])
+        # The error shows the fingerprint, so the administrator needs no other command.
         assert certificate[1] in errors and "set" in errors
-    # A date keeps no node from being fenced.
+    # An expired certificate does not prevent fencing.
     assert fence(bmc, "off", certificate_sha256=None, ca_file=certificate[0]) == (0, "")
 
 
-def test_an_older_controller_is_reached_with_the_ciphers_that_it_has(make):
+def test_old_tls_ciphers_are_supported(make):
     bmc = make()
     bmc._context.maximum_version = ssl.TLSVersion.TLSv1_2
     bmc._context.set_ciphers("ECDHE-ECDSA-AES256-SHA")
     assert fence(bmc, "status") == (0, "")
 
 
-def test_what_is_no_encrypted_service():
+def test_plain_http_fails_the_tls_handshake():
     with socket.create_server(("127.0.0.1", 0)) as listener:
         process = start({"action": "status", "ip": "127.0.0.1", "username": "admin",
                          "ipport": listener.getsockname()[1]})
@@ -220,39 +220,39 @@ def test_what_is_no_encrypted_service():
         client.close()
 
 
-def emulator_fetched():
+def fetch_emulator():
     """Return a directory with OpenStack's emulator; fetch it from PyPI if it is not there."""
-    place = image.CACHE / EMULATOR
+    directory = image.CACHE / EMULATOR
     image.CACHE.mkdir(parents=True, exist_ok=True)
     with open(image.CACHE / ".sushy.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        if not place.is_dir():
-            new = place.with_name(f".new-{EMULATOR}")
+        if not directory.is_dir():
+            new = directory.with_name(f".new-{EMULATOR}")
             subprocess.run([sys.executable, "-m", "pip", "--disable-pip-version-check", "install",
                             "--quiet", "--upgrade", "--target", str(new), EMULATOR], check=True,
                            timeout=600)
-            new.rename(place)
-    return place
+            new.rename(directory)
+    return directory
 
 
-def test_every_action_with_a_service_that_nobody_here_has_written(certificate, tmp_path):
+def test_every_action_with_the_openstack_emulator(certificate, tmp_path):
     if os.geteuid():
-        pytest.skip("the lab's cache is root's")
+        pytest.skip("the lab's cache belongs to root")
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = str(free.getsockname()[1])
     # Without an address it would listen on all of them.
     emulator = subprocess.Popen(
         [sys.executable, "-m", "sushy_tools.emulator.main", "--fake", "--interface", "127.0.0.1",
          "--port", port, "--ssl-certificate", certificate[0], "--ssl-key", certificate[0]],
-        env={**os.environ, "PYTHONPATH": str(emulator_fetched()), "TMPDIR": str(tmp_path)},
+        env={**os.environ, "PYTHONPATH": str(fetch_emulator()), "TMPDIR": str(tmp_path)},
         stdout=subprocess.DEVNULL, stderr=subprocess.PIPE)
     try:
-        assert any(b"Running on" in line for line in emulator.stderr), "it ended at once"
+        assert any(b"Running on" in line for line in emulator.stderr), "the emulator exited"
         for action, code, answer in (
                 ("on", 0, "Success: Powered ON\n"), ("status", 0, "Status: ON\n"),
                 ("off", 0, "Success: Powered OFF\n"), ("status", 2, "Status: OFF\n"),
                 ("monitor", 0, "")):
-            # The power of its invented system takes seconds.
+            # The emulator takes seconds to change the power state.
             process = start({"ip": "127.0.0.1", "ipport": port, "username": "admin",
                              "password": "any", "power_timeout": "120", "action": action,
                              "certificate_sha256": certificate[1]})

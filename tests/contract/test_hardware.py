@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What `mailha status --hardware` reads from simulated BMCs with the real pyghmi."""
+"""`mailha status --hardware` reads simulated BMCs with the real pyghmi."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import time
 from datetime import datetime, timezone
 
 import pytest
-from test_why import LIMIT, POWER_INPUT_LOST, POWER_SUPPLY, REDFISH, spelled, tell_password
+from test_why import LIMIT, POWER_INPUT_LOST, POWER_SUPPLY, REDFISH, as_hex, install_password_script
 
 from twonode import bmc
 
@@ -36,7 +36,7 @@ python3 /bmc/read; kill $!; wait
 MEMORY_ERROR = bytes([0x20, 0, 4, 0x0c, 3, 0x6f, 1, 0xff, 0xff])
 POWER_OFF = bytes([0x20, 0, 4, 0x09, 4, 0x6f, 0, 0xff, 0xff])
 WRONG_PASSWORD = bytes([0x20, 0, 4, 0x2a, 5, 0x6f, 2, 0xff, 0xff])
-"""Events of IPMI 2.0, 42.2, behind their time."""
+"""Events of IPMI 2.0, section 42.2: the bytes after the timestamp."""
 
 
 @pytest.fixture(scope="module")
@@ -46,7 +46,7 @@ def machine(sandbox):
     sandbox.path("/bmc/lan.conf").write_text(bmc.LAN_CONF.format(
         node="bob", address="127.0.0.1", number=2, directory="/bmc", user="admin",
         operator="operator", operators_number=bmc.OPERATORS_NUMBER, password="hidden"))
-    tell_password(sandbox)
+    install_password_script(sandbox)
     sandbox.run(["sh", "-ec", """
         ip link set lo up
         openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=bmc -keyout /bmc/key -out /bmc/crt
@@ -63,26 +63,26 @@ def read(machine, script, agent="fence_ipmi", **parameters):
         '<primitive id="bmc" class="stonith" '
         f'type="{agent}"><instance_attributes id="given">{pairs}</instance_attributes></primitive>'
         "</resources><constraints/></configuration></cib>")
-    done = machine.run(["sh", "-c", script], timeout=LIMIT)
-    assert done.stdout and "hidden" not in done.stdout + done.stderr, done.stderr
-    return json.loads(done.stdout)
+    result = machine.run(["sh", "-c", script], timeout=LIMIT)
+    assert result.stdout and "hidden" not in result.stdout + result.stderr, result.stderr
+    return json.loads(result.stdout)
 
 
 def by_ipmi(machine, *events, supply=0, has_sensors=True):
     """supply: the state of the power supply's sensor; 0 is "present", and 1 is "failure"."""
-    sensor = [f"main_sdr_add 0x20 {spelled(POWER_SUPPLY)}", "sensor_add 0x20 0 2 0x08 0x6f",
+    sensor = [f"main_sdr_add 0x20 {as_hex(POWER_SUPPLY)}", "sensor_add 0x20 0 2 0x08 0x6f",
               "sensor_set_event_support 0x20 0 2 enable scanning per-state"
               + " 000000001111111" * 4,
               f"sensor_set_bit 0x20 0 2 {supply} 1 0"]
     machine.path("/bmc/simulation").write_text("\n".join([
         "mc_setbmc 0x20", "mc_add 0x20 0 has-device-sdrs 0x23 9 8 0x9f 0x1291 0xf02",
         "sel_enable 0x20 1000 0x0a", *sensor * has_sensors,
-        *(f"sel_add 0x20 0x02 {spelled(struct.pack('<I', 0) + event)}" for event in events),
+        *(f"sel_add 0x20 0x02 {as_hex(struct.pack('<I', 0) + event)}" for event in events),
         "mc_enable 0x20", ""]))
     return read(machine, IPMI)
 
 
-def test_power_off_and_a_wrong_password_are_no_errors(machine):
+def test_power_off_and_wrong_password_are_not_errors(machine):
     part = by_ipmi(machine, POWER_OFF, WRONG_PASSWORD)
     assert (part["state"], part["faults"], part["events"]) == ("ok", [], []), part
 
@@ -135,9 +135,9 @@ def by_redfish(machine, *entries, supply="OK", system="OK", **more):
         "Logs/1/Entries": {"Members": [
             {"Created": datetime.now(timezone.utc).isoformat(timespec="seconds"),
              "Severity": severity, "Message": text} for severity, text in entries]}}
-    said = {root + path: page for path, page in pages.items()}
+    by_uri = {root + path: page for path, page in pages.items()}
     machine.path("/bmc/redfish").write_text(
-        REDFISH.replace("\nclass ", f"\nSAID.update({said})\nclass ") + "print(child)")
+        REDFISH.replace("\nclass ", f"\nSAID.update({by_uri})\nclass ") + "print(child)")
     fingerprint = machine.run(["openssl", "x509", "-in", "/bmc/pem", "-noout", "-fingerprint",
                                "-sha256"], timeout=LIMIT).stdout.strip().partition("=")[2]
     return read(machine, """
@@ -147,12 +147,12 @@ def by_redfish(machine, *entries, supply="OK", system="OK", **more):
                 systems_uri=root + "Systems/1")
 
 
-def test_redfish_power_on_and_an_empty_bay_are_no_errors(machine):
+def test_redfish_power_on_and_empty_bay_are_not_errors(machine):
     part = by_redfish(machine, ("OK", "System is turning on"))
     assert (part["state"], part["faults"], part["events"]) == ("ok", [], []), part
 
 
-def test_redfish_reports_a_power_supply_although_the_system_is_healthy(machine):
+def test_redfish_reports_failed_supply_of_healthy_system(machine):
     part = by_redfish(machine, ("Critical", "Memory error, DIMM A2"), ("OK", "System is on"),
                       supply="Critical")
     assert (part["state"], part["faults"]) == ("warning", ["PS1: Critical"]), part

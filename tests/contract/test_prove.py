@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """``mailha prove`` as its users call it: options, files, messages and exit codes.
 
-What it finds is tested in test_prove_dangers.py and test_prove_clusters.py.
+test_prove_dangers.py and test_prove_clusters.py test the findings.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.releases
 SOUND: Set[str] = set()
 
 LINE = "" if os.environ.get("LAB_SUITE") == "trixie" else ", line 2,"
-"""Pacemaker 3 does not say where a file is wrong."""
+"""Pacemaker 3 does not report the line of an error."""
 
 SOUND_PAIR = """# nodes: alice bob
 pcs resource create disk Filesystem device=/dev/sdb directory=/srv --group service
@@ -32,7 +32,7 @@ pcs stonith create strip fence_apc \\
     ip=192.0.2.3 pcmk_host_map="alice:1;bob:2" pcmk_delay_max=5s
 pcs resource defaults update resource-stickiness=200 migration-threshold=3 failure-timeout=10min
 """
-"""As a script of pcs, which is read ten times as fast as a file for crmsh."""
+"""A pcs script, which mailha reads ten times as fast as a crmsh file."""
 
 PAIR_WITH_BMCS = SOUND_PAIR.replace("fence_apc", "fence_ipmilan").replace(
     'pcmk_host_map="alice:1;bob:2"', "pcmk_host_list=alice") + """
@@ -67,17 +67,17 @@ default_properties = fips=yes
 """
 
 
-def test_it_works_where_fips_forbids_md5(sandbox: Sandbox) -> None:
-    """It ended with "defect of mailha": Pacemaker's digests of parameters are MD5."""
+def test_prove_works_if_fips_forbids_md5(sandbox: Sandbox) -> None:
+    """Pacemaker's parameter digests are MD5, which once caused an internal error."""
     sandbox.path("/fips.cnf").write_text(FIPS)
     sandbox.path("/draft").write_text(SOUND_PAIR)
-    strict = ["env", "OPENSSL_CONF=/fips.cnf"]
-    forbidden = sandbox.run([*strict, "python3", "-c", "import hashlib; hashlib.md5()"],
+    fips_env = ["env", "OPENSSL_CONF=/fips.cnf"]
+    forbidden = sandbox.run([*fips_env, "python3", "-c", "import hashlib; hashlib.md5()"],
                             timeout=LIMIT)
     # Only OpenSSL 3 has this setting.
     assert "unsupported" in forbidden.stderr.lower() or os.environ.get("LAB_SUITE") == "bullseye"
-    done = sandbox.run([*strict, "mailha", "prove", "/draft"], timeout=LIMIT)
-    assert done.returncode == 0, done.stdout + done.stderr
+    result = sandbox.run([*fips_env, "mailha", "prove", "/draft"], timeout=LIMIT)
+    assert result.returncode == 0, result.stdout + result.stderr
 
 
 @pytest.mark.parametrize("text, cause, fault", [
@@ -86,19 +86,20 @@ def test_it_works_where_fips_forbids_md5(sandbox: Sandbox) -> None:
     pytest.param(PAIR_WITH_BMCS, "hostage", ["power+bmc:bob", "crash:disk@alice"],
                  marks=pytest.mark.matrix)],
     ids=["a failed start that is never forgotten", "an idle node that cannot be fenced"])
-def test_what_only_a_second_fault_shows(sandbox: Sandbox, text: str, cause: str, fault: List[str]
-                                        ) -> None:
+def test_double_finds_flaws_that_need_two_faults(sandbox: Sandbox, text: str, cause: str,
+                                                 fault: List[str]
+                                                 ) -> None:
     document = prove(sandbox, text, "--double", code=1)
     assert document["faults"]["double"] > document["faults"]["single"]
-    struck = [each for finding in document["findings"] if finding["cause"] == cause
-              for each in [finding["fault"], *finding["alike"]]]
-    assert fault in struck and {len(each) for each in struck} == {2}
+    faults = [sequence for finding in document["findings"] if finding["cause"] == cause
+              for sequence in [finding["fault"], *finding["alike"]]]
+    assert fault in faults and {len(sequence) for sequence in faults} == {2}
 
 
 @pytest.mark.matrix
-def test_what_belongs_on_one_node_and_finds_none_for_all_of_it_is_not_held_against_the_cluster(
+def test_no_finding_if_no_node_can_run_all_colocated_resources(
         sandbox: Sandbox) -> None:
-    """The guard can run on alice only then, and the mirror is promoted on bob only."""
+    """After both faults the guard can run only on alice, and only bob can promote the mirror."""
     text = NODES + STRIP + DEFAULTS + DRBD.format(
         roles="role=Slave op monitor interval=20s role=Master") + """
 primitive guard Dummy op monitor interval=20s
@@ -106,8 +107,9 @@ colocation together inf: guard mirrors:Master
 order first Mandatory: guard:start mirrors:promote
 """
     document = prove(sandbox, text, "--double", code=None)
-    assert not [each for each in document["findings"]
-                if ["broken:guard@bob", "broken:mirror@alice"] in [each["fault"], *each["alike"]]]
+    assert not [finding for finding in document["findings"]
+                if ["broken:guard@bob", "broken:mirror@alice"] in [finding["fault"],
+                                                                   *finding["alike"]]]
 
 
 @pytest.mark.parametrize("votes, expected", [
@@ -115,15 +117,15 @@ order first Mandatory: guard:start mirrors:promote
     pytest.param("two_node: 1", SOUND, marks=pytest.mark.matrix),
     pytest.param(DEVICE, SOUND, marks=pytest.mark.matrix)],
     ids=["nothing", "two_node", "a quorum device"])
-def test_the_votes_are_those_of_the_file(sandbox: Sandbox, votes: str, expected: Set[str]) -> None:
+def test_votes_come_from_corosync_conf(sandbox: Sandbox, votes: str, expected: Set[str]) -> None:
     sandbox.path("/corosync.conf").write_text(COROSYNC.format(votes=votes))
     assert found(prove(sandbox, SOUND_PAIR, "--corosync", "/corosync.conf", code=None)) == expected
 
 
 @pytest.mark.parametrize("node, decides, other", [
     ("highest", "bob", "alice"), pytest.param("lowest", "alice", "bob", marks=pytest.mark.matrix)])
-def test_only_the_tie_breaker_goes_on_alone(sandbox: Sandbox, node: str, decides: str, other: str
-                                            ) -> None:
+def test_only_the_tie_breaker_runs_alone(sandbox: Sandbox, node: str, decides: str, other: str
+                                         ) -> None:
     sandbox.path("/corosync.conf").write_text(COROSYNC.format(
         votes=f"auto_tie_breaker: 1\nauto_tie_breaker_node: {node}"))
     document = prove(sandbox, SOUND_PAIR.replace("pcmk_delay_max=5s", ""), "--corosync",
@@ -135,26 +137,27 @@ def test_only_the_tie_breaker_goes_on_alone(sandbox: Sandbox, node: str, decides
 
 
 def test_a_script_from_windows_keeps_its_continued_lines(sandbox: Sandbox) -> None:
-    """The device lost its pcmk_host_map. The name of the file made the JUnit report ill-formed."""
+    """Regression: the device lost its pcmk_host_map, and the file name broke the JUnit XML."""
     sandbox.path("/new\x1b").write_bytes(SOUND_PAIR.replace("\n", "\r\n").encode("utf-8-sig"))
-    done = sandbox.run(["mailha", "prove", "/new\x1b", "--junit", "/junit.xml"], timeout=LIMIT)
-    assert done.returncode == 0 and "the nodes are" not in done.stdout, done.stdout + done.stderr
+    result = sandbox.run(["mailha", "prove", "/new\x1b", "--junit", "/junit.xml"], timeout=LIMIT)
+    assert result.returncode == 0 \
+        and "the nodes are" not in result.stdout, result.stdout + result.stderr
     assert ElementTree.parse(sandbox.path("/junit.xml")).getroot().get("failures") == "0"
-    assert "without a byte order mark" in done.stderr
+    assert "without a byte order mark" in result.stderr
 
 
 @pytest.mark.parametrize("options, words", [
     (["--corosync", "/dev/zero"], "/dev/zero is larger than the limit of 1 MiB"),
     (["--junit", "/missing/junit.xml"], "cannot write /missing/junit.xml")])
-def test_a_wrong_option_is_refused_before_the_configuration_is_read(
+def test_options_are_checked_before_the_configuration(
         sandbox: Sandbox, options: List[str], words: str) -> None:
-    done = sandbox.run(["mailha", "prove", "/missing/draft", *options], timeout=LIMIT)
-    assert done.returncode == 3 and words in done.stderr
+    result = sandbox.run(["mailha", "prove", "/missing/draft", *options], timeout=LIMIT)
+    assert result.returncode == 3 and words in result.stderr
 
 
 @pytest.mark.matrix
 def test_a_remedy_may_exceed_the_limit_of_resources(sandbox: Sandbox) -> None:
-    """After the whole simulation 100 resources were refused as 101."""
+    """Regression: after the whole simulation, 100 resources were refused as 101."""
     text = PAIR_WITH_BMCS + "".join(f"pcs resource create p{number} Dummy --disabled\n"
                                     for number in range(96))
     assert "Remedy: a second way to fence each node" in read(sandbox, text, code=1)
@@ -165,16 +168,16 @@ def test_a_remedy_may_exceed_the_limit_of_resources(sandbox: Sandbox) -> None:
      "--confirm"),
     pytest.param("pgsql", ["stonith_admin --confirm", "cancel_wait_for_all"], "mailha takeover",
                  marks=pytest.mark.matrix)])
-def test_only_a_mail_pair_is_sent_to_takeover(sandbox: Sandbox, agent: str, named: List[str],
-                                              absent: str) -> None:
-    said = " ".join(read(sandbox, PAIR_WITH_BMCS.replace("pgsql", agent), code=1).split())
-    assert all(words in said for words in named) and absent not in said, said
+def test_takeover_is_advised_only_for_a_mail_pair(sandbox: Sandbox, agent: str, named: List[str],
+                                                  absent: str) -> None:
+    report = " ".join(read(sandbox, PAIR_WITH_BMCS.replace("pgsql", agent), code=1).split())
+    assert all(words in report for words in named) and absent not in report, report
 
 
-def test_two_devices_with_the_address_of_one_bmc_endanger_the_data(sandbox: Sandbox) -> None:
+def test_two_devices_for_one_bmc_are_not_safe(sandbox: Sandbox) -> None:
     text = PAIR_WITH_BMCS.replace("192.0.2.4", "192.0.2.3")
-    said = read(sandbox, text, "--bmc-power", "own", code=1)
-    assert "both power off the machine with the BMC at 192.0.2.3" in said and "NOT SAFE" in said
+    report = read(sandbox, text, "--bmc-power", "own", code=1)
+    assert "both power off the machine with the BMC at 192.0.2.3" in report and "NOT SAFE" in report
 
 
 @pytest.mark.parametrize("text, remedy", [
@@ -183,8 +186,8 @@ def test_two_devices_with_the_address_of_one_bmc_endanger_the_data(sandbox: Sand
                  "working fencing: fencing-enabled=true", marks=pytest.mark.matrix)])
 def test_stonith_enabled_is_not_advised_where_it_changes_nothing(
         sandbox: Sandbox, text: str, remedy: str) -> None:
-    said = read(sandbox, text, code=1)
-    assert f"Remedy: {remedy}" in said and "stonith-enabled" not in said
+    report = read(sandbox, text, code=1)
+    assert f"Remedy: {remedy}" in report and "stonith-enabled" not in report
 
 
 @pytest.mark.parametrize("text, words", [
@@ -205,39 +208,40 @@ def test_stonith_enabled_is_not_advised_where_it_changes_nothing(
     ("".join(f"pcs resource create p{number} Dummy\n" for number in range(101)), "too many")],
     ids=["cut off", "no CIB", "schema", "newer schema", "document type", "no configuration",
          "script", "forgotten word", "unfinished script", "pcs config", "nothing", "size"])
-def test_what_cannot_be_simulated_is_refused_in_one_line(
+def test_invalid_input_is_refused_in_one_line(
         sandbox: Sandbox, text: str, words: str) -> None:
     sandbox.path("/draft").write_text(text)
-    done = sandbox.run(["mailha", "prove", "/draft"], timeout=LIMIT)
-    assert (done.returncode, done.stdout, done.stderr.count("\n")) == (3, "", 1), done.stderr
-    assert words in done.stderr
+    result = sandbox.run(["mailha", "prove", "/draft"], timeout=LIMIT)
+    assert (result.returncode, result.stdout, result.stderr.count("\n")) == (3, "",
+                                                                             1), result.stderr
+    assert words in result.stderr
     assert list(sandbox.path("/dev/shm").iterdir()) == []
 
 
 def read(sandbox: Sandbox, text: str, *options: str, code: int) -> str:
-    """Return what a person reads about a configuration, on one line."""
+    """Return the text report for a configuration, on one line."""
     sandbox.path("/draft").write_text(text)
-    done = sandbox.run(["mailha", "prove", "/draft", *options], timeout=LIMIT)
-    assert done.returncode == code, done.stdout + done.stderr
-    return " ".join(done.stdout.split())
+    result = sandbox.run(["mailha", "prove", "/draft", *options], timeout=LIMIT)
+    assert result.returncode == code, result.stdout + result.stderr
+    return " ".join(result.stdout.split())
 
 
 def test_the_summary_does_not_contradict_the_findings(sandbox: Sandbox) -> None:
-    said = read(sandbox, SOUND_PAIR.replace("pcs stonith", "true"), code=1)
-    assert "service NEVER STARTS" in said and "recovers" not in said
-    said = read(sandbox, SOUND_PAIR, code=0)
-    faults = int(said.partition(" ")[0])
-    assert said.count("only alice comes back") == said.count("And 1 similar") == 1
+    report = read(sandbox, SOUND_PAIR.replace("pcs stonith", "true"), code=1)
+    assert "service NEVER STARTS" in report and "recovers" not in report
+    report = read(sandbox, SOUND_PAIR, code=0)
+    faults = int(report.partition(" ")[0])
+    assert report.count("only alice comes back") == report.count("And 1 similar") == 1
     assert f"recovers automatically after {faults - 2} of {faults} single failures; see below" \
-        in said
+        in report
 
 
-def test_what_is_disabled_until_the_cluster_is_built_is_simulated(sandbox: Sandbox) -> None:
-    """It was passed, as nothing ever started."""
+def test_disabled_resources_are_simulated(sandbox: Sandbox) -> None:
+    """Regression: the configuration passed because nothing ever started."""
     lines = [line + " --disabled" * line.startswith("pcs resource create")
              for line in SOUND_PAIR.splitlines()]
-    said = read(sandbox, "\n".join(lines), code=0)
-    assert "before each fault" in said and "all resources are enabled" in said
+    report = read(sandbox, "\n".join(lines), code=0)
+    assert "before each fault" in report and "all resources are enabled" in report
     assert "there is no resource that could start" in read(sandbox, lines[0] + "\npcs property set "
                                                            "stonith-enabled=false\n", code=0)
 
@@ -255,68 +259,68 @@ pcs constraint colocation add disk with mirror-clone
 
 def test_a_remedy_fits_the_mistake(sandbox: Sandbox) -> None:
     """Equal delays, a disk that may follow the secondary, and a BMC that checks nothing."""
-    said = read(sandbox, MISTAKES, code=1)
-    assert "Remedy: pcmk_delay_base=15s for one, so that alice survives" in said
-    assert "NOT ALL RESOURCES START" in said and "'promote CLONE then start'" in said
-    assert "as soon as one reports success, which method=cycle does not check" in said
+    report = read(sandbox, MISTAKES, code=1)
+    assert "Remedy: pcmk_delay_base=15s for one, so that alice survives" in report
+    assert "NOT ALL RESOURCES START" in report and "'promote CLONE then start'" in report
+    assert "as soon as one reports success, which method=cycle does not check" in report
     forgotten = [line for line in MISTAKES.splitlines() if not line.startswith("pcs constraint")]
     assert "'promote CLONE then start'" in read(sandbox, "\n".join(forgotten), code=1)
-    # No order can hold inside of a group.
-    said = read(sandbox, SOUND_PAIR + "pcs resource group add service disk --after db\n", code=1)
-    assert "Remedy: put disk before db in the group." in said
+    # An order constraint cannot override the order of a group.
+    report = read(sandbox, SOUND_PAIR + "pcs resource group add service disk --after db\n", code=1)
+    assert "Remedy: put disk before db in the group." in report
 
 
-def test_a_device_that_takes_only_the_disks_away_is_not_enough_for_an_address(
+def test_storage_fencing_does_not_protect_an_address(
         sandbox: Sandbox) -> None:
     text = SOUND_PAIR.replace("fence_apc", "fence_scsi") \
         + "pcs resource create address IPaddr2 ip=192.0.2.10 --group service\n"
     assert "Remedy: a fence device that cuts the power" in read(sandbox, text, code=1)
 
 
-def test_nothing_is_said_to_stand_below_that_was_left_out(sandbox: Sandbox) -> None:
+def test_summary_does_not_refer_to_omitted_findings(sandbox: Sandbox) -> None:
     text = SOUND_PAIR + "pcs property set stonith-enabled=false\n"
-    said = read(sandbox, text, "--ignore", "doubled", code=1)
-    assert "data NOT SAFE, but accepted with --ignore or --baseline service" in said
+    report = read(sandbox, text, "--ignore", "doubled", code=1)
+    assert "data NOT SAFE, but accepted with --ignore or --baseline service" in report
 
 
-def test_what_is_accepted_is_left_out_and_does_not_count(sandbox: Sandbox) -> None:
-    """So that a script can load what it has proved."""
-    said = read(sandbox, PAIR_WITH_BMCS, code=1)
-    assert "[unfenced]" in said
+def test_ignored_finding_is_omitted_and_does_not_fail(sandbox: Sandbox) -> None:
+    """A script can then load the configuration if prove exits with 0."""
+    report = read(sandbox, PAIR_WITH_BMCS, code=1)
+    assert "[unfenced]" in report
     accepted = read(sandbox, PAIR_WITH_BMCS, "--ignore", "unfenced", code=0)
     assert "[unfenced]" not in accepted and "Omitted with --ignore: unfenced." in accepted
-    line = re.search(r"recovers automatically after \d+ of \d+", said)
+    line = re.search(r"recovers automatically after \d+ of \d+", report)
     assert line and line[0] in accepted
     assert "[unfenced]" not in read(sandbox, PAIR_WITH_BMCS, "--bmc-power", "own", code=0)
 
 
-def test_a_service_that_only_one_node_may_run_is_an_outage_when_that_node_dies(
+def test_service_restricted_to_one_node_is_reported(
         sandbox: Sandbox) -> None:
-    """It passed, as no node was left that could have taken it over."""
+    """Regression: the configuration passed because no node was left to take over."""
     sandbox.path("/old").write_text(SOUND_PAIR)
     text = SOUND_PAIR + "pcs constraint location service avoids bob=INFINITY\n"
     document = prove(sandbox, text, "--baseline", "/old", "--junit", "/junit.xml", code=1)
     assert found(document) == {"service one-node power:alice"}
     assert "service can run on alice only" in document["findings"][0]["story"]
     suite = ElementTree.fromstring(sandbox.path("/junit.xml").read_text())
-    assert "power:alice" in [each.get("name") for each in suite if len(each)]
+    assert "power:alice" in [case.get("name") for case in suite if len(case)]
     prove(sandbox, text, "--ignore", "one-node:service", code=0)
 
 
-def test_what_keeps_a_service_from_moving_back_does_not_part_it_from_its_address(
+def test_failback_remedy_keeps_service_and_address_together(
         sandbox: Sandbox) -> None:
-    """With an infinite stickiness the address stayed where the database was not."""
+    """With infinite stickiness, the address stayed on a node without the database."""
     text = SOUND_PAIR + """
 pcs resource create address IPaddr2 ip=192.0.2.10
 pcs constraint colocation add address with service 2000
 pcs constraint location service prefers alice=5000
 """
-    [finding] = [each for each in prove(sandbox, text, code=0)["findings"]
-                 if each["cause"] == "failback"]
+    [finding] = [candidate for candidate in prove(sandbox, text, code=0)["findings"]
+                 if candidate["cause"] == "failback"]
     assert "location constraint" in finding["remedy"]
 
 
-def test_a_live_migration_is_no_outage(sandbox: Sandbox) -> None:
+def test_live_migration_is_not_an_outage(sandbox: Sandbox) -> None:
     text = SOUND_PAIR + """
 pcs resource create machine VirtualDomain config=/etc/machine.xml meta allow-migrate=true
 pcs constraint location machine prefers alice=5000
@@ -324,7 +328,7 @@ pcs constraint location machine prefers alice=5000
     assert found(prove(sandbox, text, code=0)) == SOUND
 
 
-def test_only_what_is_worse_and_not_accepted_is_told(sandbox: Sandbox) -> None:
+def test_only_new_and_unaccepted_findings_are_reported(sandbox: Sandbox) -> None:
     """The database has no monitor in the old configuration either, but the address is new."""
     old = SOUND_PAIR + "pcs resource op remove db monitor\n"
     sandbox.path("/old").write_text(old)
@@ -333,7 +337,7 @@ def test_only_what_is_worse_and_not_accepted_is_told(sandbox: Sandbox) -> None:
     more = prove(sandbox, new, "--baseline", "/old", "--junit", "/junit.xml", code=1)
     assert found(more) == {"service unwatched crash:address@alice"} and more["known"]
     suite = ElementTree.fromstring(sandbox.path("/junit.xml").read_text())
-    assert [each.get("name") for each in suite if len(each)] == ["crash:address@alice"]
+    assert [case.get("name") for case in suite if len(case)] == ["crash:address@alice"]
     less = prove(sandbox, new, "--ignore", "unwatched:db", "--ignore", "unwatched:disk", code=1)
     assert found(less) == {"service unwatched crash:address@alice"}
     assert (less["accepted"], less["unused"]) == (["unwatched:db"], ["unwatched:disk"])
@@ -342,7 +346,7 @@ def test_only_what_is_worse_and_not_accepted_is_told(sandbox: Sandbox) -> None:
 @pytest.mark.parametrize("options, code, words", [
     (["--ignore", "typo"], 2, "'typo' is not one of"), ([], 3, "not well-formed")],
     ids=["command line", "no answer"])
-def test_a_program_gets_a_document_where_there_is_no_answer(
+def test_json_is_printed_on_errors_too(
         sandbox: Sandbox, options: List[str], code: int, words: str) -> None:
     document = prove(sandbox, "<cib>", *options, code=code)
     assert document["exit"]["code"] == code and words in document["exit"]["reason"]
@@ -355,12 +359,12 @@ def test_a_script_is_read_and_never_run(sandbox: Sandbox) -> None:
         pcs cluster setup pair alice bob
         pcs property set stonith-enabled=false
         for name in one two; do pcs resource create $name systemd:$name; done""")
-    done = sandbox.run(["sh", "-c", "mailha prove - < /script"], timeout=LIMIT)
-    assert done.returncode == 1 and "[doubled]" in done.stdout, done.stdout + done.stderr
+    result = sandbox.run(["sh", "-c", "mailha prove - < /script"], timeout=LIMIT)
+    assert result.returncode == 1 and "[doubled]" in result.stdout, result.stdout + result.stderr
     assert not sandbox.path("/ran").exists()
 
 
-def test_the_example_of_the_manual_is_answered_as_it_says(sandbox: Sandbox) -> None:
+def test_example_of_the_manual_gives_the_output_shown(sandbox: Sandbox) -> None:
     page = (Path(__file__).resolve().parents[2] / "man/mailha-prove.8.in").read_text()
     examples = re.findall(r"(?s)\.EX\n(?:\.in 0\n)?(.*?)\.EE", page.partition(".SH EXAMPLE")[2])
     texts = [text.replace("\\e", "\\").replace("\\-", "-").replace("\\(aq", "'")
@@ -368,73 +372,73 @@ def test_the_example_of_the_manual_is_answered_as_it_says(sandbox: Sandbox) -> N
     assert " ".join(texts[1].split()) in read(sandbox, texts[0], code=1)
 
 
-def test_a_file_is_loaded_over_the_one_before(sandbox: Sandbox) -> None:
+def test_later_file_is_loaded_on_top_of_earlier_file(sandbox: Sandbox) -> None:
     sandbox.path("/more").write_text("location cli-ban-service-on-bob service -inf: bob\n")
     document = prove(sandbox, SOUND_PAIR, "/more", code=1)
     assert found(document) == {"service left-over ", "service one-node power:alice"}
-    done = sandbox.run(["mailha", "prove", "/more"], timeout=LIMIT)
-    assert done.returncode == 3 and "\x1b" not in done.stderr and "service" in done.stderr
+    result = sandbox.run(["mailha", "prove", "/more"], timeout=LIMIT)
+    assert result.returncode == 3 and "\x1b" not in result.stderr and "service" in result.stderr
 
 
-def test_what_pacemaker_keeps_of_its_scheduler_is_read(sandbox: Sandbox) -> None:
-    """As in /var/lib/pacemaker/pengine."""
+def test_compressed_scheduler_input_is_read(sandbox: Sandbox) -> None:
+    """Pacemaker stores such files in /var/lib/pacemaker/pengine."""
     sandbox.path("/input.bz2").write_bytes(bz2.compress(b"<cib><configuration/></cib>"))
-    done = sandbox.run(["mailha", "prove", "/input.bz2"], timeout=LIMIT)
-    assert "[no-device]" in done.stdout, done.stderr
+    result = sandbox.run(["mailha", "prove", "/input.bz2"], timeout=LIMIT)
+    assert "[no-device]" in result.stdout, result.stderr
     sandbox.path("/input.bz2").write_bytes(b"BZh9 and no more")
-    done = sandbox.run(["mailha", "prove", "/input.bz2"], timeout=LIMIT)
-    assert done.returncode == 3 and "cannot unpack /input.bz2" in done.stderr
+    result = sandbox.run(["mailha", "prove", "/input.bz2"], timeout=LIMIT)
+    assert result.returncode == 3 and "cannot unpack /input.bz2" in result.stderr
 
 
-def test_who_has_no_crmsh_is_told_which_package_it_is(sandbox: Sandbox) -> None:
+def test_missing_crmsh_names_the_package(sandbox: Sandbox) -> None:
     sandbox.path("/draft").write_text(NODES + DATABASE)
-    done = sandbox.run(["unshare", "--mount", "sh", "-c", "mount --bind /dev/null "
-                        "$(command -v crm) && mailha prove /draft"], timeout=LIMIT)
-    assert done.returncode == 3 and "install the package crmsh" in done.stderr, done.stderr
+    result = sandbox.run(["unshare", "--mount", "sh", "-c", "mount --bind /dev/null "
+                          "$(command -v crm) && mailha prove /draft"], timeout=LIMIT)
+    assert result.returncode == 3 and "install the package crmsh" in result.stderr, result.stderr
 
 
-def test_a_limit_that_is_too_short_is_no_answer(sandbox: Sandbox) -> None:
+def test_exceeded_time_limit_exits_with_3(sandbox: Sandbox) -> None:
     sandbox.path("/draft").write_text(SOUND_PAIR)
-    done = sandbox.run(["mailha", "prove", "/draft", "--limit", "0"], timeout=LIMIT)
-    assert (done.returncode, done.stdout) == (3, "") and "allow more time" in done.stderr
+    result = sandbox.run(["mailha", "prove", "/draft", "--limit", "0"], timeout=LIMIT)
+    assert (result.returncode, result.stdout) == (3, "") and "allow more time" in result.stderr
 
 
-def test_no_password_stays_behind_when_it_is_ended(sandbox: Sandbox) -> None:
-    """crmsh needs files."""
+def test_sigterm_leaves_no_file_with_passwords(sandbox: Sandbox) -> None:
+    """crmsh needs temporary files, which contain the configuration."""
     sandbox.path("/draft").write_text(NODES + DATABASE + STRIP + DEFAULTS)
-    done = sandbox.run(["sh", "-c", """
+    result = sandbox.run(["sh", "-c", """
         mailha prove /draft & until [ "$(ls /dev/shm)" ]; do sleep 0.05; done
         find /dev/shm -type f -perm /077; kill $!; wait $!; echo $?; ls /dev/shm"""], timeout=LIMIT)
-    assert (done.stdout, done.stderr) == ("130\n", "mailha: interrupted\n")
+    assert (result.stdout, result.stderr) == ("130\n", "mailha: interrupted\n")
 
 
 def test_no_copy_of_the_configuration_is_written_to_a_disk(sandbox: Sandbox) -> None:
-    """Pacemaker's scheduler makes one for each question."""
+    """Pacemaker's scheduler makes a copy for each query."""
     sandbox.path("/draft").write_text(SOUND_PAIR)
-    done = sandbox.run(["sh", "-c", """
+    result = sandbox.run(["sh", "-c", """
         cd /var/lib/pacemaker; touch -d 2020-01-01 cib; mailha prove /draft >/dev/null
         find cib -newermt 2020-01-02"""], timeout=LIMIT)
-    assert (done.stdout, done.stderr) == ("", "")
+    assert (result.stdout, result.stderr) == ("", "")
 
 
-def test_who_may_not_ask_the_cluster_is_told_so(sandbox: Sandbox) -> None:
-    done = sandbox.run(["setpriv", "--reuid", "65534", "--clear-groups", "mailha", "prove"],
-                       timeout=LIMIT)
-    assert done.returncode == 3 and "use sudo, or specify a configuration file" in done.stderr
+def test_unprivileged_user_is_advised_to_use_sudo(sandbox: Sandbox) -> None:
+    result = sandbox.run(["setpriv", "--reuid", "65534", "--clear-groups", "mailha", "prove"],
+                         timeout=LIMIT)
+    assert result.returncode == 3 and "use sudo, or specify a configuration file" in result.stderr
 
 
-def test_a_person_reads_the_story_and_what_helps(sandbox: Sandbox) -> None:
+def test_report_shows_the_sequence_and_the_remedy(sandbox: Sandbox) -> None:
     sandbox.path("/draft").write_text(SOUND_PAIR + "pcs property set stonith-enabled=false")
-    said = sandbox.run(["mailha", "prove", "/draft"], timeout=LIMIT).stdout
-    assert "data     NOT SAFE" in said
-    assert "bob starts service while alice still runs it" in " ".join(said.split())
-    assert "Remedy: working fencing" in said
-    assert max(map(len, said.splitlines())) <= 80
+    report = sandbox.run(["mailha", "prove", "/draft"], timeout=LIMIT).stdout
+    assert "data     NOT SAFE" in report
+    assert "bob starts service while alice still runs it" in " ".join(report.split())
+    assert "Remedy: working fencing" in report
+    assert max(map(len, report.splitlines())) <= 80
 
 
 def test_each_step_after_a_fault_is_shown(sandbox: Sandbox) -> None:
     sandbox.path("/draft").write_text(SOUND_PAIR)
-    done = sandbox.run(["mailha", "prove", "/draft", "--trace", "power:alice"], timeout=LIMIT)
-    assert done.stdout.splitlines() == [
+    result = sandbox.run(["mailha", "prove", "/draft", "--trace", "power:alice"], timeout=LIMIT)
+    assert result.stdout.splitlines() == [
         "alice loses power", "    alice is powered off by its fence device",
         "    disk starts on bob", "    db starts on bob", "    => alice: off; bob: db, disk"]

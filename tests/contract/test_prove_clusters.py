@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha prove``: the clusters that people build, each in its smallest form, and what is said.
+"""``mailha prove`` on common kinds of clusters, each in its smallest form.
 
-Most are sound. A flaw that belongs to how such a cluster is usually built is expected.
+Most have no flaw. A finding is expected where the usual way to build the cluster has a flaw.
 """
 
 from __future__ import annotations
@@ -47,16 +47,16 @@ CLUSTERS = {
             op monitor interval=60s role=Master op monitor interval=61s role=Slave
         clone hanas hana meta promotable=true notify=true interleave=true
         location near address rule 2000: master-hana eq 150""" + DEFAULTS, set()),
-    "an address that is to stay down when it fails": (
+    "an address that must stay down when it fails": (
         NODES + STRIP + ADDRESS.replace("interval=10s", "interval=10s on-fail=stop") + DEFAULTS,
         set()),
-    # Pacemaker 3.0 lets the replica go where the services are, rather than nowhere.
-    "SAP's central services, whose replica has to keep away": (NODES + SBD + ADDRESS + """
+    # Pacemaker 3.0 moves the replica to the node of the services, and does not stop it.
+    "SAP's central services, whose replica must run elsewhere": (NODES + SBD + ADDRESS + """
         primitive ascs SAPInstance params InstanceName=HA1_ASCS00 op monitor interval=11s
         group central address ascs
-        primitive its_address IPaddr2 params ip=192.0.2.11 op monitor interval=10s
+        primitive ers_address IPaddr2 params ip=192.0.2.11 op monitor interval=10s
         primitive ers SAPInstance params InstanceName=HA1_ERS10 IS_ERS=true op monitor interval=11s
-        group replica its_address ers
+        group replica ers_address ers
         colocation apart -5000: replica central""" + DEFAULTS, {"service away:broken"}),
     "a test database that makes room": (NODES + STRIP + """
         primitive real pgsql op monitor interval=20s
@@ -113,7 +113,7 @@ CLUSTERS = {
     "a disk and a ping that only advises": (
         NODES + DATABASE + STRIP + PING.format(rule="10000: not_defined pingd or pingd gt 0")
         + DEFAULTS, set()),
-    "nothing runs without a wish": (
+    "an opt-in cluster": (
         NODES + DATABASE + STRIP + DEFAULTS.replace("property", "property symmetric-cluster=false")
         + "location here service 0: alice\nlocation there service 0: bob\n"
         "location one strip 0: alice\nlocation two strip 0: bob\n", set()),
@@ -129,10 +129,10 @@ CLUSTERS = {
     "a ticket of a geo cluster": (NODES + DATABASE + STRIP + TICKET + DEFAULTS, set()),
     "containers": (BUNDLE, set()),
 }
-"""Configurations, and what is found: severity and cause."""
+"""Configurations, and the severity and cause of their findings."""
 
 
 @pytest.mark.parametrize("text, expected", CLUSTERS.values(), ids=CLUSTERS)
-def test_the_clusters_that_people_build_are_judged_rightly(
+def test_common_clusters_get_the_expected_findings(
         sandbox: Sandbox, text: str, expected: Set[str]) -> None:
     assert dangers(sandbox, text) == expected

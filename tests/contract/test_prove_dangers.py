@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha prove``: dangers that no fault of a healthy cluster shows, or that look like none.
+"""``mailha prove`` finds dangers that are hidden in a healthy cluster, or that look harmless.
 
-Each is the smallest configuration that has it. By default several are looked for at once.
+Each case is the smallest configuration with its danger. The default tests combine several dangers.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ colocation with inf: disks dlms
 order after Mandatory: dlms disks
 """
 IGNORING = DEFAULTS.replace("property", "property no-quorum-policy=ignore")
-PRETENDER = STRIP.replace("fence_apc", "fence_crosslink")
+INEFFECTIVE_DEVICE = STRIP.replace("fence_apc", "fence_crosslink")
 TOOL = "primitive tool Dummy op monitor interval=20s\nlocation only tool -inf: bob\n"
 
 DANGERS = {
@@ -50,17 +50,18 @@ DANGERS = {
     "a clone of one database without fencing": (
         "primitive db mysql op monitor interval=20s\nclone dbs db meta clone-max=1\n" + UNFENCED,
         "data doubled", "service away:hang"),
-    "a device that only pretends": (
-        DATABASE + PRETENDER + DEFAULTS, "data doubled"),
-    "a cluster file system behind a device that only pretends": (
-        CLUSTER_DISK + "group both dlm shared\nclone all both meta interleave=true\n" + PRETENDER
+    "an ineffective fence device": (
+        DATABASE + INEFFECTIVE_DEVICE + DEFAULTS, "data doubled"),
+    "a cluster file system behind an ineffective fence device": (
+        CLUSTER_DISK + "group both dlm shared\nclone all both meta interleave=true\n"
+        + INEFFECTIVE_DEVICE
         + DEFAULTS, "data doubled"),
     "a database that does not wait for the fencing": (
         "primitive db pgsql meta requires=nothing op monitor interval=20s\n" + STRIP + DEFAULTS,
         "data doubled"),
     "no fence device": (DATABASE + DEFAULTS, "service no-device"),
     "BMCs without power of their own": (DATABASE + BMCS + DEFAULTS, "service unfenced"),
-    "the same beside a tool that may run on one node only": (
+    "the same with a tool that may run on one node only": (
         DATABASE + BMCS + TOOL + DEFAULTS, "service unfenced", "service one-node"),
     "a guest whose machine waits until a lost node is off": (
         GUEST + "location a inside -inf: alice\nlocation b inside -inf: bob\n"
@@ -69,7 +70,7 @@ DANGERS = {
     "a BMC that names no node": (
         DATABASE + STRIP + DEFAULTS + "primitive bmc stonith:fence_ipmilan params ip=192.0.2.1\n",
         "data wrong-node"),
-    "two nodes that switch each other off": (
+    "two nodes that fence each other": (
         DATABASE + STRIP.replace("pcmk_delay_max=5s", "") + DEFAULTS, "service mutual"),
     "SBD with neither a disk nor a third vote": (
         DATABASE + DEFAULTS.replace("property", "property stonith-watchdog-timeout=10"),
@@ -84,7 +85,7 @@ DANGERS = {
     "a ban that a move has left": (
         DATABASE + STRIP + DEFAULTS + "location cli-ban-service-on-bob service -inf: bob\n",
         "service left-over", "service one-node"),
-    "a database that needs a wish for each node, and has one": (
+    "a database that is opt-in on one node only": (
         DATABASE + STRIP + DEFAULTS.replace("property", "property symmetric-cluster=false")
         + "location here service 100: alice\nlocation one strip 0: alice\n"
         "location two strip 0: bob\n", "service one-node"),
@@ -93,7 +94,7 @@ DANGERS = {
         + DEFAULTS, "service one-node"),
     "an address that may leave the disk of its website": (
         WEBSITE + STRIP + DEFAULTS, "service away:broken"),
-    "a remote node that no device is for": (
+    "a remote node without a fence device": (
         DATABASE + REMOTE + STRIP + DEFAULTS, "service no-device"),
     "a remote node without fencing": (
         DATABASE + REMOTE + UNFENCED, "data doubled", "service away:hang"),
@@ -134,9 +135,9 @@ DANGERS = {
         DATABASE.replace("disk db meta", "db disk meta") + STRIP + DEFAULTS, "service unordered"),
     "an address that may leave the primary": (
         WAITING_ADDRESS + STRIP + DEFAULTS, "service apart"),
-    "an address that nothing keeps with the database": (
+    "an address not colocated with the database": (
         DATABASE + ADDRESS + STRIP + DEFAULTS, "service apart"),
-    "an address that nothing keeps with a file server": (
+    "an address not colocated with a file server": (
         DATABASE.replace("db pgsql", "db nfsserver") + ADDRESS + STRIP + DEFAULTS,
         "service apart"),
     "an address that follows any instance, and not the primary": (
@@ -144,13 +145,13 @@ DANGERS = {
         "service apart"),
     "a return that interrupts the healthy node": (
         WITHOUT_INTERLEAVE + STRIP + DEFAULTS, "service restarts"),
-    "the same beside a tool of one node": (
+    "the same with a tool restricted to one node": (
         WITHOUT_INTERLEAVE + TOOL + STRIP + DEFAULTS, "service restarts", "service one-node"),
     "a setting that Pacemaker ignores": (
         BOTH_ROLES.replace("notify=true", "notify=true clone-node-max=2") + STRIP + DEFAULTS,
         "service ignored"),
 }
-"""Configurations of two nodes, and what is to be found: the danger, and what comes with it."""
+"""Configurations of two nodes, and their findings: the danger first, then its side effects."""
 
 DANGERS_OF_THREE = {
     "plugs that are fixed, and no host list": (
@@ -160,27 +161,27 @@ DANGERS_OF_THREE = {
 }
 
 
-def test_what_is_wrong_before_any_fault_is_found(sandbox: Sandbox) -> None:
-    """A disk on two nodes, a node that no device names, and an address beside the standby."""
+def test_flaws_without_any_fault_are_found(sandbox: Sandbox) -> None:
+    """A disk on two nodes, a node without a fence device, and an address on the standby."""
     text = CLONED_DISK + WAITING_ADDRESS + MISTYPED + DEFAULTS
     assert dangers(sandbox, NODES + text) == {"data doubled", "service apart", "service no-device"}
 
 
-def test_an_address_that_nothing_keeps_with_the_primary_is_found(sandbox: Sandbox) -> None:
-    """The primary and its address ended on different nodes, and nothing was said."""
+def test_address_not_colocated_with_primary_is_found(sandbox: Sandbox) -> None:
+    """Regression: the primary and its address ran on different nodes without a finding."""
     assert dangers(sandbox, NODES + REPLICAS + ADDRESS + STRIP + DEFAULTS) == {"service apart"}
 
 
-def test_fence_devices_that_switch_off_the_wrong_node_are_found(sandbox: Sandbox) -> None:
+def test_devices_that_fence_the_wrong_node_are_found(sandbox: Sandbox) -> None:
     assert dangers(sandbox, THREE + DATABASE + FIXED_PLUGS + IGNORING) == {
         "data wrong-node", "service minority"}
 
 
-def test_a_node_that_returns_leaves_the_others_alone_or_is_told(sandbox: Sandbox) -> None:
+def test_restart_caused_by_a_returning_node_is_found(sandbox: Sandbox) -> None:
     assert dangers(sandbox, NODES + WITHOUT_INTERLEAVE + STRIP + DEFAULTS) == {"service restarts"}
 
 
-def test_nodes_without_a_vote_can_fail_and_what_is_not_judged_is_said(sandbox: Sandbox) -> None:
+def test_remote_nodes_can_fail_and_assumptions_are_listed(sandbox: Sandbox) -> None:
     """A remote node that runs a database, a guest with a web server, and a ticket."""
     text = NODES + DATABASE + REMOTE + GUEST + TICKET + STRIP + DEFAULTS
     document = prove(sandbox, text, code=1)

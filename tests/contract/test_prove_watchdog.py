@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""``mailha prove`` on pairs with a watchdog: it says what such pairs were seen to do."""
+"""``mailha prove`` on pairs with a watchdog: it predicts what real pairs were observed to do."""
 
 from __future__ import annotations
 
@@ -27,10 +27,10 @@ def voting(sandbox, votes):
 def trace(sandbox, text, votes, faults):
     """Return the steps after some faults, in one line."""
     sandbox.path("/draft").write_text(text)
-    done = sandbox.run(["mailha", "prove", "/draft", *voting(sandbox, votes), "--trace", faults],
-                       timeout=LIMIT)
-    assert done.returncode == 0, done.stderr
-    return " ".join(done.stdout.split())
+    result = sandbox.run(["mailha", "prove", "/draft", *voting(sandbox, votes), "--trace", faults],
+                         timeout=LIMIT)
+    assert result.returncode == 0, result.stderr
+    return " ".join(result.stdout.split())
 
 
 @pytest.mark.parametrize("text, votes", [
@@ -62,12 +62,12 @@ def test_each_fault_ends_as_in_a_real_pair(sandbox, text, votes, faults, step, e
     assert step in steps and steps.rpartition("=> ")[2].startswith(end), steps
 
 
-def test_the_loss_of_the_witness_and_of_a_node_is_named_as_a_reset(sandbox):
+def test_loss_of_witness_and_node_is_reported_as_a_reset(sandbox):
     [finding] = prove(sandbox, WATCHDOG, "--double", *voting(sandbox, WITNESS), code=1)["findings"]
     assert finding["cause"] == "witness" and "for lack of a quorum" in finding["story"]
 
 
-def test_sbd_without_a_disk_resets_the_survivor_of_two_also_next_to_bmcs(sandbox):
+def test_diskless_sbd_resets_the_survivor_even_with_bmcs(sandbox):
     assert "service watchdog power:alice" in found(
         prove(sandbox, BEHIND_BMCS, *voting(sandbox, TWO_NODE), code=1))
 
