@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Small cluster configurations, and what Pacemaker's tools answer to them."""
+"""Small cluster configurations, and a simulation of Pacemaker's tools."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ FENCER = {
     "pcs_host_map.xml": {"alice": "rack", "bob": "rack"},
     "pcs_topology.xml": {"alice": "bmc-alice psu-alice", "bob": "psu-bob"},
 }
-"""The devices that Pacemaker 2.1.5 named for each node when the other one was asked."""
+"""The devices that Pacemaker 2.1.5 listed for each node when queried on the other node."""
 
 
 def device(name: str, *, targets: str = "", agent: str = "fence_ipmilan", more: str = "",
@@ -63,11 +63,14 @@ BOTH = device("st-alice", targets="alice") + device("st-bob", targets="bob")
 
 
 class Pacemaker:
-    """Pacemaker on a machine in memory.
+    """Pacemaker on a fake machine.
 
-    configuration: what cibadmin prints. fencer: the devices by the node that they fence, as
-    "one two". nodes: "online", "off" or "lost" by name; one that is missing was never seen. active:
-    nodes on which resources run. failed: reasons by resource. silent: tools that never answer.
+    configuration: the output of cibadmin.
+    fencer: the devices by the node that they fence, as "one two".
+    nodes: "online", "off" or "lost" by name; a missing node was never seen.
+    active: the nodes on which each resource runs.
+    failed: exit reasons by resource.
+    silent: tools that never respond.
     """
 
     def __init__(self, machine: FakeMachine, configuration: bytes = b"") -> None:
@@ -82,7 +85,7 @@ class Pacemaker:
             machine.children.answer([tool], function=self._answer)
 
     def load(self, name: str) -> Pacemaker:
-        """Take one of the configurations in DATA, with the fencer's answers to it."""
+        """Load a configuration from DATA, and the fencer's replies for it."""
         self.configuration = (DATA / name).read_bytes()
         self.fencer = dict(FENCER[name])
         return self
@@ -91,7 +94,7 @@ class Pacemaker:
         tool = ran.argv[0].rpartition("/")[2]
         if tool in self.silent:
             self.machine.clock.sleep(ran.timeout)
-            raise ChildTimedOut(f"{tool} did not end within {ran.timeout:g} s", command=ran.argv)
+            raise ChildTimedOut(f"{tool} timed out after {ran.timeout:g} s", command=ran.argv)
         if "--history" in ran.argv:
             return ChildResult(0, b"<pacemaker-result/>")
         if tool == "stonith_admin":
@@ -103,7 +106,7 @@ class Pacemaker:
         if "//node_state" in ran.argv:
             return ChildResult(0, self._states())
         if not self.configuration:
-            raise ChildFailed("cibadmin ended with code 102", command=ran.argv, exit_code=102)
+            raise ChildFailed("cibadmin exited with code 102", command=ran.argv, exit_code=102)
         return ChildResult(0, self.configuration)
 
     def _devices(self, node: str) -> bytes:

@@ -15,9 +15,9 @@ import pytest
 from hypothesis import Phase, settings
 from kopano_node import Node, prepare
 
-# Every run draws other examples of each property, so a few are enough for one. Who changes a parser
-# has time for more: MAILHA_EXAMPLES=2000 tests/run unit.
-# The phase that would improve targets is left out: no test has one, and it takes half of the time.
+# Every run draws different examples, so a few per run are enough. After a change to a parser, run
+# more: MAILHA_EXAMPLES=2000 tests/run unit.
+# The target phase is omitted: no test has a target, and the phase takes half of the time.
 settings.register_profile("quick", max_examples=int(os.environ.get("MAILHA_EXAMPLES", "10")),
                           deadline=None, database=None,
                           phases=(Phase.explicit, Phase.generate, Phase.shrink))
@@ -27,24 +27,26 @@ _numbers = itertools.count()
 
 
 @pytest.fixture(scope="session")
-def room_for_tests(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Return the directory of those that the tests get."""
+def tmp_root(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return the parent of all tmp_path directories."""
     return tmp_path_factory.mktemp("t")
 
 
 @pytest.fixture
-def tmp_path(room_for_tests: Path) -> Path:
-    """Return a new directory. pytest's own fixture, which this replaces, looks through all that
-    there are for a free name, and makes one too long for a socket's address.
+def tmp_path(tmp_root: Path) -> Path:
+    """Return a new directory.
+
+    This replaces pytest's fixture, which scans all existing directories for a free name, and
+    returns paths that are too long for a socket address.
     """
-    path = room_for_tests / str(next(_numbers))
+    path = tmp_root / str(next(_numbers))
     path.mkdir()
     return path
 
 
 @pytest.fixture(scope="session")
 def disk(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Return a directory for all nodes with Kopano; one for each test would cost a second."""
+    """Return one directory for all Kopano nodes; one per test would cost a second."""
     return tmp_path_factory.mktemp("kopano")
 
 
@@ -56,9 +58,9 @@ def make_node(disk: Path, monkeypatch: pytest.MonkeyPatch,
         shutil.rmtree(disk)
         data = disk / "lib" / "kopano"
         data.mkdir(parents=True)
-        made = Node(data, capfd, **more)
-        prepare(monkeypatch, made)
-        return made
+        node = Node(data, capfd, **more)
+        prepare(monkeypatch, node)
+        return node
     return make
 
 
@@ -76,9 +78,9 @@ def make_bluemind(tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
         record = tmp_path / "bm-docs"
         shutil.rmtree(record, ignore_errors=True)
         record.mkdir()
-        made = bluemind_node.Node(record, capfd, release, **more)
-        bluemind_node.prepare(monkeypatch, made)
-        return made
+        node = bluemind_node.Node(record, capfd, release, **more)
+        bluemind_node.prepare(monkeypatch, node)
+        return node
     return make
 
 
@@ -90,19 +92,19 @@ def mailnode(make_bluemind: Callable[..., bluemind_node.Node]) -> bluemind_node.
 
 @pytest.fixture
 def as_root(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Have the administrator's tool believe that root calls it."""
+    """Make the mailha command behave as if root ran it."""
     monkeypatch.setattr("os.geteuid", lambda: 0)
 
 
 @pytest.fixture
 def memory(tmp_path: Path) -> Iterator[Path]:
-    """Return a directory in memory, for what synchronises much: it waits for no disk.
+    """Return a directory on tmpfs, so that tests with many fsync calls do not wait for a disk.
 
-    A killed process loses nothing of it. Before Linux 6.6 it keeps no attributes of users.
+    Its data survives a killed process. Before Linux 6.6, tmpfs has no user extended attributes.
     """
-    place = Path("/dev/shm")
-    if not os.access(place, os.W_OK):
+    shm = Path("/dev/shm")
+    if not os.access(shm, os.W_OK):
         yield tmp_path
         return
-    with tempfile.TemporaryDirectory(dir=place) as directory:
+    with tempfile.TemporaryDirectory(dir=shm) as directory:
         yield Path(directory)

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """A machine in memory, with the attributes of mailha.node.machine.Machine.
 
-Nothing of it is real and nothing is random: time passes only when somebody sleeps or waits for an
-answer that does not come. An example, a server whose start takes three seconds::
+The machine is deterministic. Time passes only when the caller sleeps or waits for a reply. This
+example is a server that takes three seconds to start::
 
     machine = FakeMachine()
     machine.sockets.addresses.add("192.0.2.1")
@@ -14,10 +14,13 @@ answer that does not come. An example, a server whose start takes three seconds:
     machine.clock.sleep(3.0)
     with machine.sockets.connect(("192.0.2.1", 236), 1.0) as connection: ...
 
-What can be bent, and where it is described: programs (Program: dies, ignores SIGTERM, leaves
-children, cannot be killed, listens late, stays mute), endpoints (Script), units (FakeUnit: masked,
-queued, auto-restart...), systemd as a whole (FakeSystemd), answers of commands (FakeChildren),
-full and read-only disks (FakeFiles), a reboot (FakeMachine.reboot).
+Tests can configure these parts; each class describes its settings:
+- Program: dies, ignores SIGTERM, leaves children, cannot be killed, listens late, does not respond
+- Script: the replies of an endpoint
+- FakeUnit and FakeSystemd: masked, queued and restarting units, and systemd as a whole
+- FakeChildren: the output of commands
+- FakeFiles: full and read-only disks
+- FakeMachine.reboot: a power loss
 """
 
 from __future__ import annotations
@@ -40,26 +43,26 @@ __all__ = ["FakeChildren", "FakeClock", "FakeConnection", "FakeFiles", "FakeMach
 
 
 class FakeClock:
-    """Time that passes only by sleep(); what is due meanwhile happens at its moment."""
+    """A clock that advances only in sleep(), which runs each scheduled action at its time."""
 
     def __init__(self) -> None:
         self._now = 1000.0
-        self._asked = 0
-        self._order = 0
+        self._reads = 0
+        self._sequence = 0
         self._due: List[tuple[float, int, Callable[[], None]]] = []
         self.wall_offset = 1_700_000_000.0
         self.slept = 0.0
 
     def monotonic(self) -> float:
-        self._asked += 1
-        assert self._asked < 100_000, "a loop waits without sleeping"
+        self._reads += 1
+        assert self._reads < 100_000, "a loop waits without sleeping"
         return self._now
 
     def wall(self) -> float:
         return self._now + self.wall_offset
 
     def sleep(self, seconds: float) -> None:
-        self._asked = 0
+        self._reads = 0
         end = self._now + max(0.0, seconds)
         while self._due and self._due[0][0] <= end:
             self._now, _, action = heapq.heappop(self._due)
@@ -68,20 +71,20 @@ class FakeClock:
         self._now = end
 
     def after(self, seconds: float, action: Callable[[], None]) -> None:
-        """Let something happen later; at once when seconds is 0."""
+        """Schedule an action, or run it at once if seconds is 0."""
         if seconds <= 0:
             action()
             return
-        self._order += 1
-        heapq.heappush(self._due, (self._now + seconds, self._order, action))
+        self._sequence += 1
+        heapq.heappush(self._due, (self._now + seconds, self._sequence, action))
 
     def forget(self) -> None:
-        """Drop all that is due."""
+        """Drop all scheduled actions."""
         self._due = []
 
 
 class FakeLock:
-    """Stands for system.files.FileLock."""
+    """A fake of node.files.FileLock."""
 
     def __init__(self, files: FakeFiles, path: str) -> None:
         self._files, self._path = files, path
@@ -91,11 +94,12 @@ class FakeLock:
 
 
 class FakeFiles:
-    """Stands for system.files.Files. content: data by path; directories are implied. links: where
-    symbolic links lead, by path.
+    """A fake of node.files.Files.
 
-    failing: error number by path; everything at or below such a path fails with it when written
-    or removed (errno.ENOSPC, errno.EROFS), and with EACCES or EIO also when read.
+    content: data by path; directories are implied.
+    links: the targets of symbolic links, by path.
+    failing: errno by path. Writing or removing at or below the path fails with it (ENOSPC, EROFS).
+    With EACCES or EIO, reading fails too.
     """
 
     def __init__(self, machine: FakeMachine) -> None:
@@ -110,7 +114,7 @@ class FakeFiles:
         self.links: Dict[str, str] = {}
 
     def put(self, path: str, data: bytes) -> None:
-        """Let a file be there, made by somebody else."""
+        """Create a file as another process would, ignoring `failing`."""
         self.content[path] = data
         self.times[path] = self._machine.clock.wall()
 
@@ -127,7 +131,7 @@ class FakeFiles:
         return self.content[path]
 
     def write_atomic(self, path: str, data: bytes, mode: int = 0o644) -> None:
-        self._may_write("write", path)
+        self._check_writable("write", path)
         if not self._is_directory(os.path.dirname(path)):
             raise node_files.failure("write", path, _os_error(errno.ENOENT))
         self.put(path, bytes(data))
@@ -136,7 +140,7 @@ class FakeFiles:
     def remove(self, path: str) -> bool:
         if path not in self.content:
             return False
-        self._may_write("remove", path)
+        self._check_writable("remove", path)
         del self.content[path]
         return True
 
@@ -160,14 +164,14 @@ class FakeFiles:
 
     def names(self, path: str) -> List[str]:
         base = path.rstrip("/") + "/"
-        return sorted({each[len(base):].partition("/")[0]
-                       for each in [*self.content, *self.directories]
-                       if each.startswith(base) and each != base})
+        return sorted({entry[len(base):].partition("/")[0]
+                       for entry in [*self.content, *self.directories]
+                       if entry.startswith(base) and entry != base})
 
     def make_directory(self, path: str, mode: int = 0o755) -> None:
         if self._is_directory(path):
             return
-        self._may_write("create directory", path)
+        self._check_writable("create directory", path)
         while path not in ("", "/"):
             if not self._is_directory(path):
                 self.modes[path] = mode
@@ -176,7 +180,7 @@ class FakeFiles:
 
     def lock(self, path: str) -> Optional[FakeLock]:
         """locked_by_others: paths whose lock another process holds."""
-        self._may_write("create the lock file", path)
+        self._check_writable("create the lock file", path)
         self.content.setdefault(path, b"")
         if path in self.locked or path in self.locked_by_others:
             return None
@@ -187,16 +191,16 @@ class FakeFiles:
         base = path.rstrip("/")
         if base in self.directories or not base:
             return True
-        # In one text, because this is asked thousands of times in a test.
+        # One string search is faster than a loop, and a test calls this thousands of times.
         return f"\n{base}/" in "\n".join(["", *self.directories, *self.content])
 
     def _failure(self, path: str) -> int:
-        for place, number in self.failing.items():
-            if path == place or path.startswith(place.rstrip("/") + "/"):
+        for prefix, number in self.failing.items():
+            if path == prefix or path.startswith(prefix.rstrip("/") + "/"):
                 return number
         return 0
 
-    def _may_write(self, verb: str, path: str) -> None:
+    def _check_writable(self, verb: str, path: str) -> None:
         number = self._failure(path)
         if number:
             raise node_files.failure(verb, path, _os_error(number))
@@ -223,11 +227,12 @@ class _Reply(NamedTuple):
 
 
 class FakeChildren:
-    """Stands for system.children.Children.
+    """A fake of node.commands.Children.
 
-    answer() says what a command answers; a command without an answer is missing on this machine.
-    programs: what spawn_detached() starts, by executable. ran, spawned: what was asked for.
-    hanging: names of functions (or "*") that bounded() finds hanging.
+    answer() sets the result of a command. A command without a result is not installed.
+    programs: the programs that spawn_detached() starts, by executable.
+    ran, spawned: the recorded calls.
+    hanging: names of functions (or "*") that time out in bounded().
     """
 
     def __init__(self, machine: FakeMachine) -> None:
@@ -241,10 +246,10 @@ class FakeChildren:
     def answer(self, prefix: Sequence[str], code: int = 0, stdout: bytes = b"",
                stderr: bytes = b"", takes: float = 0.0,
                function: Optional[Callable[[Ran], ChildResult]] = None) -> None:
-        """Let commands that begin with prefix answer so; the longest prefix wins.
+        """Set the result of commands that begin with prefix; the longest prefix wins.
 
-        takes: seconds, more than the timeout for a command that hangs. function: computes the
-        answer instead.
+        takes: the duration in seconds; use more than the timeout for a command that hangs.
+        function: computes the result instead.
         """
         self._answers[tuple(prefix)] = function or _Reply(code, stdout, stderr, takes)
 
@@ -253,26 +258,26 @@ class FakeChildren:
             accept: Sequence[int] = (0,)) -> ChildResult:
         ran = Ran(list(argv), stdin, environment, timeout)
         self.ran.append(ran)
-        fitting = [prefix for prefix in self._answers if tuple(argv[:len(prefix)]) == prefix]
-        if not fitting:
+        matching = [prefix for prefix in self._answers if tuple(argv[:len(prefix)]) == prefix]
+        if not matching:
             raise ChildMissing(f"cannot execute {argv[0]!r}: No such file or directory",
                                command=argv, errno=errno.ENOENT)
-        answer = self._answers[max(fitting, key=len)]
+        answer = self._answers[max(matching, key=len)]
         if callable(answer):
-            finished = answer(ran)
+            result = answer(ran)
         else:
             if answer.takes > timeout:
                 self._machine.clock.sleep(timeout)
                 raise ChildTimedOut(f"`{' '.join(argv)}` timed out after {timeout:g} s",
                                     command=argv)
             self._machine.clock.sleep(answer.takes)
-            finished = ChildResult(answer.code, answer.stdout, answer.stderr)
-        if finished.code not in accept:
-            raise ChildFailed(f"`{' '.join(argv)}` exited with code {finished.code}: "
-                              f"{finished.stderr.decode(errors='replace').strip()}", command=argv,
-                              exit_code=finished.code, stdout=finished.stdout,
-                              stderr=finished.stderr)
-        return finished
+            result = ChildResult(answer.code, answer.stdout, answer.stderr)
+        if result.code not in accept:
+            raise ChildFailed(f"`{' '.join(argv)}` exited with code {result.code}: "
+                              f"{result.stderr.decode(errors='replace').strip()}", command=argv,
+                              exit_code=result.code, stdout=result.stdout,
+                              stderr=result.stderr)
+        return result
 
     def bounded(self, function: Callable[[], bytes], *, timeout: float) -> bytes:
         name = getattr(function, "__name__", "function")
@@ -300,7 +305,7 @@ class FakeChildren:
 
 
 class FakeMachine:
-    """See the head of this module. Annotate what takes it as Machine; it quacks like one."""
+    """A fake of Machine; see the module docstring. Annotate parameters that take it as Machine."""
 
     root = ""
 
@@ -318,17 +323,17 @@ class FakeMachine:
 
     def mount(self, path: str, kind: str = "ext4", source: str = "/dev/vdb",
               options: str = "rw") -> None:
-        """Mount something; it is seen in /proc/self/mountinfo."""
+        """Add a mount to /proc/self/mountinfo."""
         self._mounts[path] = (kind, f"{source} {options}")
         self._write_mounts()
 
     def bind(self, path: str, source: str) -> None:
-        """Mount a directory that lies on the root file system in another place."""
+        """Bind-mount a directory of the root file system."""
         self._bound[path] = source
         self.mount(path, *self._mounts["/"][0:1], source="/dev/vda1")
 
     def unmount(self, path: str) -> None:
-        """Take a mount away."""
+        """Remove a mount."""
         del self._mounts[path]
         self._write_mounts()
 
@@ -338,10 +343,10 @@ class FakeMachine:
         self.processes.table.clear()
         self.systemd.forget()
         self.sockets.addresses = {"127.0.0.1", "::1"}
-        for path in [each for each in self.files.content if each.startswith("/run/")]:
+        for path in [file for file in self.files.content if file.startswith("/run/")]:
             del self.files.content[path]
-        self.files.directories = {each for each in self.files.directories
-                                  if not each.startswith("/run/")}
+        self.files.directories = {directory for directory in self.files.directories
+                                  if not directory.startswith("/run/")}
         self._mounts = {"/": self._mounts["/"]}
         self._write_mounts()
 
@@ -351,9 +356,9 @@ class FakeMachine:
         for path, (kind, rest) in self._mounts.items():
             source, options = rest.split(" ")
             escaped = "".join(f"\\{ord(char):03o}" if char in " \t\n\\" else char for char in path)
-            # The kernel names the mount on which this one lies; the root's is out of sight.
-            below = [each for each in self._mounts
-                     if each != path and path.startswith(each.rstrip("/") + "/")]
+            # The kernel lists the parent mount. The parent of the root is not visible.
+            below = [other for other in self._mounts
+                     if other != path and path.startswith(other.rstrip("/") + "/")]
             parent = numbers[max(below, key=len)] if below else 1
             device = numbers["/" if path in self._bound else path]
             root = self._bound.get(path, "/")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The programs of a fake machine: what they are, how they live, listen, answer and die."""
+"""The programs of a fake machine: how they start, listen, reply and exit."""
 
 from __future__ import annotations
 
@@ -22,12 +22,13 @@ Answer = Union[bytes, Callable[[bytes], bytes]]
 
 @dataclass
 class Script:
-    """What a client of one endpoint sees. Change it while the program runs to change its mood.
+    """The behaviour of one endpoint. A test may change it while the program runs.
 
-    greeting: sent on connect. answers: to a request that contains the key (first that fits).
-    mood: "answers", "mute" (takes connections, never says a word), "refuses", "resets", "closes"
-    (after the greeting), "hangs" (connect itself gets no answer). delay: seconds before each
-    answer.
+    greeting: the banner, sent on connect.
+    answers: the reply to a request that contains the key; the first match wins.
+    mood: "answers", "mute" (accepts connections but never replies), "refuses", "resets", "closes"
+    (after the banner) or "hangs" (connect times out).
+    delay: seconds before each reply.
     """
 
     greeting: bytes = b""
@@ -38,16 +39,22 @@ class Script:
 
 @dataclass
 class Program:
-    """A program and its habits; each process made of it behaves so. Times in seconds.
+    """The behaviour of a program, shared by all its processes. Times are in seconds.
 
-    listens: its endpoints, ("192.0.2.1", 236) or a unix path, each with its Script.
-    listen_after: when it opens them. mute_for: how long after its start they stay mute (a database
-    upgrade). exit_after, exit_code: it ends by itself. term_takes: how long SIGTERM takes to work.
-    ignores_term: SIGTERM does nothing. waits_for: a program; SIGTERM does nothing as long as a
-    process of it is stopped by a signal. second_term_cuts: a second SIGTERM ends it at once.
-    unkillable: in state D; not even SIGKILL works. pid_file: written at the start and, as so many
-    do, never removed. children: started with it. binds_strictly: it dies when an address that it
-    listens on is not here. directory: in which it works.
+    listens: its endpoints, ("192.0.2.1", 236) or a Unix path, each with its Script.
+    listen_after: the delay before it opens them.
+    mute_for: how long after its start it does not respond (a database upgrade).
+    exit_after, exit_code: it exits by itself.
+    term_takes: the delay between SIGTERM and its exit.
+    ignores_term: SIGTERM has no effect.
+    waits_for: an executable. SIGTERM has no effect while a signal has stopped a process of that
+    one.
+    second_term_cuts: a second SIGTERM ends it at once.
+    unkillable: it is in state D, so not even SIGKILL works.
+    pid_file: written at the start and never removed, as with many real programs.
+    children: programs that start with it.
+    binds_strictly: it exits if one of its addresses is not local.
+    directory: its working directory.
     """
 
     executable: str
@@ -83,7 +90,7 @@ class Running:
         self.open: Dict[Endpoint, int] = {}
 
     def starts(self) -> None:
-        """Do what the program does when it starts."""
+        """Write the pid file, and schedule listening and exit."""
         program, clock = self.program, self.machine.clock
         if program.pid_file:
             self.machine.files.write_atomic(program.pid_file, b"%d\n" % self.pid)
@@ -92,7 +99,7 @@ class Running:
             clock.after(program.exit_after, lambda: self.die(program.exit_code))
 
     def listen(self) -> None:
-        """Open the endpoints; die where an address is not here."""
+        """Open the endpoints; exit if an address is not local."""
         if not self.here:
             return
         for number, endpoint in enumerate(self.program.listens):
@@ -106,17 +113,17 @@ class Running:
 
     @property
     def here(self) -> bool:
-        """Tell whether it is still in the table."""
+        """Return True if the process is still in the process table."""
         return self.machine.processes.table.get(self.pid) is self
 
     @property
     def mute(self) -> bool:
-        """Tell whether it does not answer now: stopped, in state D, or busy with an upgrade."""
+        """Return True if the process does not respond: stopped, in state D, or upgrading."""
         return self.state in "TD" \
             or self.machine.clock.monotonic() < self.born + self.program.mute_for
 
     def signal(self, number: int) -> None:
-        """Take a signal as the kernel delivers it and as the program is made."""
+        """Deliver a signal as the kernel does, and react as the Program specifies."""
         if self.state == "D" or self.state == "Z":
             return
         if number == KILL:
@@ -138,7 +145,7 @@ class Running:
                 self.machine.clock.after(self.program.term_takes, self._end)
 
     def _end(self) -> None:
-        """End by itself, or look again a little later."""
+        """Exit, or try again later while the awaited process is stopped."""
         if any(running.state == "T" and running.program.executable == self.program.waits_for
                for running in self.machine.processes.table.values()):
             self.machine.clock.after(0.1, self._end)
@@ -146,7 +153,7 @@ class Running:
             self.die(0)
 
     def die(self, code: int = -KILL) -> None:
-        """Vanish. Unix socket files and pid files stay."""
+        """Remove the process. Unix socket files and pid files stay."""
         if self.here:
             del self.machine.processes.table[self.pid]
             self.open = {}
@@ -155,7 +162,7 @@ class Running:
 
 
 class FakeProcesses:
-    """Stands for system.processes.Processes. table: the running processes by pid."""
+    """A fake of node.processes.Processes. table: the running processes by pid."""
 
     def __init__(self, machine: FakeMachine) -> None:
         self._machine = machine
@@ -165,19 +172,19 @@ class FakeProcesses:
 
     def run(self, program: Program, cgroup: str = "/user.slice", parent: int = 1,
             owner: Optional[Callable[[Running, int], None]] = None) -> Running:
-        """Start a program; outside a unit unless systemd does it."""
+        """Start a program. By default it is outside any unit."""
         return self.launch(self.make(program, cgroup, parent, owner))
 
     def make(self, program: Program, cgroup: str, parent: int = 1,
              owner: Optional[Callable[[Running, int], None]] = None) -> Running:
-        """Put a process in the table that has not begun to run; owner is told of its death."""
+        """Add a process to the table without starting it. owner is called when it exits."""
         self._next += 1
         running = Running(self._machine, self._next, program, cgroup, parent, owner)
         self.table[running.pid] = running
         return running
 
     def launch(self, running: Running) -> Running:
-        """Let a process run, and its children."""
+        """Start a process and its children."""
         running.starts()
         for child in running.program.children if running.here else ():
             self.run(child, running.cgroup, running.pid, running.owner)
@@ -201,14 +208,14 @@ class FakeProcesses:
         return self.find_each([executable])[executable]
 
     def find_each(self, executables: Iterable[str]) -> Dict[str, List[Process]]:
-        found: Dict[str, List[Process]] = {executable: [] for executable in executables}
-        # One walk, as the real one: a stop that waits looks thousands of times.
+        matches: Dict[str, List[Process]] = {executable: [] for executable in executables}
+        # One pass, as in the real class: a waiting stop calls this thousands of times.
         for process in self.all():
-            known = process.executable in found or is_interpreter(process.executable)
-            for executable in found if process.alive and known else ():
+            known = process.executable in matches or is_interpreter(process.executable)
+            for executable in matches if process.alive and known else ():
                 if process.runs(executable):
-                    found[executable].append(process)
-        return found
+                    matches[executable].append(process)
+        return matches
 
     def find_named(self, names: Sequence[str]) -> List[Process]:
         return [process for process in self.all()
@@ -251,7 +258,7 @@ class FakeProcesses:
 
 
 class FakeCgroups:
-    """Stands for system.cgroups.Cgroups; derived from the processes."""
+    """A fake of node.cgroups.Cgroups, derived from the processes."""
 
     def __init__(self, machine: FakeMachine) -> None:
         self._machine = machine
@@ -259,7 +266,7 @@ class FakeCgroups:
     def populated(self, path: str) -> bool:
         return bool(self.processes(path))
 
-    def number(self, path: str) -> int:
+    def cgroup_id(self, path: str) -> int:
         return 0
 
     def processes(self, path: str) -> List[int]:
@@ -271,7 +278,7 @@ class FakeCgroups:
 
 
 class FakeSockets:
-    """Stands for system.sockets.Sockets. addresses: the local ones. sent: all that was sent."""
+    """A fake of node.sockets.Sockets. addresses: the local addresses. sent: all sent data."""
 
     def __init__(self, machine: FakeMachine) -> None:
         self._machine = machine
@@ -291,11 +298,11 @@ class FakeSockets:
                 for _, endpoint, inode in self._opened() if not isinstance(endpoint, str)]
 
     def unix_listeners(self) -> Dict[str, List[int]]:
-        found: Dict[str, List[int]] = {}
+        inodes: Dict[str, List[int]] = {}
         for _, endpoint, inode in self._opened():
             if isinstance(endpoint, str):
-                found.setdefault(endpoint, []).append(inode)
-        return found
+                inodes.setdefault(endpoint, []).append(inode)
+        return inodes
 
     def owned_inodes(self, pid: int, targets: Optional[Set[int]] = None) -> Set[int]:
         running = self._machine.processes.table.get(pid)
@@ -305,27 +312,27 @@ class FakeSockets:
         return {canonical(address) for address in self.addresses}
 
     def connect(self, endpoint: Endpoint, timeout: float) -> FakeConnection:
-        """Connect to whoever listens there; refused where nobody does."""
+        """Connect to the process that listens on the endpoint, or raise ConnectionFailed."""
         self.connected.append(endpoint)
-        for running, own, inode in self._opened():
-            if isinstance(own, str) or isinstance(endpoint, str):
-                if own != endpoint:
+        for running, bound, inode in self._opened():
+            if isinstance(bound, str) or isinstance(endpoint, str):
+                if bound != endpoint:
                     continue
-            elif own[1] != endpoint[1] or not listens(
-                    TcpListener(6 if ":" in own[0] else 4, _bound(own[0]), own[1], inode),
+            elif bound[1] != endpoint[1] or not listens(
+                    TcpListener(6 if ":" in bound[0] else 4, _bound(bound[0]), bound[1], inode),
                     *endpoint):
                 continue
-            script = running.program.listens[own]
+            script = running.program.listens[bound]
             if script.mood == "hangs":
                 self._machine.clock.sleep(timeout)
                 raise ConnectionFailed(f"cannot connect to {describe(endpoint)}: timed out",
                                        "timeout")
             if script.mood != "refuses":
                 return FakeConnection(self._machine, running, endpoint, script)
-        there = not isinstance(endpoint, str) or self._machine.files.exists(endpoint)
+        exists = not isinstance(endpoint, str) or self._machine.files.exists(endpoint)
         raise ConnectionFailed(f"cannot connect to {describe(endpoint)}: "
-                               + ("Connection refused" if there else "No such file or directory"),
-                               "refused" if there else "missing")
+                               + ("Connection refused" if exists else "No such file or directory"),
+                               "refused" if exists else "missing")
 
 
 def _bound(host: str) -> str:
@@ -333,7 +340,7 @@ def _bound(host: str) -> str:
 
 
 class FakeConnection:
-    """Stands for sockets.ClientSocket; plays the Script of the endpoint."""
+    """A fake of node.sockets.ClientSocket that follows the Script of the endpoint."""
 
     def __init__(self, machine: FakeMachine, running: Running, endpoint: Endpoint,
                  script: Script) -> None:
@@ -355,7 +362,7 @@ class FakeConnection:
         if not self._buffer:
             if self._script.mood == "closes":
                 return b""
-            self._silence(timeout)
+            self._time_out(timeout)
         data, self._buffer = self._buffer[:limit], self._buffer[limit:]
         return data
 
@@ -365,7 +372,7 @@ class FakeConnection:
             if self._script.mood == "closes":
                 raise ConnectionFailed(f"{describe(self._endpoint)} closed the connection",
                                        "closed")
-            self._silence(timeout)
+            self._time_out(timeout)
         line, _, self._buffer = self._buffer.partition(b"\n")
         return line[:-1] if line.endswith(b"\r") else line
 
@@ -384,13 +391,13 @@ class FakeConnection:
             raise ConnectionFailed(f"{describe(self._endpoint)}: Connection reset by peer",
                                    "reset")
         if timeout and (self._running.mute or self._script.mood == "mute"):
-            self._silence(timeout)
+            self._time_out(timeout)
         if timeout and self._script.delay:
             if self._script.delay > timeout:
-                self._silence(timeout)
+                self._time_out(timeout)
             self._machine.clock.sleep(self._script.delay)
 
-    def _silence(self, timeout: float) -> None:
+    def _time_out(self, timeout: float) -> None:
         assert math.isfinite(timeout) and timeout > 0
         self._machine.clock.sleep(timeout)
         raise ConnectionFailed(f"no reply from {describe(self._endpoint)} within {timeout:g} s",

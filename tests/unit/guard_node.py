@@ -99,7 +99,8 @@ class GuardNode:
         said = self._capfd.readouterr().err
         seconds = self.machine.clock.monotonic() - begin
         reason = said.partition("ocf-exit-reason:")[2].rstrip("\n")
-        assert "Traceback" not in said and "defect" not in said and "\n" not in reason, said
+        assert "Traceback" not in said and "internal error" not in said, said
+        assert "\n" not in reason, said
         assert seconds < timeout, "Pacemaker would have killed it"
         return Answer(code, reason, said, seconds)
 

@@ -122,8 +122,8 @@ def test_two_seconds_or_a_tenth_are_kept_for_the_answer_and_never_more_than_half
 def test_the_budget_runs_out_and_is_never_negative() -> None:
     now = 100.0
     call = Call(AGENT, "start", {"OCF_RESKEY_CRM_meta_timeout": "30000"}, lambda: now)
-    assert call.left() == pytest.approx(27.0)
+    assert call.time_left() == pytest.approx(27.0)
     now = 120.0
-    assert call.left() == pytest.approx(7.0)
+    assert call.time_left() == pytest.approx(7.0)
     now = 500.0
-    assert call.left() == 0.0
+    assert call.time_left() == 0.0

@@ -183,7 +183,7 @@ def test_a_failure_that_cannot_even_be_described_still_ends_in_one_line(
         trial: Trial, monkeypatch: pytest.MonkeyPatch) -> None:
     def no_memory(*arguments: Any, **named: Any) -> int:
         raise MemoryError
-    monkeypatch.setattr(run.defect, "failure_of", no_memory)
+    monkeypatch.setattr(run.internal_error, "to_failure", no_memory)
     trial.fail(MemoryError())
     said = trial.call("start")
     assert said.code == 1 and "could not report the reason" in said.reason

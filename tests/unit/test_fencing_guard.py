@@ -221,7 +221,7 @@ def test_a_node_that_can_write_nowhere_is_not_fenced_for_the_mark(guard: GuardNo
     guard.start()
     guard.machine.files.failing.update({"/run": errno.EROFS, "/var": errno.EROFS})
     answer = guard.stop()
-    assert answer.code == 0 and "until then a probe takes this resource for running" in answer.log
+    assert answer.code == 0 and "a probe reports this resource as running" in answer.log
 
 
 # validate-all

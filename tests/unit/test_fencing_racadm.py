@@ -67,7 +67,7 @@ def test_what_an_answer_to_an_order_means(answer, failure):
         return
     with pytest.raises(failure) as caught:
         controller(answer).set_power(False)
-    assert answer in str(caught.value) and getattr(caught.value, "look", True)
+    assert answer in str(caught.value) and getattr(caught.value, "maybe_done", True)
 
 
 @pytest.mark.parametrize("texts, reason", [

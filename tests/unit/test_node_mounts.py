@@ -95,9 +95,9 @@ def test_below_a_path_only_the_visible_mounts_count() -> None:
 def test_the_way_names_every_mount_that_is_passed() -> None:
     table = node_mounts.MountTable(line(1, 0, "/") + line(2, 1, "/a", "autofs")
                                    + line(3, 2, "/a", "nfs4") + line(4, 3, "/a/b", "ext4"))
-    assert [mount.fstype for mount in table.way("/a/b/c")] == ["ext4", "autofs", "nfs4", "ext4"]
-    assert [mount.fstype for mount in table.passed("/a/b/c")] == ["ext4", "nfs4", "ext4"]
-    assert [mount.identifier for mount in table.way("/")] == [1]
+    assert [mount.fstype for mount in table.chain("/a/b/c")] == ["ext4", "autofs", "nfs4", "ext4"]
+    assert [mount.fstype for mount in table.along("/a/b/c")] == ["ext4", "nfs4", "ext4"]
+    assert [mount.identifier for mount in table.chain("/")] == [1]
     assert [mount.fstype for mount in table.at("/a")] == ["autofs", "nfs4"]
     assert table.at("/b") == []
 
