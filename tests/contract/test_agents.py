@@ -163,7 +163,7 @@ def test_start_needs_root(machine: Sandbox, agent: str) -> None:
     result = run(machine, "setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups",
                  "env", "OCF_RESOURCE_INSTANCE=test", f"{AGENT_DIR}/{agent}", "start")
     assert (result.returncode, result.stdout) == (4, "")
-    assert result.stderr.startswith("ocf-exit-reason:start needs root")
+    assert result.stderr.startswith("ocf-exit-reason:start must run as root")
 
 
 @pytest.mark.parametrize("agent", WITHOUT_SOFTWARE)

@@ -89,7 +89,7 @@ DANGERS = {
         DATABASE + STRIP + DEFAULTS.replace("property", "property symmetric-cluster=false")
         + "location here service 100: alice\nlocation one strip 0: alice\n"
         "location two strip 0: bob\n", "service one-node"),
-    "a mirror that one node alone may promote": (
+    "a mirror that only one node may promote": (
         BOTH_ROLES + "location home mirrors rule role=Master -inf: #uname ne alice\n" + STRIP
         + DEFAULTS, "service one-node"),
     "an address that may leave the disk of its website": (

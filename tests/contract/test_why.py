@@ -68,7 +68,7 @@ def test_the_true_cause_is_named(sandbox: Sandbox, case: str, kind: str, text: s
 
 
 @pytest.mark.matrix
-def test_a_reset_by_sbd_and_the_wait_for_the_watchdog_are_explained(sandbox: Sandbox) -> None:
+def test_sbd_reset_and_watchdog_wait_are_explained(sandbox: Sandbox) -> None:
     report = run_why(sandbox, "watchdog", "--all").stdout
     assert "because bob or its Corosync stalled" in report
     assert "bob reset itself at 12:28:50, because Corosync did not respond to sbd" in report
