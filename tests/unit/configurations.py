@@ -94,7 +94,7 @@ class Pacemaker:
         tool = ran.argv[0].rpartition("/")[2]
         if tool in self.silent:
             self.machine.clock.sleep(ran.timeout)
-            raise ChildTimedOut(f"{tool} timed out after {ran.timeout:g} s", command=ran.argv)
+            raise ChildTimedOut(f"{tool} did not end within {ran.timeout:g} s", command=ran.argv)
         if "--history" in ran.argv:
             return ChildResult(0, b"<pacemaker-result/>")
         if tool == "stonith_admin":

@@ -47,8 +47,7 @@ class Program:
     exit_after, exit_code: it exits by itself.
     term_takes: the delay between SIGTERM and its exit.
     ignores_term: SIGTERM has no effect.
-    waits_for: an executable. SIGTERM has no effect while a signal has stopped a process of that
-    one.
+    waits_for: an executable. SIGTERM has no effect while one of its processes is in state T.
     second_term_cuts: a second SIGTERM ends it at once.
     unkillable: it is in state D, so not even SIGKILL works.
     pid_file: written at the start and never removed, as with many real programs.

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The service manager of a fake machine; behaves as systemd 252 was seen to."""
+"""The service manager of a fake machine. It follows the observed behaviour of systemd 252."""
 
 from __future__ import annotations
 
@@ -17,15 +17,18 @@ if TYPE_CHECKING:
 
 @dataclass
 class FakeUnit:
-    """A unit and its habits. Times in seconds.
+    """The behaviour of a unit. Times are in seconds.
 
-    load: "loaded", "masked", "not-found", "error". program: what it runs. aliases: other names.
-    notify_after: seconds that its start takes (Type=notify); None: started at once
-    (Type=simple). remain: Type=oneshot with RemainAfterExit, "active (exited)" whatever happens.
-    kill_mode: "control-group", or "process" (only the main process is signalled on stop; children
-    stay). crash_loop: after an exit it sits in activating/auto-restart. queued: jobs stay
-    "waiting" until FakeSystemd.release(). limit_hit: StartLimitBurst is used up. properties: what
-    is to be seen of it otherwise, by the names in systemd.Unit.
+    load: "loaded", "masked", "not-found" or "error".
+    program: the program that it runs.
+    aliases: its other names.
+    notify_after: the duration of its start (Type=notify); None: started at once (Type=simple).
+    remain: Type=oneshot with RemainAfterExit, so it always stays "active (exited)".
+    kill_mode: "control-group", or "process" (stop signals only the main process; children stay).
+    crash_loop: after an exit it stays in activating/auto-restart.
+    queued: jobs stay "waiting" until FakeSystemd.release().
+    limit_hit: StartLimitBurst is reached.
+    properties: overrides for the fields of systemd.Unit.
     """
 
     program: Optional[Program] = None
@@ -54,18 +57,20 @@ class FakeUnit:
 
     @property
     def cgroup(self) -> str:
-        """Where its processes are."""
+        """The control group of its processes."""
         return default_path(self.name)
 
 
 class FakeSystemd:
-    """Stands for node.systemd.Systemd.
+    """A fake of node.systemd.Systemd.
 
-    unavailable: asking it raises SystemdUnavailable after the whole timeout, for as long as set;
-    or until clock time unavailable_until. calls: what was ordered, as ("start", "x.service").
-    reloads: how often units were read anew. ConditionPathExists=, Restart= and StartLimitBurst= in
-    a drop-in among the machine's files hold from the reload after it was written, as with the real
-    one.
+    unavailable: while True, every query waits for its timeout and raises SystemdUnavailable.
+    unavailable_until: the same, until this clock time.
+    calls: the requests, such as ("start", "x.service").
+    reloads: the number of daemon reloads.
+
+    ConditionPathExists=, Restart= and StartLimitBurst= in a drop-in take effect at the next reload,
+    as with the real systemd.
     """
 
     timeout = 10.0
@@ -83,29 +88,29 @@ class FakeSystemd:
         self.reloads = 0
 
     def add(self, name: str, unit: FakeUnit) -> FakeUnit:
-        """Give the machine a unit."""
+        """Install a unit."""
         unit.name = name
-        for each in (name, *unit.aliases):
-            self._units[each] = unit
+        for alias in (name, *unit.aliases):
+            self._units[alias] = unit
         self._read_files(unit)
         return unit
 
     def release(self, unit: str) -> None:
-        """Let a queued job run."""
-        found = self._units[unit]
-        found.queued = False
-        if found.job == "start":
-            self._do_start(found)
-        elif found.job == "stop":
-            self._do_stop(found)
+        """Run a queued job."""
+        fake = self._units[unit]
+        fake.queued = False
+        if fake.job == "start":
+            self._do_start(fake)
+        elif fake.job == "stop":
+            self._do_stop(fake)
 
     def lose(self, *units: str) -> None:
-        """Let services die for good: systemd has restarted them too often."""
+        """Kill services permanently, as if they had reached their start limit."""
         for name in units:
-            found = self._units[name]
-            assert found.main is not None
-            found.limit_hit = True
-            found.main.die()
+            fake = self._units[name]
+            assert fake.main is not None
+            fake.limit_hit = True
+            fake.main.die()
         self._machine.clock.sleep(2.0)
 
     def running(self) -> bool:
@@ -113,22 +118,22 @@ class FakeSystemd:
 
     def units(self, names: Sequence[str], *, timeout: Optional[float] = None) -> Dict[str, Unit]:
         self._check(timeout)
-        found = {}
+        units = {}
         drop_ins = self._drop_ins()
         for name in names:
             unit = self._units.get(name)
             if unit is None:
-                found[name] = Unit(name, "not-found", "inactive", "dead")
+                units[name] = Unit(name, "not-found", "inactive", "dead")
                 continue
             is_populated = self._machine.cgroups.populated(unit.cgroup)
-            found[name] = Unit(
+            units[name] = Unit(
                 unit.name, unit.load, unit.active, unit.sub, unit.job,
                 unit.cgroup if unit.active != "inactive" or is_populated else "",
                 restart=unit.settings.get("Restart", "no"),
                 stop_timeout=unit.settings.get("TimeoutStopSec", "infinity"),
                 files=list(unit.read), outdated=unit.read != drop_ins.get(unit.name, {}),
                 condition=unit.condition)._replace(**unit.properties)
-        return found
+        return units
 
     def active(self, names: Sequence[str], *, timeout: Optional[float] = None) -> Dict[str, Unit]:
         self._check(timeout)
@@ -140,32 +145,32 @@ class FakeSystemd:
     def start(self, unit: str, *, timeout: Optional[float] = None) -> str:
         self._check(timeout)
         self.calls.append(("start", unit))
-        found = self._known(unit)
-        if found.load == "masked":
+        fake = self._known(unit)
+        if fake.load == "masked":
             raise UnitMasked(f"systemd refused the request: Unit {unit} is masked.")
         if self.manager_state == "stopping":
             raise UnitError("systemd refused the request: Transaction is destructive.")
-        number = self._new_job(found, "start")
-        if not found.queued:
-            self._do_start(found)
+        number = self._new_job(fake, "start")
+        if not fake.queued:
+            self._do_start(fake)
         return number
 
     def restart(self, unit: str, *, timeout: Optional[float] = None) -> str:
-        """Of a unit without processes; nothing restarts one that has some."""
+        """Restart a unit without processes. The product never restarts any other unit."""
         assert not self._alive(self._known(unit))
         self.calls.append(("restart", unit))
-        found = self._known(unit)
-        if found.active == "active":
-            found.active, found.sub = "inactive", "dead"
+        fake = self._known(unit)
+        if fake.active == "active":
+            fake.active, fake.sub = "inactive", "dead"
         return self.start(unit, timeout=timeout)
 
     def stop(self, unit: str, *, timeout: Optional[float] = None) -> str:
         self._check(timeout)
         self.calls.append(("stop", unit))
-        found = self._known(unit)
-        number = self._new_job(found, "stop")
-        if not found.queued:
-            self._do_stop(found)
+        fake = self._known(unit)
+        number = self._new_job(fake, "stop")
+        if not fake.queued:
+            self._do_stop(fake)
         return number
 
     def job_state(self, job: str, *, timeout: Optional[float] = None) -> str:
@@ -183,19 +188,19 @@ class FakeSystemd:
     def kill(self, unit: str, *, timeout: Optional[float] = None) -> None:
         self._check(timeout)
         self.calls.append(("kill", unit))
-        found = self._units.get(unit)
+        fake = self._units.get(unit)
         for running in list(self._machine.processes.table.values()):
-            if found is not None and running.cgroup == found.cgroup:
+            if fake is not None and running.cgroup == fake.cgroup:
                 running.signal(KILL)
 
     def reset_failed(self, unit: str, *, timeout: Optional[float] = None) -> None:
         self._check(timeout)
         self.calls.append(("reset_failed", unit))
-        found = self._units.get(unit)
-        if found is not None:
-            found.limit_hit, found.starts = False, 0
-            if found.active == "failed":
-                found.active, found.sub = "inactive", "dead"
+        fake = self._units.get(unit)
+        if fake is not None:
+            fake.limit_hit, fake.starts = False, 0
+            if fake.active == "failed":
+                fake.active, fake.sub = "inactive", "dead"
 
     def reload(self, *, timeout: Optional[float] = None) -> None:
         self._check(timeout)
@@ -208,7 +213,7 @@ class FakeSystemd:
         return self.manager_state
 
     def forget(self) -> None:
-        """Be as after a boot: nothing runs, nothing is queued."""
+        """Reset to the state after a boot: nothing runs, nothing is queued."""
         self._jobs = {}
         for unit in self._units.values():
             unit.active, unit.sub, unit.job, unit.main = "inactive", "dead", "", None
@@ -233,15 +238,15 @@ class FakeSystemd:
         return unit
 
     def _drop_ins(self) -> Dict[str, Dict[str, bytes]]:
-        """Return the drop-ins of each unit as they are now, in the order in which they count."""
+        """Return the current drop-ins of each unit, in the order in which systemd applies them."""
         content = self._machine.files.content
         paths = [path.rsplit("/", 2) for path in content if ".d/" in path]
-        found: Dict[str, Dict[str, bytes]] = {}
+        drop_ins: Dict[str, Dict[str, bytes]] = {}
         for name, directory, base in sorted(path[::-1] for path in paths):
             if base in ("/etc/systemd/system", "/run/systemd/system"):
                 path = f"{base}/{directory}/{name}"
-                found.setdefault(directory[:-len(".d")], {})[path] = content[path]
-        return found
+                drop_ins.setdefault(directory[:-len(".d")], {})[path] = content[path]
+        return drop_ins
 
     def _read_files(self, unit: FakeUnit) -> None:
         unit.read = self._drop_ins().get(unit.name, {})
@@ -291,7 +296,8 @@ class FakeSystemd:
             self._machine.clock.after(unit.notify_after, lambda: self._notified(unit))
         if unit.program is not None:
             unit.main = self._machine.processes.make(
-                unit.program, unit.cgroup, owner=lambda who, code: self._died(unit, who, code))
+                unit.program, unit.cgroup, owner=lambda process,
+                code: self._died(unit, process, code))
             self._machine.processes.launch(unit.main)
 
     def _notified(self, unit: FakeUnit) -> None:
@@ -307,7 +313,7 @@ class FakeSystemd:
             self._job_done(unit)
             return
         if unit.stopping:
-            # The order joins the one that is being carried out: no second SIGTERM.
+            # The request is merged with the running job, so there is no second SIGTERM.
             return
         unit.stopping = True
         unit.active, unit.sub = "deactivating", "stop-sigterm"
@@ -318,15 +324,15 @@ class FakeSystemd:
             if unit.kill_mode != "process" or running is unit.main:
                 running.signal(TERM)
 
-    def _died(self, unit: FakeUnit, who: Running, code: int) -> None:
+    def _died(self, unit: FakeUnit, process: Running, code: int) -> None:
         alive = self._alive(unit)
         if unit.stopping:
-            if not alive or (unit.kill_mode == "process" and who is unit.main):
+            if not alive or (unit.kill_mode == "process" and process is unit.main):
                 unit.stopping = False
                 unit.active, unit.sub = ("failed", "failed") if code == -KILL \
                     else ("inactive", "dead")
                 self._job_done(unit)
-        elif (who is unit.main or not alive) and not unit.remain:
+        elif (process is unit.main or not alive) and not unit.remain:
             failed = code not in (0, -TERM) or unit.active == "activating"
             unit.active, unit.sub = ("failed", "failed") if failed else ("inactive", "dead")
             restart = unit.settings.get("Restart", "no")
@@ -343,8 +349,8 @@ class FakeSystemd:
                 self._job_done(unit)
 
     @staticmethod
-    def _end(unit: FakeUnit, left: Sequence[Running]) -> None:
-        for running in left:
+    def _end(unit: FakeUnit, remaining: Sequence[Running]) -> None:
+        for running in remaining:
             if unit.stopping and running.state != "Z":
                 running.signal(KILL)
 

@@ -1,7 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A node with a controller that can misbehave, a clock that only moves when somebody waits, and
-calls of a fence agent against them.
-"""
+"""A simulated node with a faulty BMC and a fake clock, and helpers that call a fence agent."""
 
 from __future__ import annotations
 
@@ -21,7 +19,7 @@ FENCER = {"PCMK_service": "pacemaker-fenced"}
 
 
 class Clock:
-    """Seconds that pass only while somebody sleeps, or when a controller takes its time."""
+    """A clock that advances only in sleep(), or while the BMC handles a request."""
 
     def __init__(self) -> None:
         self.now = 1000.0
@@ -37,11 +35,14 @@ class Clock:
 
 
 class Node:
-    """A node and its controller.
+    """A node and its BMC.
 
-    is_on: the power. obeys: whether an order has an effect. events: what happened, in order, with
-    the time. login_failures, read_failures, order_failures: raised one after the other, None for
-    "not this time". takes: seconds that each answer takes. after: called before each answer.
+    is_on: the power state.
+    obeys: whether a power command has an effect.
+    events: the events in order, each with its time.
+    login_failures, read_failures, command_failures: raised one per request; None means success.
+    takes: the duration of each request in seconds.
+    after: called before each reply.
     """
 
     def __init__(self, is_on: bool = True) -> None:
@@ -52,35 +53,35 @@ class Node:
         self.events: List[Tuple[str, float]] = []
         self.login_failures: List[Optional[FencingFailed]] = []
         self.read_failures: List[Optional[FencingFailed]] = []
-        self.order_failures: List[Optional[FencingFailed]] = []
+        self.command_failures: List[Optional[FencingFailed]] = []
         self.readings: List[bool] = []
         self.after: Callable[[], None] = lambda: None
         self.passwords: List[str] = []
         self.open_sessions = 0
 
-    def count(self, what: str) -> int:
-        """Return how often something happened."""
-        return sum(1 for event, _ in self.events if event == what)
+    def count(self, name: str) -> int:
+        """Return how often an event occurred."""
+        return sum(1 for event, _ in self.events if event == name)
 
-    def times(self, what: str) -> List[float]:
-        """Return when something happened, in seconds from the beginning."""
-        return [when - 1000.0 for event, when in self.events if event == what]
+    def times(self, name: str) -> List[float]:
+        """Return the times of an event, in seconds from the beginning."""
+        return [when - 1000.0 for event, when in self.events if event == name]
 
     def names(self) -> List[str]:
-        """Return what happened, in order."""
+        """Return the names of all events in order."""
         return [event for event, _ in self.events]
 
-    def happens(self, what: str, failures: List[Optional[FencingFailed]]) -> None:
-        """Let something happen, or fail."""
+    def happens(self, name: str, failures: List[Optional[FencingFailed]]) -> None:
+        """Record a request, and raise the next failure in the list if there is one."""
         self.clock.now += self.takes
         self.after()
         failure = failures.pop(0) if failures else None
-        self.events.append((what if failure is None else f"{what} failed", self.clock.now))
+        self.events.append((name if failure is None else f"{name} failed", self.clock.now))
         if failure is not None:
             raise failure
 
     def connect(self, settings: Any) -> Session:
-        """Log in; what a FenceAgent calls."""
+        """Log in. This is the connect function of the FenceAgent."""
         self.passwords.append(settings.secret("password"))
         self.happens("login", self.login_failures)
         self.open_sessions += 1
@@ -88,7 +89,7 @@ class Node:
 
 
 class Session:
-    """A session with the controller."""
+    """A session with the BMC."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -101,7 +102,7 @@ class Session:
         return self._node.is_on
 
     def set_power(self, on: bool) -> None:
-        self._node.happens("on" if on else "off", self._node.order_failures)
+        self._node.happens("on" if on else "off", self._node.command_failures)
         if self._node.obeys:
             self._node.is_on = on
 
@@ -110,8 +111,8 @@ class Session:
         self._node.events.append(("close", self._node.clock.now))
 
 
-class Said:
-    """What came out of a call."""
+class Result:
+    """The exit code and output of a call."""
 
     def __init__(self, code: int, stdout: str, stderr: str, logged: str) -> None:
         self.code = code
@@ -126,7 +127,7 @@ class Said:
 
 def agent_for(node: Node, like: FenceAgent = fence_ipmi.AGENT,
               missing: Optional[FencingFailed] = None) -> FenceAgent:
-    """Return fence_ipmi, but for this node."""
+    """Return an agent like fence_ipmi that connects to the simulated node."""
     return FenceAgent(like.name, short=like.short, long=like.long, vendor_url=like.vendor_url,
                       options=like.options, connect=node.connect, check=like.check,
                       missing=missing)
@@ -134,11 +135,11 @@ def agent_for(node: Node, like: FenceAgent = fence_ipmi.AGENT,
 
 def call(node: Node, texts: Optional[Mapping[str, str]] = None, *, stdin: Optional[bytes] = None,
          arguments: Tuple[str, ...] = (), environment: Optional[Dict[str, str]] = None,
-         agent: Optional[FenceAgent] = None) -> Said:
+         agent: Optional[FenceAgent] = None) -> Result:
     """Call the agent with name=value lines, or with bytes on stdin, or with arguments."""
     if stdin is None:
         stdin = "".join(f"{name}={value}\n" for name, value in (texts or {}).items()).encode()
-    log = Recorded("fence_ipmi")
+    log = RecordingLog("fence_ipmi")
     with contextlib.ExitStack() as stack:
         files = [stack.enter_context(tempfile.TemporaryFile()) for _ in range(3)]
         files[0].write(stdin)
@@ -151,24 +152,24 @@ def call(node: Node, texts: Optional[Mapping[str, str]] = None, *, stdin: Option
         code = FenceCall(agent or agent_for(node), arguments,
                          FENCER if environment is None else environment, log,
                          clock=node.clock, sleep=node.clock.sleep).perform()
-        said = []
+        outputs = []
         for file in files[1:]:
             file.seek(0)
-            said.append(file.read().decode())
-    return Said(code, said[0], said[1], "".join(line + "\n" for line in log._lines))
+            outputs.append(file.read().decode())
+    return Result(code, outputs[0], outputs[1], "".join(line + "\n" for line in log._lines))
 
 
-class Recorded(FenceLog):
-    """A log whose lines for the system's log can be looked at."""
+class RecordingLog(FenceLog):
+    """A log that keeps its syslog lines for the test."""
 
     def _to_syslog(self, level: str, line: str) -> None:
         self._lines.append(f"{level}: {line}")
 
 
 GOOD = {"ip": "192.0.2.7", "username": "fencer", "password": "horse battery"}
-"""What every definition has."""
+"""The options that every device definition has."""
 
 
-def off(node: Node, **more: str) -> Said:
-    """Switch the node off as Pacemaker does."""
+def off(node: Node, **more: str) -> Result:
+    """Power the node off as Pacemaker does."""
     return call(node, {**GOOD, "action": "off", "nodename": "bob", "node": "bob", **more})

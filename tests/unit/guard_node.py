@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""ocf:mailha:fencing-guard on alice, a machine in memory, called as Pacemaker calls it."""
+"""ocf:mailha:fencing-guard on the fake machine alice, called as Pacemaker calls it."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ TIMEOUTS = {"start": 60, "stop": 20, "monitor": 20, "reload-agent": 20, "validat
 
 
 class Answer(NamedTuple):
-    """What one call came to. seconds: by the machine's clock."""
+    """The result of one call. seconds: its duration by the machine's clock."""
 
     code: int
     reason: str
@@ -33,10 +33,11 @@ class Answer(NamedTuple):
 
 
 class GuardNode:
-    """The guard "guard", first in a group with the disk /dev/vdb, on a healthy cluster.
+    """The resource "guard", first in a group with the disk /dev/vdb, on a healthy cluster.
 
-    node: our name in the cluster, empty for a call by hand. parameters: of the resource. busy:
-    mount points that cannot be unmounted.
+    node: the local node name, empty for a manual call.
+    parameters: the parameters of the resource.
+    busy: mount points that cannot be unmounted.
     """
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]) -> None:
@@ -54,12 +55,12 @@ class GuardNode:
         self.machine.children.answer(["umount"], function=self._umount)
 
     def configure(self, **more: str) -> None:
-        """Let the cluster have a configuration; more: as of configurations.configuration()."""
+        """Set the cluster configuration. more: arguments of configurations.configuration()."""
         more["resources"] = more.get("resources", BOTH) + GROUP
         self.pacemaker.configuration = configuration(**more)
 
     def contain(self, process: int, mount_point: str) -> None:
-        """Let a process live in a mount namespace of its own, where the disk is still mounted."""
+        """Put a process in a separate mount namespace, in which the disk is still mounted."""
         files = self.machine.files
         files.links["/proc/self/ns/mnt"] = "mnt:[1]"
         files.links[f"/proc/{process}/ns/mnt"] = f"mnt:[{process}]"
@@ -69,18 +70,19 @@ class GuardNode:
                   b"51 50 8:21 / %s rw - ext4 /dev/vdb rw\n" % mount_point.encode())
 
     def _umount(self, ran: Ran) -> ChildResult:
-        where = ran.argv[-1]
-        if where in self.busy:
-            raise ChildFailed(f"umount: {where}: target is busy.", command=ran.argv, exit_code=32)
+        mount_point = ran.argv[-1]
+        if mount_point in self.busy:
+            raise ChildFailed(f"umount: {mount_point}: target is busy.", command=ran.argv,
+                              exit_code=32)
         if ran.argv[1:-1]:
             option, process = ran.argv[1:-1]
             assert option == "--namespace"
             table = f"/proc/{process}/mountinfo"
             lines = self.machine.files.content[table].splitlines(keepends=True)
             self.machine.files.put(table, b"".join(
-                line for line in lines if f" {where} ".encode() not in line))
+                line for line in lines if f" {mount_point} ".encode() not in line))
         else:
-            self.machine.unmount(where)
+            self.machine.unmount(mount_point)
         return ChildResult(0)
 
     def call(self, action: str, *, interval: int = 0, timeout: float = 0) -> Answer:
@@ -96,13 +98,13 @@ class GuardNode:
         begin = self.machine.clock.monotonic()
         self._capfd.readouterr()
         code = run.perform(guard.AGENT, ["fencing-guard", action], environment)
-        said = self._capfd.readouterr().err
+        stderr = self._capfd.readouterr().err
         seconds = self.machine.clock.monotonic() - begin
-        reason = said.partition("ocf-exit-reason:")[2].rstrip("\n")
-        assert "Traceback" not in said and "internal error" not in said, said
-        assert "\n" not in reason, said
+        reason = stderr.partition("ocf-exit-reason:")[2].rstrip("\n")
+        assert "Traceback" not in stderr and "internal error" not in stderr, stderr
+        assert "\n" not in reason, stderr
         assert seconds < timeout, "Pacemaker would have killed it"
-        return Answer(code, reason, said, seconds)
+        return Answer(code, reason, stderr, seconds)
 
     def start(self, **more: Any) -> Answer:
         return self.call("start", **more)

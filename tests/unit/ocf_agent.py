@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""An agent to try the ocf room on, and how to call it without a process of its own."""
+"""A sample agent to test the OCF framework, called in the test process."""
 
 from __future__ import annotations
 
@@ -25,8 +25,8 @@ PARAMETERS = (
 )
 
 
-class Said(NamedTuple):
-    """What came of a call: the exit code, and what was written."""
+class Result(NamedTuple):
+    """The exit code and output of a call."""
 
     code: int
     out: str
@@ -40,24 +40,24 @@ class Said(NamedTuple):
 
     @property
     def reason(self) -> str:
-        """The only exit reason, which has to be the last line."""
+        """The only exit reason, which must be the last line."""
         [reason] = self.reasons
         assert self.err.endswith(f"ocf-exit-reason:{reason}\n")
         assert self.err.count("ocf-exit-reason:") == 1
         return reason
 
 
-class Trial:
-    """An agent whose handlers do what the test says; calls: the calls that they got."""
+class SampleAgent:
+    """An agent whose actions run the test's `handler`. calls: the calls that it received."""
 
     def __init__(self, capfd: pytest.CaptureFixture[str]) -> None:
         self._capfd = capfd
         self.calls: List[Call] = []
-        self.does: Callable[[Call], Any] = lambda call: None
+        self.handler: Callable[[Call], Any] = lambda call: None
         self.contradictions: List[str] = []
-        self.found: List[errors.MailhaError] = []
+        self.findings: List[errors.MailhaError] = []
         self.agent = Agent(
-            "trial", short="An agent", long="An agent.\n\nWith two paragraphs: <b>&amp; more.",
+            "sample", short="An agent", long="An agent.\n\nWith two paragraphs: <b>&amp; more.",
             parameters=PARAMETERS,
             actions=(Action("start", self._handle, timeout=60),
                      Action("stop", self._handle, timeout=90),
@@ -68,32 +68,33 @@ class Trial:
 
     def _handle(self, call: Call, machine: Machine) -> None:
         self.calls.append(call)
-        self.does(call)
+        self.handler(call)
 
     def _check(self, values: Mapping[str, Any]) -> Iterable[str]:
         return self.contradictions
 
     def _findings(self, call: Call, machine: Machine) -> Iterable[errors.MailhaError]:
-        return self.found
+        return self.findings
 
     def call(self, *arguments: str, environment: Optional[Dict[str, str]] = None,
-             parameters: Optional[Dict[str, str]] = None) -> Said:
-        """Call the agent and return what came of it.
+             parameters: Optional[Dict[str, str]] = None) -> Result:
+        """Call the agent and return the result.
 
-        environment: in addition to the resource's name. parameters: set for the resource.
+        environment: variables in addition to the resource name.
+        parameters: the parameters of the resource.
         """
         variables = {"OCF_RESOURCE_INSTANCE": "mail", **(environment or {})}
         for name, value in (parameters or {}).items():
             variables["OCF_RESKEY_" + name] = value
         self._capfd.readouterr()
-        code = perform(self.agent, ["trial", *arguments], variables)
-        return Said(code, *self._capfd.readouterr())
+        code = perform(self.agent, ["sample", *arguments], variables)
+        return Result(code, *self._capfd.readouterr())
 
     def fail(self, error: BaseException) -> None:
-        """Let every action fail so."""
-        def does(call: Call) -> None:
+        """Make every action raise the error."""
+        def handler(call: Call) -> None:
             raise error
-        self.does = does
+        self.handler = handler
 
 
 IN_CLUSTER = {"OCF_RESKEY_CRM_meta_on_node": "alice", "OCF_RESKEY_CRM_meta_timeout": "20000",

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The watchdog: code that forgets the time is ended, and nothing else is disturbed."""
+"""The action alarm interrupts code that exceeds the timeout, and has no other effect."""
 
 from __future__ import annotations
 
@@ -14,41 +14,41 @@ from mailha.agent.budget import ActionAlarm
 from mailha.common import errors
 
 LONG = 30.0
-"""Seconds after which a test has failed; none waits for them if all is well."""
+"""Seconds after which a test fails. A passing test does not wait that long."""
 
 
-def test_who_takes_the_alarm_for_an_ordinary_failure_gets_another_one(monkeypatch):
+def test_alarm_repeats_if_it_is_caught(monkeypatch):
     monkeypatch.setattr(budget, "_ALARM_INTERVAL", 0.01)
     deadline = time.monotonic() + LONG
     swallowed = 0
-    watchdog = ActionAlarm(errors.ActionTimedOut)
+    alarm = ActionAlarm(errors.ActionTimedOut)
     try:
-        watchdog.arm(0.02)
+        alarm.arm(0.02)
         while swallowed < 3 and time.monotonic() < deadline:
             try:
                 time.sleep(LONG)
             except errors.MailhaError:
                 swallowed += 1
     finally:
-        watchdog.disarm()
-    assert swallowed == 3 and watchdog.failure is not None
+        alarm.disarm()
+    assert swallowed == 3 and alarm.failure is not None
 
 
-def test_the_place_is_the_code_of_the_library_that_was_waiting():
+def test_timeout_names_the_waiting_library_code():
     from mailha.node.machine import Clock
-    watchdog = ActionAlarm(errors.ActionTimedOut)
+    alarm = ActionAlarm(errors.ActionTimedOut)
     try:
         with pytest.raises(errors.ActionTimedOut, match="^mailha/node/machine.py:"):
-            watchdog.arm(0.05)
+            alarm.arm(0.05)
             Clock().sleep(LONG)
     finally:
-        watchdog.disarm()
+        alarm.disarm()
 
 
-def test_a_watchdog_that_is_disarmed_stays_silent():
-    watchdog = ActionAlarm(errors.ActionTimedOut)
-    watchdog.arm(LONG)
-    watchdog.disarm()
+def test_disarmed_alarm_does_not_fire():
+    alarm = ActionAlarm(errors.ActionTimedOut)
+    alarm.arm(LONG)
+    alarm.disarm()
     assert signal.getitimer(signal.ITIMER_REAL) == (0.0, 0.0)
-    os.kill(os.getpid(), signal.SIGALRM)        # one that was on its way
-    assert watchdog.failure is None
+    os.kill(os.getpid(), signal.SIGALRM)        # a signal that was already pending
+    assert alarm.failure is None

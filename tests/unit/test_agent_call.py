@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a call is made of: the environment of an agent, as Pacemaker and other callers set it."""
+"""Call parses the environment of an agent, as Pacemaker and other callers set it."""
 
 from __future__ import annotations
 
@@ -15,45 +15,46 @@ from mailha.agent import budget
 from mailha.agent.declaration import Action, Agent, Call, Parameter
 from mailha.agent.values import Name
 
-AGENT = Agent("trial", short="x", long="x", parameters=PARAMETERS, actions=(
+AGENT = Agent("sample", short="x", long="x", parameters=PARAMETERS, actions=(
     Action("start", lambda call: None, timeout=60),
     Action("monitor", lambda call: None, timeout=20, interval=30),
     Action("monitor", lambda call: None, timeout=40, interval=120, depth=10)))
 
 
-def made(action: str = "monitor", **environment: str) -> Call:
+def make_call(action: str = "monitor", **environment: str) -> Call:
     return Call(AGENT, action, environment, lambda: 100.0)
 
 
 def with_parameter(name: str, value: str) -> Call:
-    return made(**{"OCF_RESKEY_" + name: value})
+    return make_call(**{"OCF_RESKEY_" + name: value})
 
 
 @pytest.mark.parametrize("environment, probe", [
     ({}, True), ({"OCF_RESKEY_CRM_meta_interval": "0"}, True),
     ({"OCF_RESKEY_CRM_meta_interval": ""}, True), (RECURRING, False)])
 def test_a_probe_is_a_monitor_without_interval(environment: Dict[str, str], probe: bool) -> None:
-    call = made(**environment)
+    call = make_call(**environment)
     assert (call.is_probe, call.is_recurring) == (probe, not probe)
 
 
 def test_only_a_monitor_is_a_probe_or_recurring() -> None:
     for interval in ("", "10000"):
-        call = made("start", OCF_RESKEY_CRM_meta_interval=interval)
+        call = make_call("start", OCF_RESKEY_CRM_meta_interval=interval)
         assert not call.is_probe and not call.is_recurring
 
 
-def test_in_a_cluster_means_that_pacemaker_has_named_the_node() -> None:
-    assert (made().in_cluster, made().node) == (False, "")
-    assert made(OCF_RESKEY_CRM_meta_on_node="").in_cluster is False
-    call = made(**IN_CLUSTER, OCF_RESOURCE_INSTANCE="mail:1")
+def test_in_cluster_depends_on_the_node_name() -> None:
+    assert (make_call().in_cluster, make_call().node) == (False, "")
+    assert make_call(OCF_RESKEY_CRM_meta_on_node="").in_cluster is False
+    call = make_call(**IN_CLUSTER, OCF_RESOURCE_INSTANCE="mail:1")
     assert (call.in_cluster, call.node, call.resource) == (True, "alice", "mail:1")
 
 
 def test_a_parameter_that_is_not_set_has_its_default() -> None:
-    assert made().parameters == {"services": ("server", "dagent"), "data_dir": "/var/lib/kopano",
-                                 "manager": "systemd", "patience": None, "strict": True}
-    assert made().problems == []
+    assert make_call().parameters == {"services": ("server", "dagent"),
+                                      "data_dir": "/var/lib/kopano",
+                                      "manager": "systemd", "patience": None, "strict": True}
+    assert make_call().problems == []
 
 
 @pytest.mark.parametrize("name, text, value", [
@@ -72,10 +73,10 @@ def test_a_parameter_has_the_value_that_was_set(name: str, text: str, value: obj
     ("data_dir", os.fsdecode(b"/srv/\xff"), "is not UTF-8"), ("manager", "sysv", "is unknown"),
     ("patience", "0", "is out of range"), ("strict", "perhaps", "is not a boolean"),
     ("strict", " ", "the value is blank")])
-def test_an_invalid_parameter_has_its_default_and_is_a_problem_that_names_it(
+def test_invalid_parameter_is_reported_and_gets_its_default(
         name: str, text: str, complaint: str) -> None:
     call = with_parameter(name, text)
-    assert call.parameters == made().parameters
+    assert call.parameters == make_call().parameters
     [problem] = call.problems
     assert problem.startswith(f"parameter {name}: ") and complaint in problem
 
@@ -88,7 +89,7 @@ def test_no_value_of_a_parameter_breaks_a_call(name: str, text: str) -> None:
     assert all(problem.isprintable() for problem in call.problems)
 
 
-def test_a_required_parameter_that_is_not_set_is_a_problem() -> None:
+def test_missing_required_parameter_is_reported() -> None:
     agent = Agent("x", short="x", long="x", actions=(), parameters=(
         Parameter("host", Name(), required=True, short="x", long="x"),
         Parameter("note", Name(), short="x", long="x")))
@@ -99,22 +100,23 @@ def test_a_required_parameter_that_is_not_set_is_a_problem() -> None:
 
 
 @pytest.mark.parametrize("text, level", [("", 0), ("10", 10), ("x", 0), ("-1", 0), ("9" * 99, 0)])
-def test_the_check_level_is_a_number_whatever_is_written(text: str, level: int) -> None:
-    assert made(OCF_CHECK_LEVEL=text).check_level == level
+def test_invalid_check_level_is_0(text: str, level: int) -> None:
+    assert make_call(OCF_CHECK_LEVEL=text).check_level == level
 
 
-@pytest.mark.parametrize("told, level, seconds", [
+@pytest.mark.parametrize("milliseconds, level, seconds", [
     ("20000", "0", 20.0), ("600000", "0", 600.0), ("", "0", 20.0), ("", "10", 40.0),
     ("0", "0", 20.0), ("-5", "0", 20.0), ("20s", "0", 20.0), ("9" * 99, "0", 20.0),
     ("", "77", 20.0)])
-def test_the_timeout_is_what_pacemaker_told_or_else_the_advertised_one(
-        told: str, level: str, seconds: float) -> None:
-    assert made(OCF_RESKEY_CRM_meta_timeout=told, OCF_CHECK_LEVEL=level).timeout == seconds
+def test_timeout_comes_from_pacemaker_or_the_metadata(
+        milliseconds: str, level: str, seconds: float) -> None:
+    call = make_call(OCF_RESKEY_CRM_meta_timeout=milliseconds, OCF_CHECK_LEVEL=level)
+    assert call.timeout == seconds
 
 
 @pytest.mark.parametrize("timeout, kept", [(20.0, 2.0), (60.0, 6.0), (600.0, 60.0), (10.0, 2.0),
                                            (3.0, 1.5), (1.0, 0.5)])
-def test_two_seconds_or_a_tenth_are_kept_for_the_answer_and_never_more_than_half(
+def test_reserve_is_2_s_or_a_tenth_but_at_most_half(
         timeout: float, kept: float) -> None:
     assert budget.reserve(timeout) == pytest.approx(kept)
 

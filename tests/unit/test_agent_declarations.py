@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What every agent declares, read without a machine."""
+"""The declaration of every agent, read without a machine."""
 
 from __future__ import annotations
 
@@ -17,18 +17,18 @@ NAMES = sorted(path.name for path in (Path(__file__).resolve().parents[2] / "age
 NEEDED = {"config-sync": {"profile": "bluemind"},
           "cyrus": {"ip": "192.0.2.11", "instance_root": "/srv/server1"},
           "postfix": {"queue_dir": "/srv/cyrus/postfix"}}
-"""What an agent cannot do without, by its name."""
+"""The required parameters, by agent."""
 
 
 @pytest.fixture(params=NAMES)
 def agent(request: Any) -> Agent:
     """Each of the agents."""
-    found: Agent = loading.declaration(request.param)
-    assert found.name == request.param
-    return found
+    declared: Agent = loading.declaration(request.param)
+    assert declared.name == request.param
+    return declared
 
 
-def test_the_defaults_are_values_of_their_types_and_do_not_contradict_each_other(
+def test_defaults_are_valid_and_consistent(
         agent: Agent) -> None:
     needed = {"OCF_RESKEY_" + name: value for name, value in NEEDED.get(agent.name, {}).items()}
     call = Call(agent, "start", needed, lambda: 0.0)
@@ -36,7 +36,7 @@ def test_the_defaults_are_values_of_their_types_and_do_not_contradict_each_other
     assert agent.check is None or list(agent.check(call.parameters)) == []
 
 
-def test_names_are_those_of_configurations_and_occur_once(agent: Agent) -> None:
+def test_parameter_names_are_valid_and_unique(agent: Agent) -> None:
     names = [parameter.name for parameter in agent.parameters]
     assert len(set(names)) == len(names)
     for name in names:
@@ -44,21 +44,21 @@ def test_names_are_those_of_configurations_and_occur_once(agent: Agent) -> None:
         assert not name.startswith(("crm_", "CRM_"))
 
 
-def test_a_secret_is_called_so_that_pacemaker_hides_it(agent: Agent) -> None:
-    """It hides password, passwd and user; an agent with private parameters pcs would refuse."""
+def test_secrets_have_names_that_pacemaker_hides(agent: Agent) -> None:
+    """Pacemaker hides password, passwd and user. pcs refuses an agent with private parameters."""
     for parameter in agent.parameters:
         assert "secret" not in parameter.name and "key" not in parameter.name
         assert "pass" not in parameter.name or parameter.name in ("password", "passwd")
 
 
-def test_every_description_is_there_and_short_ones_are_titles(agent: Agent) -> None:
+def test_descriptions_exist_and_short_ones_are_titles(agent: Agent) -> None:
     for short, long in [(agent.short, agent.long), *((parameter.short, parameter.long)
                                                      for parameter in agent.parameters)]:
         assert 0 < len(short) <= 60 and "\n" not in short and not short.endswith(".")
         assert long.strip()
 
 
-def test_the_actions_are_those_that_pacemaker_needs_with_times_that_it_can_use(
+def test_required_actions_exist_with_usable_times(
         agent: Agent) -> None:
     names = [action.name for action in agent.actions]
     assert {"start", "stop", "monitor"} <= set(names) and not set(BUILTIN_TIMEOUTS) & set(names)
@@ -69,6 +69,6 @@ def test_the_actions_are_those_that_pacemaker_needs_with_times_that_it_can_use(
         assert (action.name == "monitor") == (action.interval is not None)
 
 
-def test_what_is_reloadable_has_an_action_for_it(agent: Agent) -> None:
+def test_reloadable_parameter_needs_reload_agent(agent: Agent) -> None:
     if any(parameter.reloadable for parameter in agent.parameters):
         assert "reload-agent" in [action.name for action in agent.actions]

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""An agent that is called while its package is upgraded makes the same call once more.
+"""An agent that is called during an upgrade of its package re-executes itself.
 
-Of 9,668 monitors during a hundred upgrades 35 had met modules of two releases and failed.
+Without that, 35 of 9,668 monitors in a hundred upgrades loaded modules of two releases and failed.
 """
 
 from __future__ import annotations
@@ -26,28 +26,28 @@ class Executed(Exception):
 
 @pytest.fixture
 def library(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A library that was installed long ago, with an agent whose runner says that it ran."""
+    """A library that was installed long ago, with a runner that records its calls."""
     for name, text in (("__init__", ""), ("agent", "AGENT = 'the agent'"),
                        ("runner", "ran = []\ndef main(agent): ran.append(agent)")):
-        path = tmp_path / "trialhouse" / f"{name}.py"
+        path = tmp_path / "samplelib" / f"{name}.py"
         path.parent.mkdir(exist_ok=True)
         path.write_text(text)
     monkeypatch.syspath_prepend(str(tmp_path))
-    monkeypatch.setattr(loading, "LIBRARY", str(tmp_path / "trialhouse"))
-    monkeypatch.setattr(loading, "AGENT_MODULES", {"trial": "trialhouse.agent"})
-    monkeypatch.setattr(loading, "RUNNERS", ("trialhouse.runner", "trialhouse.runner"))
+    monkeypatch.setattr(loading, "LIBRARY", str(tmp_path / "samplelib"))
+    monkeypatch.setattr(loading, "AGENT_MODULES", {"sample": "samplelib.agent"})
+    monkeypatch.setattr(loading, "RUNNERS", ("samplelib.runner", "samplelib.runner"))
     monkeypatch.setattr(loading, "_BEGIN", time.monotonic())
     monkeypatch.delenv(loading.START_VARIABLE, raising=False)
     monkeypatch.setattr(loading, "_last_change", lambda directory: 0.0)
     monkeypatch.setattr(loading, "QUIET_PERIOD", 0.1)
-    yield tmp_path / "trialhouse"
-    for name in [name for name in sys.modules if name.partition(".")[0] == "trialhouse"]:
+    yield tmp_path / "samplelib"
+    for name in [name for name in sys.modules if name.partition(".")[0] == "samplelib"]:
         del sys.modules[name]
 
 
 @pytest.fixture
 def executed(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
-    """What the process is replaced by."""
+    """The recorded calls of os.execve()."""
     calls: list[Any] = []
 
     def execve(*arguments: Any) -> None:
@@ -55,90 +55,90 @@ def executed(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
         raise Executed
 
     monkeypatch.setattr(os, "execve", execve)
-    monkeypatch.setattr(sys, "argv", ["/usr/lib/ocf/resource.d/mailha/trial", "monitor"])
+    monkeypatch.setattr(sys, "argv", ["/usr/lib/ocf/resource.d/mailha/sample", "monitor"])
     return calls
 
 
 def change(monkeypatch: pytest.MonkeyPatch, *, again: bool = False) -> None:
-    """Let the library change now, and again and again if that is said."""
+    """Simulate a change of the library now; with `again`, continuous changes."""
     now = time.time()
     monkeypatch.setattr(loading, "_last_change",
                         lambda directory: time.time() if again else now)
 
 
-def test_an_agent_runs_when_all_of_it_is_loaded(library: Path, executed: list[Any]) -> None:
-    loading.run("trial")
-    assert sys.modules["trialhouse.runner"].ran == ["the agent"] and executed == []
+def test_agent_runs_after_loading(library: Path, executed: list[Any]) -> None:
+    loading.run("sample")
+    assert sys.modules["samplelib.runner"].ran == ["the agent"] and executed == []
 
 
-def test_a_library_that_changes_is_loaded_anew(library: Path, executed: list[Any],
-                                               monkeypatch: pytest.MonkeyPatch) -> None:
+def test_agent_re_executes_if_the_library_changed(library: Path, executed: list[Any],
+                                                  monkeypatch: pytest.MonkeyPatch) -> None:
     change(monkeypatch)
     with pytest.raises(Executed):
-        loading.run("trial")
+        loading.run("sample")
     [(program, arguments, environment)] = executed
     assert program == sys.executable
-    assert arguments[1:] == ["-I", "/usr/lib/ocf/resource.d/mailha/trial", "monitor"]
+    assert arguments[1:] == ["-I", "/usr/lib/ocf/resource.d/mailha/sample", "monitor"]
     assert float(environment[loading.START_VARIABLE]) == loading._BEGIN
-    assert "trialhouse.runner" not in sys.modules or not sys.modules["trialhouse.runner"].ran
+    assert "samplelib.runner" not in sys.modules or not sys.modules["samplelib.runner"].ran
 
 
-def test_modules_that_do_not_fit_together_are_no_failure_of_the_agent(
+def test_import_error_during_upgrade_is_retried(
         library: Path, executed: list[Any], monkeypatch: pytest.MonkeyPatch) -> None:
-    (library / "agent.py").write_text("from trialhouse.runner import not_yet_there")
+    (library / "agent.py").write_text("from samplelib.runner import not_yet_there")
     change(monkeypatch)
     with pytest.raises(Executed):
-        loading.run("trial")
+        loading.run("sample")
 
 
-def test_a_library_that_changes_while_it_is_looked_at_has_changed(
+def test_change_during_the_check_counts_as_a_change(
         library: Path, executed: list[Any], monkeypatch: pytest.MonkeyPatch) -> None:
-    """Its change was taken for one in the future, and the monitor said "not installed"."""
-    (library / "agent.py").write_text("from trialhouse.runner import not_yet_there")
+    """Regression: the change seemed to be in the future, so the monitor failed."""
+    (library / "agent.py").write_text("from samplelib.runner import not_yet_there")
     monkeypatch.setattr(loading, "MIN_UPGRADE_WAIT", 0.2)
     change(monkeypatch, again=True)
     with pytest.raises(Executed):
-        loading.run("trial")
+        loading.run("sample")
 
 
-def test_an_upgrade_that_pauses_on_a_busy_machine_is_still_one(
+def test_paused_upgrade_still_counts_as_an_upgrade(
         library: Path, executed: list[Any], monkeypatch: pytest.MonkeyPatch) -> None:
-    (library / "agent.py").write_text("from trialhouse.runner import not_yet_there")
+    (library / "agent.py").write_text("from samplelib.runner import not_yet_there")
     monkeypatch.setattr(loading, "_last_change", lambda directory: time.time() - 2)
     with pytest.raises(Executed):
-        loading.run("trial")
+        loading.run("sample")
 
 
-def test_a_long_upgrade_is_waited_for_as_long_as_pacemaker_waits_for_the_agent(
+def test_wait_for_upgrade_is_limited_by_the_action_timeout(
         library: Path, executed: list[Any], monkeypatch: pytest.MonkeyPatch) -> None:
-    """Else a busy machine had a monitor say "not installed", and the mail left the node."""
-    (library / "agent.py").write_text("from trialhouse.runner import not_yet_there")
+    """Regression: on a busy machine a monitor reported "not installed" and caused a failover."""
+    (library / "agent.py").write_text("from samplelib.runner import not_yet_there")
     monkeypatch.setattr(loading, "_last_change", lambda directory: time.time() - 2)
     monkeypatch.setenv(loading.START_VARIABLE, str(loading._BEGIN - 10))
     monkeypatch.setenv("OCF_RESKEY_CRM_meta_timeout", "20000")
     with pytest.raises(Executed):
-        loading.run("trial")
+        loading.run("sample")
     monkeypatch.setenv("OCF_RESKEY_CRM_meta_timeout", "10000")
     with pytest.raises(ImportError, match="not_yet_there"):
-        loading.run("trial")
+        loading.run("sample")
 
 
-def test_a_library_that_never_comes_to_rest_is_used_as_it_is(
+def test_library_that_keeps_changing_is_used_as_it_is(
         library: Path, executed: list[Any], monkeypatch: pytest.MonkeyPatch) -> None:
     change(monkeypatch, again=True)
     monkeypatch.setenv(loading.START_VARIABLE, str(loading._BEGIN - loading.MAX_WAIT))
-    loading.run("trial")
-    assert sys.modules["trialhouse.runner"].ran == ["the agent"]
+    loading.run("sample")
+    assert sys.modules["samplelib.runner"].ran == ["the agent"]
 
 
-def test_a_broken_installation_is_said_to_be_one(library: Path, executed: list[Any]) -> None:
-    (library / "agent.py").write_text("from trialhouse import nothing")
+def test_broken_installation_raises_import_error(library: Path, executed: list[Any]) -> None:
+    (library / "agent.py").write_text("from samplelib import nothing")
     with pytest.raises(ImportError, match="nothing"):
-        loading.run("trial")
+        loading.run("sample")
     assert executed == []
 
 
-def test_a_new_file_is_a_change_and_a_compiled_one_is_none(tmp_path: Path) -> None:
+def test_new_file_is_a_change_but_bytecode_is_not(tmp_path: Path) -> None:
     (tmp_path / "kopano" / "__pycache__").mkdir(parents=True)
     before = loading._last_change(str(tmp_path))
     (tmp_path / "kopano" / "__pycache__" / "agent.pyc").write_text("")
@@ -151,18 +151,18 @@ def test_a_new_file_is_a_change_and_a_compiled_one_is_none(tmp_path: Path) -> No
 @pytest.mark.parametrize("shortage", [
     MemoryError(), OSError(24, "Too many open files"), SystemError("error return"),
     ImportError("failed to map segment from shared object", path="/usr/lib/python3/_json.so")])
-def test_an_agent_that_lacks_memory_or_files_is_not_taken_for_one_that_is_not_installed(
+def test_resource_shortage_is_not_reported_as_not_installed(
         library: Path, shortage: Exception, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(name: str) -> None:
         raise shortage
 
     monkeypatch.setattr(loading.importlib, "import_module", fail)
-    with pytest.raises(SystemExit) as ended:
-        loading.run("trial")
-    assert str(ended.value).startswith("ocf-exit-reason:cannot load mailha: "), "text: exit code 1"
+    with pytest.raises(SystemExit) as caught:
+        loading.run("sample")
+    assert str(caught.value).startswith("ocf-exit-reason:cannot load mailha: "), "text: exit code 1"
 
 
-def test_a_monitor_loads_nothing_that_it_can_do_without() -> None:
+def test_monitor_loads_no_expensive_modules() -> None:
     agents = sorted({path.name for path in AGENTS.iterdir()} - {"config-sync"})
     script = (f"import sys; sys.path.insert(0, {str(Path(loading.LIBRARY).parent)!r})\n"
               "from mailha.agent import loading\nimport mailha.agent.run\n"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""From the command line to the exit code and the one reason."""
+"""Running an agent: from the command line to the exit code and the exit reason."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import os
 from typing import Any, Dict, Optional
 
 import pytest
-from ocf_agent import IN_CLUSTER, RECURRING, Trial
+from ocf_agent import IN_CLUSTER, RECURRING, SampleAgent
 
 from mailha.agent import metadata, run
 from mailha.agent.declaration import Call
@@ -19,106 +19,106 @@ BAD = {"services": "server imap", "data_dir": "-/srv"}
 
 
 @pytest.fixture
-def trial(capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Trial:
-    """Return an agent that is called by root, as it seems."""
+def sample(capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> SampleAgent:
+    """Return the sample agent, which appears to be called by root."""
     monkeypatch.setattr(os, "geteuid", lambda: 0)
-    return Trial(capfd)
+    return SampleAgent(capfd)
 
 
 @pytest.mark.parametrize("action", ACTIONS)
-def test_success_is_code_0_and_silent(trial: Trial, action: str) -> None:
-    assert trial.call(action, environment=RECURRING) == (0, "", "")
-    assert [call.action for call in trial.calls] == [action]
+def test_success_is_code_0_and_silent(sample: SampleAgent, action: str) -> None:
+    assert sample.call(action, environment=RECURRING) == (0, "", "")
+    assert [call.action for call in sample.calls] == [action]
 
 
-def test_what_follows_the_action_is_ignored(trial: Trial) -> None:
-    assert trial.call("start", "stop", "--help", "").code == 0
-    assert [call.action for call in trial.calls] == ["start"]
+def test_arguments_after_the_action_are_ignored(sample: SampleAgent) -> None:
+    assert sample.call("start", "stop", "--help", "").code == 0
+    assert [call.action for call in sample.calls] == ["start"]
 
 
 @pytest.mark.parametrize("action", ["notify", "promote", "demote", "migrate_to", "reload", "status",
                                     "usage", "START", " start", "-h", "a\nocf-exit-reason:b",
                                     os.fsdecode(b"\xff")])
-def test_an_unknown_action_is_code_3_and_a_reason(trial: Trial, action: str) -> None:
-    said = trial.call(action)
-    assert said.code == 3 and said.out == "" and trial.calls == []
-    assert "unknown action" in said.reason and "start, stop, monitor" in said.reason
+def test_an_unknown_action_is_code_3_and_a_reason(sample: SampleAgent, action: str) -> None:
+    result = sample.call(action)
+    assert result.code == 3 and result.out == "" and sample.calls == []
+    assert "unknown action" in result.reason and "start, stop, monitor" in result.reason
 
 
 @pytest.mark.parametrize("arguments", [[], [""]])
-def test_no_action_is_code_3_and_the_usage(trial: Trial, arguments: Any) -> None:
-    said = trial.call(*arguments)
-    assert said.code == 3 and "usage: trial ACTION" in said.reason
-    assert "start, stop, monitor, reload-agent, meta-data, validate-all" in said.reason
+def test_no_action_is_code_3_and_the_usage(sample: SampleAgent, arguments: Any) -> None:
+    result = sample.call(*arguments)
+    assert result.code == 3 and "usage: sample ACTION" in result.reason
+    assert "start, stop, monitor, reload-agent, meta-data, validate-all" in result.reason
 
 
 @pytest.mark.parametrize("action", ACTIONS)
-def test_who_is_not_root_gets_code_4(trial: Trial, monkeypatch: pytest.MonkeyPatch,
-                                     action: str) -> None:
+def test_non_root_user_gets_code_4(sample: SampleAgent, monkeypatch: pytest.MonkeyPatch,
+                                   action: str) -> None:
     monkeypatch.setattr(os, "geteuid", lambda: 65534)
-    said = trial.call(action)
-    assert said.code == 4 and "must run as root" in said.reason and "65534" in said.reason
-    assert trial.calls == []
+    result = sample.call(action)
+    assert result.code == 4 and "must run as root" in result.reason and "65534" in result.reason
+    assert sample.calls == []
 
 
-def test_anybody_may_ask_for_meta_data_and_validate(
-        trial: Trial, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_meta_data_and_validate_all_need_no_root(
+        sample: SampleAgent, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "geteuid", lambda: 65534)
-    said = trial.call("meta-data")
-    assert said == (0, metadata.document(trial.agent).decode(), "")
-    assert trial.call("validate-all") == (0, "", "")
+    result = sample.call("meta-data")
+    assert result == (0, metadata.document(sample.agent).decode(), "")
+    assert sample.call("validate-all") == (0, "", "")
 
 
 @pytest.mark.parametrize("name", ["", "../mail", "a/b", ".hidden", "-rf", "a\nb",
                                   os.fsdecode(b"\xff")])
-def test_what_cannot_be_a_resource_is_refused_before_a_file_is_named_after_it(
-        trial: Trial, name: str) -> None:
-    said = trial.call("start", environment={"OCF_RESOURCE_INSTANCE": name})
-    assert said.code == 1 and "not a valid resource name" in said.reason and trial.calls == []
+def test_invalid_resource_name_is_refused(
+        sample: SampleAgent, name: str) -> None:
+    result = sample.call("start", environment={"OCF_RESOURCE_INSTANCE": name})
+    assert result.code == 1 and "not a valid resource name" in result.reason and sample.calls == []
 
 
-def test_start_refuses_wrong_parameters_with_code_6_and_names_all_of_them(trial: Trial) -> None:
-    said = trial.call("start", parameters=BAD)
-    assert said.code == 6 and trial.calls == []
-    assert "parameter services: " in said.reason and "parameter data_dir: " in said.reason
+def test_start_reports_all_invalid_parameters_with_code_6(sample: SampleAgent) -> None:
+    result = sample.call("start", parameters=BAD)
+    assert result.code == 6 and sample.calls == []
+    assert "parameter services: " in result.reason and "parameter data_dir: " in result.reason
 
 
 @pytest.mark.parametrize("action", ["stop", "monitor", "reload-agent"])
-def test_wrong_parameters_are_a_warning_everywhere_else_and_the_defaults_hold(
-        trial: Trial, action: str) -> None:
-    said = trial.call(action, parameters=BAD, environment=RECURRING)
-    assert said.code == 0 and said.reasons == []
-    warnings = said.err.splitlines()
+def test_other_actions_warn_and_use_the_defaults(
+        sample: SampleAgent, action: str) -> None:
+    result = sample.call(action, parameters=BAD, environment=RECURRING)
+    assert result.code == 0 and result.reasons == []
+    warnings = result.err.splitlines()
     assert len(warnings) == 2 and all(line.startswith("WARNING: parameter ") for line in warnings)
-    [call] = trial.calls
+    [call] = sample.calls
     assert call.parameters["services"] == ("server", "dagent")
     assert call.parameters["data_dir"] == "/var/lib/kopano"
 
 
-def test_start_refuses_a_contradiction_and_stop_does_not_look_for_one(trial: Trial) -> None:
-    trial.contradictions = ["critical services are optional"]
-    said = trial.call("start")
-    assert (said.code, said.reason) == (6, "critical services are optional")
-    assert trial.call("stop") == (0, "", "")
-    assert trial.call("monitor") == (0, "", "")
+def test_only_start_refuses_contradicting_parameters(sample: SampleAgent) -> None:
+    sample.contradictions = ["critical services are optional"]
+    result = sample.call("start")
+    assert (result.code, result.reason) == (6, "critical services are optional")
+    assert sample.call("stop") == (0, "", "")
+    assert sample.call("monitor") == (0, "", "")
 
 
 @pytest.mark.parametrize("error, code", [
     (errors.Failed("x"), 1), (errors.NotAllowedHere("x"), 5), (errors.NotInstalled("x"), 5),
     (errors.WrongParameter("x"), 6), (errors.Degraded("x"), 190), (errors.ActionTimedOut("x"), 1)])
-def test_a_failure_has_its_own_code_and_one_reason(
-        trial: Trial, error: errors.MailhaError, code: int) -> None:
-    trial.fail(error)
-    said = trial.call("start")
-    assert (said.code, said.reason) == (code, "x")
+def test_failure_has_its_code_and_one_reason(
+        sample: SampleAgent, error: errors.MailhaError, code: int) -> None:
+    sample.fail(error)
+    result = sample.call("start")
+    assert (result.code, result.reason) == (code, "x")
 
 
-def test_a_probe_that_finds_nothing_has_no_reason(trial: Trial) -> None:
-    trial.fail(errors.NotRunning("nothing runs"))
-    assert trial.call("monitor") == (7, "", "")
-    assert trial.call("monitor", environment=IN_CLUSTER) == (7, "", "")
+def test_probe_of_stopped_resource_has_no_reason(sample: SampleAgent) -> None:
+    sample.fail(errors.NotRunning("nothing runs"))
+    assert sample.call("monitor") == (7, "", "")
+    assert sample.call("monitor", environment=IN_CLUSTER) == (7, "", "")
     zero = {**IN_CLUSTER, "OCF_RESKEY_CRM_meta_interval": "0"}
-    assert trial.call("monitor", environment=zero) == (7, "", "")
+    assert sample.call("monitor", environment=zero) == (7, "", "")
 
 
 @pytest.mark.parametrize("action, environment, error, code", [
@@ -128,16 +128,16 @@ def test_a_probe_that_finds_nothing_has_no_reason(trial: Trial) -> None:
     ("monitor", RECURRING, errors.WrongParameter("x"), 1),
     ("monitor", {}, errors.WrongParameter("x"), 1), ("monitor", {}, errors.NotInstalled("x"), 5),
     ("reload-agent", {}, errors.WrongParameter("x"), 1)])
-def test_a_code_with_which_pacemaker_would_do_harm_becomes_a_plain_failure(
-        trial: Trial, action: str, environment: Dict[str, str], error: errors.MailhaError,
+def test_harmful_exit_code_becomes_a_generic_error(
+        sample: SampleAgent, action: str, environment: Dict[str, str], error: errors.MailhaError,
         code: int) -> None:
-    trial.fail(error)
-    said = trial.call(action, environment=environment)
-    assert (said.code, said.reason) == (code, "x")
+    sample.fail(error)
+    result = sample.call(action, environment=environment)
+    assert (result.code, result.reason) == (code, "x")
 
 
 def recursion(call: Call) -> None:
-    """Go deeper than Python allows."""
+    """Recurse until Python raises RecursionError."""
     recursion(call)
 
 
@@ -153,89 +153,89 @@ def recursion(call: Call) -> None:
     (MemoryError(), ["MemoryError", "low on memory, or the agent has a bug"]),
     (KeyboardInterrupt(), ["was interrupted"]),
     (None, ["internal error", "RecursionError"])])
-def test_whatever_nobody_expected_is_code_1_and_one_line_that_says_where(
-        trial: Trial, error: Optional[BaseException], words: Any) -> None:
+def test_unexpected_exception_gives_code_1_and_its_location(
+        sample: SampleAgent, error: Optional[BaseException], words: Any) -> None:
     if error is None:
-        trial.does = recursion
+        sample.handler = recursion
     else:
-        trial.fail(error)
-    said = trial.call("stop")
-    assert said.code == 1 and said.out == ""
-    assert said.err.count("\n") == 1, "a traceback"
+        sample.fail(error)
+    result = sample.call("stop")
+    assert result.code == 1 and result.out == ""
+    assert result.err.count("\n") == 1, "a traceback"
     for word in [*words, "stop", ".py:"]:
-        assert word in said.reason
+        assert word in result.reason
 
 
-def test_the_place_of_a_defect_is_the_innermost_code_of_the_library(trial: Trial) -> None:
+def test_internal_error_names_the_innermost_library_frame(sample: SampleAgent) -> None:
     from mailha.node import packages as version
-    trial.does = lambda call: version.Version(None)     # type: ignore[arg-type]
-    assert "at mailha/node/packages.py:" in trial.call("start").reason
+    sample.handler = lambda call: version.Version(None)     # type: ignore[arg-type]
+    assert "at mailha/node/packages.py:" in sample.call("start").reason
 
 
-def test_the_traceback_of_a_defect_is_there_for_who_asks(trial: Trial) -> None:
-    trial.fail(KeyError("unit"))
-    said = trial.call("start", environment={"HA_debug": "1"})
-    assert "DEBUG: Traceback (most recent call last):" in said.err
-    assert "internal error" in said.reason
+def test_ha_debug_shows_the_traceback(sample: SampleAgent) -> None:
+    sample.fail(KeyError("unit"))
+    result = sample.call("start", environment={"HA_debug": "1"})
+    assert "DEBUG: Traceback (most recent call last):" in result.err
+    assert "internal error" in result.reason
 
 
-def test_a_failure_that_cannot_even_be_described_still_ends_in_one_line(
-        trial: Trial, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failure_while_reporting_still_gives_one_line(
+        sample: SampleAgent, monkeypatch: pytest.MonkeyPatch) -> None:
     def no_memory(*arguments: Any, **named: Any) -> int:
         raise MemoryError
     monkeypatch.setattr(run.internal_error, "to_failure", no_memory)
-    trial.fail(MemoryError())
-    said = trial.call("start")
-    assert said.code == 1 and "could not report the reason" in said.reason
+    sample.fail(MemoryError())
+    result = sample.call("start")
+    assert result.code == 1 and "could not report the reason" in result.reason
 
 
-def test_validate_all_finds_every_wrong_parameter_and_says_it_as_crm_sorts_it(
-        trial: Trial) -> None:
-    said = trial.call("validate-all", parameters=BAD)
-    assert said.code == 6 and said.out == ""
-    lines = said.err.splitlines()
+def test_validate_all_reports_every_invalid_parameter(
+        sample: SampleAgent) -> None:
+    result = sample.call("validate-all", parameters=BAD)
+    assert result.code == 6 and result.out == ""
+    lines = result.err.splitlines()
     assert [line[:17] for line in lines[:-1]] == ["ERROR: parameter "] * 2
-    assert "services" in said.reason and "data_dir" in said.reason
+    assert "services" in result.reason and "data_dir" in result.reason
 
 
-def test_contradictions_are_not_sought_among_values_that_nobody_wrote(trial: Trial) -> None:
-    trial.contradictions = ["this against that"]
-    assert "this against" not in trial.call("validate-all", parameters=BAD).reason
+def test_invalid_parameters_skip_the_contradiction_check(sample: SampleAgent) -> None:
+    sample.contradictions = ["this against that"]
+    assert "this against" not in sample.call("validate-all", parameters=BAD).reason
 
 
 @pytest.mark.parametrize("level", ["", "0", "9"])
-def test_what_this_node_has_against_a_start_is_a_warning_at_level_0(
-        trial: Trial, level: str) -> None:
-    trial.found = [errors.NotInstalled("no kopano-server"), errors.Failed("not mounted")]
-    said = trial.call("validate-all", environment={"OCF_CHECK_LEVEL": level})
-    assert said == (0, "", "WARNING: no kopano-server\nWARNING: not mounted\n")
+def test_node_findings_are_warnings_below_level_10(
+        sample: SampleAgent, level: str) -> None:
+    sample.findings = [errors.NotInstalled("no kopano-server"), errors.Failed("not mounted")]
+    result = sample.call("validate-all", environment={"OCF_CHECK_LEVEL": level})
+    assert result == (0, "", "WARNING: no kopano-server\nWARNING: not mounted\n")
 
 
-def test_what_this_node_has_against_a_start_is_the_answer_from_level_10_on(trial: Trial) -> None:
-    trial.found = [errors.NotInstalled("no kopano-server"), errors.Failed("not mounted")]
-    said = trial.call("validate-all", environment={"OCF_CHECK_LEVEL": "10"})
-    assert (said.code, said.reason) == (5, "no kopano-server")
-    assert said.err.startswith("ERROR: no kopano-server\n")
+def test_node_findings_fail_from_level_10(sample: SampleAgent) -> None:
+    sample.findings = [errors.NotInstalled("no kopano-server"), errors.Failed("not mounted")]
+    result = sample.call("validate-all", environment={"OCF_CHECK_LEVEL": "10"})
+    assert (result.code, result.reason) == (5, "no kopano-server")
+    assert result.err.startswith("ERROR: no kopano-server\n")
 
 
-def test_a_finding_that_is_raised_counts_like_one_that_is_returned(
-        trial: Trial, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_raised_finding_counts_like_a_returned_one(
+        sample: SampleAgent, monkeypatch: pytest.MonkeyPatch) -> None:
     def raising(call: Call, machine: Any) -> Any:
-        raise errors.Failed("cannot look")
-    monkeypatch.setattr(trial, "agent", trial.agent._replace(findings=raising))
-    assert trial.call("validate-all") == (0, "", "WARNING: cannot look\n")
-    assert trial.call("validate-all", environment={"OCF_CHECK_LEVEL": "10"}).code == 1
+        raise errors.Failed("cannot check")
+    monkeypatch.setattr(sample, "agent", sample.agent._replace(findings=raising))
+    assert sample.call("validate-all") == (0, "", "WARNING: cannot check\n")
+    assert sample.call("validate-all", environment={"OCF_CHECK_LEVEL": "10"}).code == 1
 
 
-def test_an_action_that_ran_into_the_watchdog_has_failed_whatever_it_says(
-        trial: Trial, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_action_fails_even_if_it_catches_the_timeout(
+        sample: SampleAgent, monkeypatch: pytest.MonkeyPatch) -> None:
     def swallow(call: Call) -> None:
         try:
             while True:
                 pass
         except errors.MailhaError:
             pass
-    trial.does = swallow
-    said = trial.call("stop", environment={"OCF_RESKEY_CRM_meta_timeout": "80"})
-    assert said.code == 1
-    assert "stop timed out (limit 0.08 s)" in said.reason
+    sample.handler = swallow
+    result = sample.call("stop", environment={"OCF_RESKEY_CRM_meta_timeout": "80"})
+    assert result.code == 1
+    assert "stop timed out (limit 0.08 s)" in result.reason

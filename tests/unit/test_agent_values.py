@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Every type of parameter values: what it takes, what it refuses, and how it says so."""
+"""Every parameter type: the values that it accepts and refuses, and its messages."""
 
 from __future__ import annotations
 
@@ -22,21 +22,21 @@ ANYTHING = st.text() | st.binary().map(os.fsdecode) | st.text("-./ ,:'\"\n\t\0ab
 
 
 def refusal(kind: Type, text: str) -> str:
-    """Return what the type says against the text."""
+    """Return the message with which the type refuses the text."""
     with pytest.raises(Invalid) as caught:
         kind.parse(text)
     return str(caught.value)
 
 
 @given(kind=st.sampled_from(TYPES), text=ANYTHING)
-def test_any_text_is_refused_in_one_line_or_taken_without_anything_dangerous_in_it(
+def test_any_text_is_refused_in_one_line_or_is_safe(
         kind: Type, text: str) -> None:
     try:
         value = kind.parse(text)
     except Invalid as error:
-        said = str(error)
-        assert said and said.isprintable() and len(said) < 1000
-        assert f"expected {kind.expected}" in said
+        message = str(error)
+        assert message and message.isprintable() and len(message) < 1000
+        assert f"expected {kind.expected}" in message
         return
     for word in value if isinstance(value, tuple) else [value]:
         written = str(word)
@@ -58,18 +58,18 @@ def test_any_text_is_refused_in_one_line_or_taken_without_anything_dangerous_in_
     ("   ", "the value is blank"),
     ("x" * (MAX_LENGTH + 1), f"is longer than {MAX_LENGTH} characters"),
 ])
-def test_what_nobody_means_is_refused_by_every_type(text: str, complaint: str) -> None:
+def test_unsafe_text_is_refused_by_every_type(text: str, complaint: str) -> None:
     for kind in TYPES:
         assert complaint in refusal(kind, text), kind
 
 
-def test_a_blank_inside_is_refused_by_every_type_but_a_list() -> None:
+def test_inner_space_is_refused_by_every_type_but_a_list() -> None:
     for kind in TYPES:
         if not isinstance(kind, (Words, Seconds)):
             assert "contains a space" in refusal(kind, "/var/lib/my mail"), kind
 
 
-def test_every_type_says_what_it_expects_and_what_it_is_to_ocf() -> None:
+def test_every_type_has_a_description_and_an_ocf_type() -> None:
     for kind in TYPES:
         assert kind.content_type in ("string", "integer", "boolean", "select")
         assert (kind.content_type == "select") == bool(kind.options)
@@ -94,9 +94,9 @@ def test_every_type_says_what_it_expects_and_what_it_is_to_ocf() -> None:
     (Host(), "Mail.Example.org.", "mail.example.org"), (Host(), "localhost", "localhost"),
     (Host(), "::1", "::1"), (Host(), "3com.example", "3com.example"),
 ])
-def test_what_is_meant_is_taken(kind: Type, text: str, value: Any) -> None:
-    found = kind.parse(text)
-    assert found == value and type(found) is type(value)
+def test_valid_value_is_parsed(kind: Type, text: str, value: Any) -> None:
+    parsed = kind.parse(text)
+    assert parsed == value and type(parsed) is type(value)
 
 
 @pytest.mark.parametrize("kind, text, complaint", [
@@ -137,22 +137,22 @@ def test_a_wrong_value_is_refused_and_named(kind: Type, text: str, complaint: st
 
 
 @pytest.mark.parametrize("text", ["true", "on", "yes", "y", "1", "TRUE", "Yes"])
-def test_true_is_what_pacemaker_takes_for_true(text: str) -> None:
+def test_pacemakers_spellings_of_true_are_accepted(text: str) -> None:
     assert Boolean().parse(text) is True
 
 
 @pytest.mark.parametrize("text", ["false", "off", "no", "n", "0", "FALSE", "No"])
-def test_false_is_what_pacemaker_takes_for_false(text: str) -> None:
+def test_pacemakers_spellings_of_false_are_accepted(text: str) -> None:
     assert Boolean().parse(text) is False
 
 
 @given(st.integers(0, 2**31 - 1))
-def test_every_number_in_range_is_taken(number: int) -> None:
+def test_every_number_in_range_is_accepted(number: int) -> None:
     assert Integer().parse(str(number)) == number
 
 
 @given(st.ip_addresses())
-def test_every_address_is_taken_in_every_form_by_both_types(address: Any) -> None:
+def test_address_and_host_accept_every_address_form(address: Any) -> None:
     for text in (str(address), address.exploded, address.exploded.upper()):
         value = Address().parse(text)
         assert ipaddress.ip_address(value) == address
@@ -160,7 +160,7 @@ def test_every_address_is_taken_in_every_form_by_both_types(address: Any) -> Non
 
 
 @given(st.lists(st.text("abcdefghij.-_é", min_size=1, max_size=9), min_size=1, max_size=6))
-def test_a_path_is_taken_once_and_then_stays_as_it_is(parts: List[str]) -> None:
+def test_path_normalization_is_idempotent(parts: List[str]) -> None:
     try:
         value = Path().parse("//" + "/".join(parts) + "/")
     except Invalid:
@@ -188,9 +188,10 @@ def test_a_time_is_its_number_times_its_unit(number: int, unit: str) -> None:
 
 @given(ANYTHING)
 def test_a_text_is_shown_on_one_line_of_bounded_length(text: str) -> None:
-    said = quote_value(text)
-    assert said.isprintable() and said.startswith("'") and said.endswith("'") and len(said) < 800
+    quoted = quote_value(text)
+    assert quoted.isprintable() and quoted.startswith("'") and quoted.endswith("'") \
+        and len(quoted) < 800
 
 
-def test_the_byte_that_is_no_utf8_is_shown() -> None:
+def test_invalid_utf8_byte_is_shown() -> None:
     assert refusal(Name(), os.fsdecode(b"caf\xe9")).startswith("'caf\\xe9' is not UTF-8, expected ")

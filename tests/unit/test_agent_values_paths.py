@@ -21,7 +21,7 @@ def test_paths(text: str, value: Any) -> None:
 
 @pytest.mark.parametrize("text", ["a", "/a b", "/a /b/../c", "/a\n/b", "/a\t/b", "'/a'", ",", "-x",
                                   "/\udcff", "/" + "x" * 256])
-def test_what_is_no_list_of_paths_is_refused_in_one_line(text: str) -> None:
+def test_invalid_path_list_is_refused_in_one_line(text: str) -> None:
     with pytest.raises(Invalid) as caught:
         Paths().parse(text)
     assert "\n" not in str(caught.value)
@@ -40,7 +40,7 @@ def test_devices(text: str, value: Any) -> None:
 @pytest.mark.parametrize("text", ["sdb", "/var/lib", "UUID=", "LABEL=", "/var=sdb", "/var=",
                                   "ID=1", "/dev/sda /dev/sdb", "/a=/dev/b /a=/dev/c",
                                   "/a/../b=/dev/c", "/dev/../etc", ",", "x=:/"])
-def test_what_is_no_list_of_devices_is_refused(text: str) -> None:
+def test_invalid_device_list_is_refused(text: str) -> None:
     with pytest.raises(Invalid):
         Devices().parse(text)
 
@@ -54,6 +54,6 @@ def test_any_text_is_a_value_or_refused(text: str) -> None:
             assert str(error).isprintable()
 
 
-def test_a_slash_at_the_end_of_a_device_means_nothing() -> None:
+def test_trailing_slash_of_a_device_is_ignored() -> None:
     assert Devices().parse("/dev/sdb1/ /srv/=/dev//sdc") == (
         ("", "/dev/sdb1"), ("/srv", "/dev/sdc"))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What is taken for a CIB, and what is made of anything else."""
+"""Parsing a CIB, and refusing invalid input."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ SMALL = b'<configuration><nodes><node id="1" uname="alice"/></nodes></configurat
     (b"<!DOCTYPE cib [<!ENTITY a 'aa'>]><cib>&a;</cib>", "document type"),
     (SMALL.decode().encode("utf-16"), "invalid bytes"),
     (b"<?xml version='1.0' encoding='no-such'?>" + SMALL, "well-formed")])
-def test_what_is_no_cib_is_refused_with_a_reason(data: bytes, word: str) -> None:
+def test_invalid_cib_is_refused_with_a_reason(data: bytes, word: str) -> None:
     with pytest.raises(cib.CibUnreadable) as caught:
         cib.parse(data)
     assert word in str(caught.value)
     assert "\n" not in str(caught.value)
 
 
-def test_a_configuration_of_a_cluster_has_a_limit() -> None:
+def test_oversized_configuration_is_refused() -> None:
     machine = FakeMachine()
     Pacemaker(machine, SMALL + b" " * cib.LARGEST)
     with pytest.raises(cib.CibUnreadable, match="bytes or more"):
@@ -54,7 +54,7 @@ def test_scores(text: str, value: int) -> None:
 
 
 @given(st.binary(max_size=300))
-def test_no_bytes_at_all_raise_anything_but_a_reason(data: bytes) -> None:
+def test_random_bytes_raise_only_mailha_errors(data: bytes) -> None:
     try:
         cib.parse(data)
     except errors.MailhaError as error:
@@ -77,21 +77,21 @@ TREES = st.recursive(
     lambda inner: st.tuples(TAGS, ATTRIBUTES, st.lists(inner, max_size=4)), max_leaves=25)
 
 
-def written(tree: object) -> str:
+def to_xml(tree: object) -> str:
     """Return the XML of a generated tree."""
     tag, attributes, children = tree  # type: ignore
     text = "".join(f' {name}="{value}"' for name, value in attributes.items())
-    return f"<{tag}{text}>{''.join(map(written, children))}</{tag}>"
+    return f"<{tag}{text}>{''.join(map(to_xml, children))}</{tag}>"
 
 
 @given(st.lists(TREES, max_size=6))
 def test_every_configuration_gets_a_verdict(trees: object) -> None:
-    """Whatever crm_verify would say to it: a finding, never an exception."""
-    text = "".join(map(written, trees))  # type: ignore
+    """Even a configuration that crm_verify rejects gives a finding, never an exception."""
+    text = "".join(map(to_xml, trees))  # type: ignore
     machine = FakeMachine()
     Pacemaker(machine).fencer = {"bob": "a"}
-    information = cib.parse(f"<configuration><nodes>{NODES}</nodes>{text}</configuration>".encode())
-    found = machine.call(stonith.check_fencing, information, "alice", "b", 9.0)
-    assert {"alice", "bob"} <= set(found.nodes)
-    assert bool(found.reason) == bool(found.remedy)
-    machine.call(disks.conflict, information, "b")
+    parsed = cib.parse(f"<configuration><nodes>{NODES}</nodes>{text}</configuration>".encode())
+    verdict = machine.call(stonith.check_fencing, parsed, "alice", "b", 9.0)
+    assert {"alice", "bob"} <= set(verdict.nodes)
+    assert bool(verdict.reason) == bool(verdict.remedy)
+    machine.call(disks.conflict, parsed, "b")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What constraints and groups say of the order and the node of resources."""
+"""The order and colocation of resources, derived from constraints and groups."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ def parsed(constraint: str) -> cib.Cib:
     ('<rsc_order id="o" first="a" then="g" first-action="stop"/>', "a", "b"),
     (f'<rsc_order id="o">{SETS.format("")}</rsc_order>', "abcef", "bcef"),
     ('<rsc_order id="o">' + SETS.format("sequential='false'") + "</rsc_order>", "acef", "bcef")])
-def test_what_starts_after_a_resource(order: str, after_a: str, after_b: str) -> None:
-    found = parsed(order)
-    assert (started_after(found, "a"), started_after(found, "b")) == (set(after_a), set(after_b))
+def test_started_after(order: str, after_a: str, after_b: str) -> None:
+    config = parsed(order)
+    assert (started_after(config, "a"), started_after(config, "b")) == (set(after_a), set(after_b))
 
 
 @pytest.mark.parametrize("colocation, with_a, with_f", [
@@ -37,6 +37,6 @@ def test_what_starts_after_a_resource(order: str, after_a: str, after_b: str) ->
     ('<rsc_colocation id="c" rsc="g" with-rsc="a" score="100"/>', "a", "ef"),
     (f'<rsc_colocation id="c" score="INFINITY">{SETS.format("")}</rsc_colocation>', "abcef",
      "abcef")])
-def test_what_is_on_the_node_of_a_resource(colocation: str, with_a: str, with_f: str) -> None:
-    found = parsed(colocation)
-    assert (on_same_node(found, "a"), on_same_node(found, "f")) == (set(with_a), set(with_f))
+def test_on_same_node(colocation: str, with_a: str, with_f: str) -> None:
+    config = parsed(colocation)
+    assert (on_same_node(config, "a"), on_same_node(config, "f")) == (set(with_a), set(with_f))

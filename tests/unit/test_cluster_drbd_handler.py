@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What DRBD is answered when it has lost the other copy, and what Pacemaker is forbidden."""
+"""The DRBD fence-peer handler: its exit codes, and the constraint that it gives Pacemaker."""
 
 from __future__ import annotations
 
@@ -26,19 +26,19 @@ STOPPED = 'in_ccm="{}" crmd="{}" expected="down"'
 
 STATUS = "mail role:{}\n  disk:{}\n  bob role:Secondary\n    peer-disk:{}\n"
 
-MINE = '<rsc_location id="drbd-newest-mail"><rule id="drbd-newest-mail-rule">' \
+OUR_CONSTRAINT = '<rsc_location id="drbd-newest-mail"><rule id="drbd-newest-mail-rule">' \
     '<expression id="drbd-newest-mail-node" value="alice"/></rule></rsc_location>'
 
 
 class Cluster:
-    """Alice in a cluster with bob. constraints: in its configuration. events: of bob, by second."""
+    """The node alice in a cluster with bob. constraints: those in the CIB. bob: bob's state."""
 
     def __init__(self, monkeypatch):
         self.machine = FakeMachine()
         self.constraints, self.bob, self.answers, self.version = "", ONLINE, True, "2.1.7"
-        self.disk, self.peer_disk, self.said = "UpToDate", "DUnknown", []
+        self.disk, self.peer_disk, self.logged = "UpToDate", "DUnknown", []
         self.role = "Primary"
-        monkeypatch.setattr(drbd_handler.syslog, "syslog", self.said.append)
+        monkeypatch.setattr(drbd_handler.syslog, "syslog", self.logged.append)
         answer = self.machine.children.answer
         answer(["/usr/sbin/crm_node"], stdout=b"alice\n")
         answer(["drbdsetup", "status"], function=lambda ran: ChildResult(
@@ -55,7 +55,8 @@ class Cluster:
             self.constraints = ""
         elif "//node_state" in ran.argv:
             return ChildResult(0, STATES.format(self.bob).encode())
-        return ChildResult(0, CIB.format(constraints=self.constraints, version=self.version).encode())
+        return ChildResult(0,
+                           CIB.format(constraints=self.constraints, version=self.version).encode())
 
     def fence(self):
         return drbd_handler.fence(self.machine, "mail", {"bob.example.com"})
@@ -68,7 +69,7 @@ def cluster(monkeypatch):
 
 @pytest.mark.parametrize("version, role", [
     ("2.0.5", "Master"), ("2.1.5", "Promoted"), ("3.0.0", "Promoted")])
-def test_a_node_whose_copy_grows_old_may_not_be_promoted(cluster, version, role):
+def test_outdated_peer_may_not_be_promoted(cluster, version, role):
     cluster.version = version
     assert cluster.fence() == drbd_handler.OUTDATED
     assert re.search(rf'rsc="drbd_mail_clone".* role="{role}".*operation="ne" value="alice"',
@@ -76,7 +77,7 @@ def test_a_node_whose_copy_grows_old_may_not_be_promoted(cluster, version, role)
     assert cluster.fence() == drbd_handler.OUTDATED
 
 
-def test_no_letter_is_acknowledged_on_one_disk_before_the_lost_node_is_off(cluster):
+def test_writes_wait_until_the_lost_node_is_off(cluster):
     cluster.bob, cluster.answers = ONLINE, False        # as Pacemaker sees it at first
     cluster.machine.clock.after(5, lambda: setattr(cluster, "bob", LOST))
     cluster.machine.clock.after(30, lambda: setattr(cluster, "bob", OFF))
@@ -84,7 +85,7 @@ def test_no_letter_is_acknowledged_on_one_disk_before_the_lost_node_is_off(clust
     assert cluster.machine.clock.slept >= 30 and "alice" in cluster.constraints
 
 
-def test_a_dead_node_holds_the_mail_up_no_longer_than_its_fencing_takes(cluster):
+def test_dead_node_blocks_writes_only_until_it_is_fenced(cluster):
     cluster.machine.children.answer(["/usr/sbin/crmadmin"], takes=60)
     cluster.machine.clock.after(12, lambda: setattr(cluster, "bob", OFF))
     assert cluster.fence() == drbd_handler.POWERED_OFF
@@ -92,90 +93,91 @@ def test_a_dead_node_holds_the_mail_up_no_longer_than_its_fencing_takes(cluster)
 
 
 @pytest.mark.parametrize("peers", [{"bob"}, {"mail2"}, set()])
-def test_a_dead_node_that_cannot_be_fenced_stops_the_mail_for_two_minutes(cluster, peers):
-    """A living one would have fenced this one by then."""
+def test_failed_fencing_blocks_writes_for_two_minutes(cluster, peers):
+    """A running peer would have fenced this node by then."""
     cluster.bob = LOST
     assert drbd_handler.fence(cluster.machine, "mail", peers) == drbd_handler.GONE
     assert drbd_handler.FENCING <= cluster.machine.clock.slept < drbd_handler.FENCING + 5
     assert "alice" in cluster.constraints
 
 
-def test_without_pacemaker_nothing_is_written_on_one_disk_alone(cluster):
+def test_handler_fails_without_pacemaker(cluster):
     cluster.machine.children.answer(["/usr/sbin/cibadmin"], code=102)
     assert cluster.fence() == drbd_handler.FAILED
 
 
-def test_an_old_copy_is_not_promoted_although_the_other_node_is_off(cluster):
+def test_old_copy_is_not_promoted_while_peer_is_off(cluster):
     cluster.bob, cluster.disk = OFF, "Consistent"
     assert cluster.fence() == drbd_handler.GONE and not cluster.constraints
 
 
-def test_an_old_copy_is_not_promoted_while_the_other_node_is_in_standby(cluster):
-    """A disk that has failed for a moment stays Consistent, and 4 would make it UpToDate."""
+def test_old_copy_is_not_promoted_while_peer_is_in_standby(cluster):
+    """A disk that failed briefly stays Consistent, and exit code 4 would make it UpToDate."""
     cluster.role, cluster.disk = "Secondary", "Consistent"
     assert cluster.fence() == drbd_handler.GONE and not cluster.constraints
 
 
 @pytest.mark.parametrize("bob, answer", [(ONLINE, drbd_handler.OUTDATED), (OFF, drbd_handler.GONE)])
-def test_the_constraint_proves_the_newest_copy_only_while_the_other_node_agrees(
+def test_constraint_proves_newest_copy_only_if_peer_is_online(
         cluster, bob, answer):
     cluster.role, cluster.disk, cluster.constraints, cluster.bob = \
-        "Secondary", "Consistent", MINE, bob
+        "Secondary", "Consistent", OUR_CONSTRAINT, bob
     assert cluster.fence() == answer
 
 
-def test_the_only_good_copy_of_a_second_disk_is_not_barred(cluster):
+def test_only_good_copy_of_a_second_volume_is_not_banned(cluster):
     cluster.disk = "UpToDate\n  volume:1 disk:Diskless"
     assert cluster.fence() == drbd_handler.FAILED and not cluster.constraints
 
 
 @pytest.mark.parametrize("state", [("true", "offline"), ("1700000000", "0")])
-def test_the_promotion_does_not_wait_for_a_pacemaker_that_was_stopped(cluster, state):
+def test_promotion_does_not_wait_for_a_stopped_pacemaker(cluster, state):
     cluster.role, cluster.bob, cluster.answers = "Secondary", STOPPED.format(*state), False
     assert cluster.fence() == drbd_handler.OUTDATED
     assert cluster.machine.clock.slept < 1 and "alice" in cluster.constraints
 
 
-def test_a_node_that_dies_during_the_promotion_does_not_make_it_time_out(cluster):
-    """Pacemaker fences only after the promotion has ended, and gives it 90 s."""
+def test_peer_death_does_not_time_out_the_promotion(cluster):
+    """Pacemaker fences only after the promotion has ended, and its timeout is 90 s."""
     cluster.role, cluster.bob = "Secondary", LOST
     assert cluster.fence() == drbd_handler.GONE
     assert cluster.machine.clock.slept < 80 and "alice" in cluster.constraints
 
 
-def test_a_node_with_an_old_copy_does_not_take_the_place_of_the_newer_one(cluster):
-    cluster.constraints = MINE.replace("alice", "bob")
+def test_constraint_of_the_peer_is_not_replaced(cluster):
+    cluster.constraints = OUR_CONSTRAINT.replace("alice", "bob")
     assert cluster.fence() == drbd_handler.FAILED and "bob" in cluster.constraints
 
 
-def test_before_the_cluster_has_the_disks_nothing_waits(cluster):
+def test_resource_that_is_not_in_the_cib_does_not_wait(cluster):
     assert drbd_handler.fence(cluster.machine, "other", {"bob"}) == drbd_handler.GONE
 
 
-def test_a_connection_that_is_back_before_the_handler_ends_leaves_no_constraint(cluster):
-    """DRBD then ignores the answer, and never calls "unfence-peer"."""
+def test_reconnect_during_the_handler_leaves_no_constraint(cluster):
+    """DRBD then ignores the exit code, and never calls "unfence-peer"."""
     cluster.peer_disk = "UpToDate"
     assert cluster.fence() == drbd_handler.OUTDATED and not cluster.constraints
 
 
-def test_when_the_copies_are_the_same_each_node_may_be_promoted(cluster):
-    cluster.constraints, cluster.peer_disk = MINE, "UpToDate"
+def test_unfence_removes_the_constraint_after_resync(cluster):
+    cluster.constraints, cluster.peer_disk = OUR_CONSTRAINT, "UpToDate"
     assert drbd_handler.unfence(cluster.machine, "mail") == 0 and not cluster.constraints
     assert drbd_handler.unfence(cluster.machine, "mail") == 0
 
 
-def test_a_connection_that_is_lost_again_leaves_the_constraint(cluster):
-    cluster.constraints = MINE
+def test_unfence_keeps_the_constraint_if_peer_is_lost_again(cluster):
+    cluster.constraints = OUR_CONSTRAINT
     drbd_handler.unfence(cluster.machine, "mail")
-    assert cluster.constraints == MINE
+    assert cluster.constraints == OUR_CONSTRAINT
 
 
-def test_drbd_8_and_9_name_the_other_nodes_in_their_own_ways(monkeypatch):
-    asked = []
-    monkeypatch.setattr(drbd_handler, "fence", lambda machine, *given: asked.append(given) or 4)
+def test_peer_names_are_read_from_drbd_8_and_9(monkeypatch):
+    calls = []
+    monkeypatch.setattr(drbd_handler, "fence", lambda machine, *arguments: calls.append(arguments)
+                        or 4)
     monkeypatch.setattr(drbd_handler.sys, "argv", ["mailha-drbd", "fence"])
     monkeypatch.setattr(drbd_handler.os, "uname", lambda: type("Uname", (), {"nodename": "alice"}))
-    for given in ({"DRBD_PEER": "bob"}, {"DRBD_NODE_ID_0": "alice", "DRBD_NODE_ID_1": "bob"}):
-        monkeypatch.setattr(drbd_handler.os, "environ", {"DRBD_RESOURCE": "mail", **given})
+    for variables in ({"DRBD_PEER": "bob"}, {"DRBD_NODE_ID_0": "alice", "DRBD_NODE_ID_1": "bob"}):
+        monkeypatch.setattr(drbd_handler.os, "environ", {"DRBD_RESOURCE": "mail", **variables})
         assert drbd_handler.main() == 4
-    assert asked == [("mail", {"bob"})] * 2
+    assert calls == [("mail", {"bob"})] * 2

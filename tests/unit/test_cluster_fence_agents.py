@@ -12,7 +12,7 @@ from mailha.cluster.fence_agents import (BMC_DEVICE, MANAGER, MANUAL_CONFIRMATIO
 
 
 @pytest.mark.parametrize("agent", FENCE_AGENTS)
-def test_each_agent_of_the_project_is_known_and_for_one_node(agent: str) -> None:
+def test_our_agents_are_known_and_fence_one_node(agent: str) -> None:
     method = method_of(agent)
     assert (method.kind, method.unproven, method.one_node) == (
         MANAGER if agent == "fence_libvirt" else BMC_DEVICE, "", True)
@@ -24,7 +24,7 @@ def test_each_agent_of_the_project_is_known_and_for_one_node(agent: str) -> None
     ("fence_of_tomorrow", MANAGER), ("fence_apc_snmp", POWER), ("fence_scsi", STORAGE),
     ("external/sbd", WATCHDOG), ("fence_kdump", NEEDS_RUNNING_NODE), ("external/ssh", NO_POWER_OFF),
     ("fence_crosslink", NO_POWER_OFF), ("meatware", MANUAL_CONFIRMATION)])
-def test_agents_of_others(agent: str, kind: str) -> None:
+def test_third_party_agents_are_classified(agent: str, kind: str) -> None:
     method = method_of(agent)
     assert (method.kind, method.one_node) == (kind, False)
     assert bool(method.unproven) == (kind == NO_POWER_OFF)

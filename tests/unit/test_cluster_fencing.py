@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Configurations of clusters, and what the guard makes of them before and while mail runs.
+"""How the guard judges the fencing configuration of a cluster, at start and in its monitor.
 
-What the fencer names for the configurations of crm and pcs is what a real one answered to them, see
+The fencer's replies for the crm and pcs configurations come from a real fencer; see
 tests/lab/test_fencing_devices.py.
 """
 
@@ -36,7 +36,7 @@ def topology(*levels: str) -> str:
     return f"<fencing-topology>{''.join(levels)}</fencing-topology>"
 
 
-# What real tools write
+# Configurations written by real tools
 
 @pytest.mark.parametrize("name", ["crm_two_devices", "crm_template_and_rule", "pcs_host_map",
                                   "pcs_topology", "pacemaker3_pcs"])
@@ -48,7 +48,7 @@ def test_configurations_of_crm_and_pcs_that_fence(guard: GuardNode, name: str, n
     assert guard.monitor() == (0, "", "", 0.0)
 
 
-def test_stonith_off_is_refused_and_reported_where_it_comes_later(guard: GuardNode) -> None:
+def test_stonith_off_is_reported_and_refuses_a_start(guard: GuardNode) -> None:
     guard.start()
     guard.pacemaker.load("crm_stonith_off.xml")
     answer = guard.monitor()
@@ -60,7 +60,7 @@ def test_stonith_off_is_refused_and_reported_where_it_comes_later(guard: GuardNo
     assert "pcs property set" in answer.reason and "manual_node" in answer.reason
 
 
-# Devices, as the fencer names them
+# Devices, as the fencer lists them
 
 def test_a_node_without_any_device(guard: GuardNode) -> None:
     guard.configure(resources="")
@@ -81,15 +81,15 @@ def test_a_device_that_was_disabled(guard: GuardNode) -> None:
 
 
 def test_a_device_that_this_node_may_not_use(guard: GuardNode) -> None:
-    """The constraints the wrong way round: each node may use the device for itself alone."""
+    """The constraints are reversed: each node may use only the device that fences itself."""
     guard.pacemaker.fencer = {}
     answer = guard.start()
     assert answer.code == 5 and "no other node may use its device 'st-bob'" in answer.reason
 
 
-def test_after_a_confirmed_power_off_nothing_is_refused_for_want_of_a_device(
+def test_missing_device_is_tolerated_if_peer_is_off(
         guard: GuardNode) -> None:
-    """Pacemaker comes here only after a fencing, or after a person has said that bob is off."""
+    """Pacemaker starts the guard only after a fencing, or a manual confirmation that bob is off."""
     guard.pacemaker.fencer = {}
     guard.pacemaker.nodes["bob"] = "off"
     answer = guard.start()
@@ -99,7 +99,7 @@ def test_after_a_confirmed_power_off_nothing_is_refused_for_want_of_a_device(
     assert guard.start().code == 5
 
 
-def test_with_three_nodes_another_one_may_have_the_device(guard: GuardNode) -> None:
+def test_every_node_of_three_needs_a_device(guard: GuardNode) -> None:
     nodes = NODES + '<node id="3" uname="carol"/>'
     guard.configure(nodes=nodes, resources=BOTH + device("st-carol", targets="carol"))
     assert guard.start().code == 0 and guard.monitor().code == 0
@@ -109,13 +109,13 @@ def test_with_three_nodes_another_one_may_have_the_device(guard: GuardNode) -> N
 
 
 @pytest.mark.parametrize("kind", ["remote", "ping"])
-def test_only_members_have_to_be_fenced(guard: GuardNode, kind: str) -> None:
+def test_only_members_need_fencing(guard: GuardNode, kind: str) -> None:
     guard.configure(nodes=f'{NODES}<node id="x" uname="box" type="{kind}"/>')
     assert guard.start().code == 0 and guard.monitor().code == 0
 
 
-def test_a_device_that_has_failed_is_reported_and_refuses_nothing(guard: GuardNode) -> None:
-    """Pacemaker tries it all the same when it needs it."""
+def test_failed_device_is_reported_but_allows_a_start(guard: GuardNode) -> None:
+    """Pacemaker still tries the device when it needs it."""
     guard.pacemaker.failed = {"st-bob": "&apos;fencer&apos; may not"}
     assert guard.start().code == 0
     answer = guard.monitor()
@@ -128,7 +128,7 @@ def test_a_device_that_has_failed_is_reported_and_refuses_nothing(guard: GuardNo
         "has failed; ")
 
 
-def test_a_failed_device_with_a_sound_one_beside_it_is_no_finding(guard: GuardNode) -> None:
+def test_failed_device_is_not_reported_if_another_works(guard: GuardNode) -> None:
     guard.configure(resources=BOTH + device("pdu", targets="alice bob"))
     guard.pacemaker.fencer = {"bob": "st-bob pdu"}
     guard.pacemaker.failed = {"st-bob": "", "st-alice": ""}
@@ -136,7 +136,7 @@ def test_a_failed_device_with_a_sound_one_beside_it_is_no_finding(guard: GuardNo
     assert guard.monitor() == (0, "", "", 0.0)
 
 
-def test_devices_that_are_for_no_node_of_the_cluster(guard: GuardNode) -> None:
+def test_device_for_an_unknown_node_is_reported(guard: GuardNode) -> None:
     guard.start()
     typo = '<nvpair id="n" name="node" value="bbo"/>'
     guard.configure(resources=ALICE + device("st-bob", targets="bob", agent="fence_ipmi",
@@ -149,12 +149,12 @@ def test_devices_that_are_for_no_node_of_the_cluster(guard: GuardNode) -> None:
     assert answer.code == 190 and "pcmk_host_list is 'carol'" in answer.reason
 
 
-# Agents that report success without switching anything off
+# Agents that report success without powering anything off
 
 @pytest.mark.parametrize("agent", ["null", "fence_dummy", "ssh", "external/ssh", "fence_crosslink",
                                    "fence_heuristics_ping"])
-def test_an_agent_that_only_pretends(guard: GuardNode, agent: str) -> None:
-    """Alone it fences nothing, and bob may run whatever Pacemaker believes."""
+def test_ineffective_agent_is_refused(guard: GuardNode, agent: str) -> None:
+    """Such an agent fences nothing, so bob may run whatever state Pacemaker shows."""
     guard.configure(resources=ALICE + device("no", targets="bob", agent=agent))
     guard.pacemaker.fencer = {"bob": "no"}
     for state in ("online", "off"):
@@ -168,8 +168,8 @@ def test_an_agent_that_only_pretends(guard: GuardNode, agent: str) -> None:
     (topology(level("st-bob"), level("ping", 2)), 190),
     (topology(level("ping,st-bob")), 0),
     (topology(level("ping"), level("st-bob")), 0)])
-def test_one_that_pretends_beside_a_real_device(guard: GuardNode, more: str, code: int) -> None:
-    """Each way to success counts for Pacemaker, and one without a real device proves nothing."""
+def test_ineffective_agent_next_to_a_real_device(guard: GuardNode, more: str, code: int) -> None:
+    """Pacemaker accepts any level that succeeds, so each level needs a real device."""
     ping = device("ping", targets="bob", agent="fence_heuristics_ping")
     guard.configure(resources=BOTH + ping, more=more)
     guard.pacemaker.fencer = {"bob": "st-bob ping"}
@@ -195,8 +195,8 @@ def test_one_that_pretends_beside_a_real_device(guard: GuardNode, more: str, cod
     ([level("gone", target='target-attribute="rack" target-value="2"')], False),
     ([level("gone", target='target-attribute="rack" target-value="3"')], True),
     ([level("gone", target='target-pattern="b"'), level("st-bob")], True)])
-def test_of_a_topology_one_level_has_to_be_complete(guard: GuardNode, levels: list[str],
-                                                    sound: bool) -> None:
+def test_topology_needs_one_complete_level(guard: GuardNode, levels: list[str],
+                                           sound: bool) -> None:
     rack = ('<node id="1" uname="alice"/><node id="2" uname="bob"><instance_attributes id="a">'
             '<nvpair id="r" name="rack" value="2"/></instance_attributes></node>')
     guard.configure(nodes=rack, more=topology(*levels))
@@ -205,23 +205,24 @@ def test_of_a_topology_one_level_has_to_be_complete(guard: GuardNode, levels: li
     assert sound or "each level of its fencing topology lacks a device" in answer.reason
 
 
-# What lets Pacemaker start without fencing
+# Settings that let Pacemaker start without fencing
 
 @pytest.mark.parametrize("place, value", [
     ("primitive", "nothing"), ("group", "quorum"), ("template", "nothing"), ("defaults", "quorum")])
 def test_a_guard_that_need_not_wait_for_fencing(guard: GuardNode, place: str, value: str) -> None:
-    """Reported while all is well, and refused where a lost node still may run."""
-    own = meta("requires", value)
-    where = {
-        "primitive": ('type="fencing-guard"/>', f'type="fencing-guard">{own}</primitive>'),
-        "group": ('<group id="mail">', f'<group id="mail">{own}'),
+    """The monitor reports it; start is refused while a lost node may still run."""
+    requires = meta("requires", value)
+    edits = {
+        "primitive": ('type="fencing-guard"/>', f'type="fencing-guard">{requires}</primitive>'),
+        "group": ('<group id="mail">', f'<group id="mail">{requires}'),
         "template": ('class="ocf" provider="mailha"\ntype="fencing-guard"/>', 'template="t"/>'),
-        "defaults": ("</configuration>", f"<rsc_defaults>{own}</rsc_defaults></configuration>")}
+        "defaults": ("</configuration>",
+                     f"<rsc_defaults>{requires}</rsc_defaults></configuration>")}
     plain = guard.pacemaker.configuration.decode()
     if place == "template":
         plain = plain.replace("<resources>", '<resources><template id="t" class="ocf" provider='
-                              f'"mailha" type="fencing-guard">{own}</template>')
-    changed = plain.replace(*where[place])
+                              f'"mailha" type="fencing-guard">{requires}</template>')
+    changed = plain.replace(*edits[place])
     assert changed != plain
     guard.pacemaker.configuration = changed.encode()
     answer = guard.start()
@@ -249,7 +250,7 @@ def test_startup_fencing_off(guard: GuardNode) -> None:
     assert guard.start().code == 5
 
 
-# Is STONITH on
+# The property stonith-enabled
 
 @pytest.mark.parametrize("word, code", [
     ("false", 5), ("off", 5), ("no", 5), ("0", 5), ("FALSE", 5), ("maybe", 5), ("true", 0),
@@ -263,7 +264,7 @@ def test_every_spelling_of_a_boolean(guard: GuardNode, word: str, code: int) -> 
     ("3.0.2-1", "true", "false", 0), ("3.0.2-1", "false", "true", 5),
     ("2.1.5-a3f44794f94", "true", "false", 5), ("2.1.5-a3f44794f94", "false", "true", 0),
     ("", "true", "false", 5), ("", "false", "true", 5), ("", "true", "true", 0)])
-def test_the_new_name_wins_only_where_pacemaker_knows_it(guard: GuardNode, version: str, new: str,
+def test_fencing_enabled_wins_only_if_pacemaker_knows_it(guard: GuardNode, version: str, new: str,
                                                          old: str, code: int) -> None:
     guard.configure(options=properties(fencing_enabled=new, stonith_enabled=old,
                                        dc_version=version))
@@ -297,15 +298,15 @@ RULE = '<rule id="r"><date_expression id="d" operation="gt" start="2030-01-01"/>
     (property_set("one", "true") + property_set("two", "false"), 5),
     (property_set("ruled", "false", "9", RULE) + property_set("plain", "true", "1"), 5),
     (property_set("ruled", "true", "9", RULE) + property_set("plain", "false", "1"), 5)])
-def test_of_several_property_sets_one_that_may_switch_off_counts(guard: GuardNode, options: str,
-                                                                 code: int) -> None:
+def test_any_property_set_that_may_disable_stonith_counts(guard: GuardNode, options: str,
+                                                          code: int) -> None:
     guard.configure(options=options)
     assert guard.start().code == code
 
 
 @pytest.mark.parametrize("agent", ["fence_bmc_redfish", "fence_sbd", "external/sbd", "fence_virsh",
                                    "fence_pve", "fence_vmware_rest"])
-def test_whatever_switches_a_node_off_is_fencing(guard: GuardNode, agent: str) -> None:
+def test_every_agent_that_powers_off_counts_as_fencing(guard: GuardNode, agent: str) -> None:
     guard.configure(resources="".join(device(f"st-{node}", agent=agent, targets=node)
                                       for node in ("alice", "bob")),
                     options=properties(have_watchdog="true"))
@@ -325,7 +326,7 @@ def test_diskless_sbd_counts_where_it_is_really_in_use(guard: GuardNode, timeout
     assert guard.start().code == code
 
 
-def test_two_nodes_with_watchdogs_alone_never_change_over(guard: GuardNode) -> None:
+def test_two_nodes_with_only_watchdogs_cannot_fail_over(guard: GuardNode) -> None:
     guard.pacemaker.load("diskless_sbd.xml")
     guard.machine.files.put("/etc/corosync/corosync.conf", b"quorum {\n  two_node: 1\n}\n")
     assert guard.start().code == 0
@@ -345,7 +346,7 @@ def test_a_fence_watchdog_device_limits_sbd_to_its_nodes(guard: GuardNode) -> No
     assert guard.start().code == 0
 
 
-def test_a_configuration_that_no_tool_would_write_gets_an_answer(guard: GuardNode) -> None:
+def test_malformed_configuration_is_refused(guard: GuardNode) -> None:
     guard.pacemaker.configuration = configuration(resources="<group/><primitive/>", constraints=(
         "<rsc_order/><rsc_colocation/>"), more=topology("<fencing-level/>"))
     assert guard.start().code == 5

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What corosync.conf says about votes."""
+"""Parsing the quorum settings of corosync.conf."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def parse(*settings, nodes=(("alice", 7), ("bob", 3))):
     ("", ["bob", "alice"]), ("auto_tie_breaker_node: highest", ["alice", "bob"]),
     ("auto_tie_breaker_node: 7", ["alice"]), ("auto_tie_breaker_node: 9 3 7", ["bob", "alice"]),
     ("auto_tie_breaker_node: alice", []), ("auto_tie_breaker: 0", [])])
-def test_the_tie_breaker_goes_by_the_node_ids_of_corosync(setting, order):
+def test_tie_breaker_uses_corosync_node_ids(setting, order):
     assert parse("auto_tie_breaker: 1", setting).tie_breakers(PAIR) == order
 
 
@@ -38,7 +38,7 @@ def test_the_tie_breaker_needs_half_of_the_votes():
         False, True]
 
 
-def test_an_odd_number_of_nodes_has_a_tie_breaker_only_with_wait_for_all():
+def test_odd_node_count_needs_wait_for_all_for_a_tie_breaker():
     three = (("alice", 1), ("bob", 2), ("carol", 3))
     assert not parse("auto_tie_breaker: 1", nodes=three).tie_breaker
     assert parse("auto_tie_breaker: 1", "wait_for_all: 1", nodes=three).tie_breaker

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The rules for a pair with a witness: its vote, and the timeouts against each other."""
+"""The rules for a pair with a witness: its vote, and how the timeouts must relate."""
 
 from __future__ import annotations
 
@@ -30,9 +30,9 @@ def cluster(**changes):
         **changes})))
 
 
-@pytest.mark.parametrize("said, votes", [(PRESENT, True), (AWAY, False), (VOTES, False)])
-def test_witness_counts_only_with_its_vote(said, votes):
-    assert watchdog.witness_votes(said) is votes
+@pytest.mark.parametrize("output, votes", [(PRESENT, True), (AWAY, False), (VOTES, False)])
+def test_witness_counts_only_with_its_vote(output, votes):
+    assert watchdog.witness_votes(output) is votes
 
 
 @pytest.mark.parametrize("value, seconds", [

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A file means the same however an editor has saved it."""
+"""Text files are read the same with any encoding and line ending that an editor may use."""
 
 from __future__ import annotations
 
@@ -51,9 +51,9 @@ def test_a_password_loses_only_the_mark_and_the_line_end(saved, password):
 
 
 def test_the_first_option_of_a_fence_agent_is_not_lost(saved):
-    given = request.from_lines(saved("ip=192.0.2.1\naction=off\n").read_bytes(),
-                               fence_ipmi.AGENT.options)
-    assert given.texts == {"ip": "192.0.2.1", "action": "off"}
+    parsed = request.from_lines(saved("ip=192.0.2.1\naction=off\n").read_bytes(),
+                                fence_ipmi.AGENT.options)
+    assert parsed.texts == {"ip": "192.0.2.1", "action": "off"}
 
 
 def test_facts_that_went_through_windows_are_read(saved):

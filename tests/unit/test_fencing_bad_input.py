@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Whatever stands on stdin or on the command line: one answer, never a traceback, never a lie."""
+"""No input on stdin or the command line causes a traceback or a false success."""
 
 from __future__ import annotations
 
 from typing import List
 
-from fencing_node import GOOD, Node, Said, call
+from fencing_node import GOOD, Node, Result, call
 from hypothesis import assume, given
 from hypothesis import strategies as some
 
@@ -13,7 +13,7 @@ from mailha.fencing import fence_ipmi
 
 NAMES = [name for option in fence_ipmi.AGENT.options
          for name in (option.name, *option.obsoletes)]
-LETTERS = [option.flag for option in fence_ipmi.AGENT.options if option.flag]
+FLAGS = [option.flag for option in fence_ipmi.AGENT.options if option.flag]
 
 words = some.one_of(
     some.text(max_size=20), some.sampled_from(
@@ -21,7 +21,7 @@ words = some.one_of(
          "$(reboot)", "'", '"', "%s", "\u202e", "\ud800", "9" * 30, "cycle", "onoff", "bob"]))
 
 
-# No lambdas: hypothesis reads the source of each one again for every value that it makes.
+# No lambdas: hypothesis rereads the source of each one for every value that it generates.
 def line(name: str, value: str) -> bytes:
     """Return a line of stdin."""
     return f"{name}={value}".encode("utf-8", "surrogatepass")
@@ -37,22 +37,22 @@ lines = some.one_of(
     some.builds(line, some.sampled_from(NAMES + ["nodename", "pcmk_host_list"]), words))
 
 
-def check(said: Said, node: Node) -> None:
-    """Say whether this was one sensible answer."""
-    assert said.code in (0, 1, 2)
-    assert "Traceback" not in said.everything and "internal error" not in said.everything
-    if said.code == 1:
-        assert said.stdout == ""
-    if said.stdout == "Success: Powered OFF\n":
+def check(result: Result, node: Node) -> None:
+    """Assert that the result is consistent with the state of the node."""
+    assert result.code in (0, 1, 2)
+    assert "Traceback" not in result.everything and "internal error" not in result.everything
+    if result.code == 1:
+        assert result.stdout == ""
+    if result.stdout == "Success: Powered OFF\n":
         assert not node.is_on and node.names()[-3:] == ["read", "read", "close"]
     if node.events:
-        assert said.stdout != "" or said.code == 1 or node.names() == ["login", "read", "close"]
+        assert result.stdout != "" or result.code == 1 or node.names() == ["login", "read", "close"]
     assert node.open_sessions == 0
 
 
 @given(given=some.lists(lines, max_size=12))
-def test_no_stdin_makes_a_traceback_or_a_false_success(given: List[bytes]) -> None:
-    # What would write files or run programs is for other tests.
+def test_no_stdin_causes_a_traceback_or_false_success(given: List[bytes]) -> None:
+    # Other tests cover the options that write files or run programs.
     text = b"\n".join(given)
     assume(not any(word in text for word in (b"debug", b"script", b"file", b"delay")))
     node = Node()
@@ -61,10 +61,10 @@ def test_no_stdin_makes_a_traceback_or_a_false_success(given: List[bytes]) -> No
 
 @given(given=some.lists(some.one_of(
     words, some.sampled_from([f"--{name.replace('_', '-')}" for name in NAMES]),
-    some.sampled_from([f"-{letter}" for letter in LETTERS]),
+    some.sampled_from([f"-{flag}" for flag in FLAGS]),
     some.builds(word, some.sampled_from(NAMES), words)),
     min_size=1, max_size=8))
-def test_no_command_line_makes_a_traceback_or_a_false_success(given: List[str]) -> None:
+def test_no_arguments_cause_a_traceback_or_false_success(given: List[str]) -> None:
     given = [word.encode("utf-8", "surrogatepass").decode("utf-8", "surrogateescape")
              for word in given]
     assume(not any("script" in word or "file" in word or "deb" in word or "del" in word
@@ -77,11 +77,11 @@ def test_no_command_line_makes_a_traceback_or_a_false_success(given: List[str]) 
 
 @given(password=some.text(some.characters(blacklist_characters="\n\0", blacklist_categories=["Cs"]),
                           max_size=20))
-def test_every_password_arrives_or_is_refused_and_is_never_shown(password: str) -> None:
+def test_any_password_arrives_and_is_never_shown(password: str) -> None:
     assume(not password.rstrip().endswith('"') and not password.endswith("\r"))
     assume(len(password.encode()) <= 20)
     node = Node()
-    said = call(node, {**GOOD, "action": "status", "password": password})
-    assert said.code == 0 and node.passwords == [password]
+    result = call(node, {**GOOD, "action": "status", "password": password})
+    assert result.code == 0 and node.passwords == [password]
     if len(password) > 7:
-        assert password not in said.everything
+        assert password not in result.everything

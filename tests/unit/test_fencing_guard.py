@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""ocf:mailha:fencing-guard between start and stop, and the disks that start after it.
+"""The actions of ocf:mailha:fencing-guard, and the disks that start after it.
 
-What it makes of a cluster's fencing is in test_cluster_fencing.py.
+test_cluster_fencing.py tests how it judges the fencing configuration.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from mailha.cluster import guard as cluster_guard
 from mailha.cluster import stonith
 from mailha.cluster.guard import AGENT
 
-MARK = "/run/mailha/fencing-guard/guard"
+STATE_FILE = "/run/mailha/fencing-guard/guard"
 
 
 @pytest.fixture
@@ -29,7 +29,7 @@ def turn_off_stonith(guard: GuardNode) -> None:
     guard.pacemaker.load("crm_stonith_off.xml")
 
 
-def test_it_runs_between_start_and_stop_and_both_may_be_repeated(guard: GuardNode) -> None:
+def test_start_and_stop_are_idempotent(guard: GuardNode) -> None:
     assert guard.probe().code == guard.monitor().code == 7
     for _ in range(2):
         assert guard.start().code == 0
@@ -39,25 +39,25 @@ def test_it_runs_between_start_and_stop_and_both_may_be_repeated(guard: GuardNod
         assert guard.probe().code == 7
 
 
-def test_a_refused_start_leaves_no_mark(guard: GuardNode) -> None:
+def test_refused_start_leaves_no_state_file(guard: GuardNode) -> None:
     turn_off_stonith(guard)
     assert guard.start().code == 5
     assert guard.probe().code == 7
 
 
-def test_a_power_loss_stops_it(guard: GuardNode) -> None:
+def test_guard_is_stopped_after_a_power_loss(guard: GuardNode) -> None:
     guard.start()
     guard.machine.reboot()
     assert guard.probe().code == 7
 
 
-# Changeover by hand
+# Manual failover
 
-def test_without_fencing_it_starts_on_the_named_node_alone(guard: GuardNode) -> None:
+def test_without_fencing_only_manual_node_may_start(guard: GuardNode) -> None:
     turn_off_stonith(guard)
     guard.parameters["manual_node"] = "Alice"
     assert guard.start().code == 0
-    assert guard.monitor() == (0, "", "", 0.0), "this is how it is meant to be"
+    assert guard.monitor() == (0, "", "", 0.0), "manual failover is intended, so no warning"
     guard.node = "bob"
     answer = guard.start()
     assert answer.code == 5
@@ -65,25 +65,25 @@ def test_without_fencing_it_starts_on_the_named_node_alone(guard: GuardNode) -> 
     assert "make sure that 'Alice' is off" in answer.reason
 
 
-def test_a_manual_node_that_is_no_node_is_said_so(guard: GuardNode) -> None:
+def test_unknown_manual_node_is_reported(guard: GuardNode) -> None:
     turn_off_stonith(guard)
     guard.parameters["manual_node"] = "alcie"
     assert guard.start().reason.startswith(
         "manual_node is 'alcie', which is not a node of this cluster (alice, bob)")
 
 
-def test_with_fencing_a_manual_node_means_nothing(guard: GuardNode) -> None:
+def test_manual_node_is_ignored_with_fencing(guard: GuardNode) -> None:
     guard.parameters["manual_node"] = "bob"
     assert guard.start().code == guard.monitor().code == 0
 
 
-def test_reload_says_what_the_next_start_will_do(guard: GuardNode) -> None:
+def test_reload_logs_the_new_manual_node(guard: GuardNode) -> None:
     guard.parameters["manual_node"] = "bob"
     answer = guard.call("reload-agent")
     assert answer.code == 0 and "INFO: the next start will use manual_node=bob" in answer.log
 
 
-def test_by_hand_nothing_is_asked_and_that_is_said(guard: GuardNode) -> None:
+def test_manual_call_does_not_query_pacemaker(guard: GuardNode) -> None:
     turn_off_stonith(guard)
     guard.node = ""
     answer = guard.start()
@@ -96,8 +96,8 @@ def test_by_hand_nothing_is_asked_and_that_is_said(guard: GuardNode) -> None:
 
 @pytest.mark.parametrize("timeout", [5, 20, 60, 600])
 @pytest.mark.parametrize("tool", ["cibadmin", "stonith_admin"])
-def test_a_start_without_an_answer_ends_in_its_time(guard: GuardNode, tool: str,
-                                                    timeout: float) -> None:
+def test_start_fails_in_time_if_pacemaker_hangs(guard: GuardNode, tool: str,
+                                                timeout: float) -> None:
     guard.pacemaker.silent = {tool}
     answer = guard.start(timeout=timeout)
     assert answer.code == 1 and "cannot check whether STONITH protects" in answer.reason
@@ -107,8 +107,8 @@ def test_a_start_without_an_answer_ends_in_its_time(guard: GuardNode, tool: str,
 
 
 @pytest.mark.parametrize("tool", ["cibadmin", "stonith_admin"])
-def test_without_an_answer_a_start_goes_by_what_was_found_in_this_boot(guard: GuardNode,
-                                                                       tool: str) -> None:
+def test_start_uses_the_recorded_result_if_pacemaker_hangs(guard: GuardNode,
+                                                           tool: str) -> None:
     guard.start()
     guard.stop()
     guard.pacemaker.silent = {tool}
@@ -126,7 +126,7 @@ def test_without_an_answer_a_start_goes_by_what_was_found_in_this_boot(guard: Gu
 @pytest.mark.parametrize("damage", [b"", b"format 1\n", b"format 2\nnodes alice bob\nend\n",
                                     b"format 1\nnodes alice bob\n", b"\xff\xfe",
                                     b"format 1\nend\n", b"format 1\nnodes \nend\n"])
-def test_a_damaged_record_is_no_record(guard: GuardNode, damage: bytes) -> None:
+def test_damaged_record_is_ignored(guard: GuardNode, damage: bytes) -> None:
     guard.pacemaker.silent = {"cibadmin"}
     guard.machine.files.put(stonith.RECORD, damage)
     assert "no result was recorded" in guard.start().reason
@@ -138,19 +138,19 @@ def test_a_record_of_the_first_release_counts(guard: GuardNode) -> None:
     assert guard.start().code == 0
 
 
-def test_a_bmc_that_answers_again_is_no_failure_any_more(guard: GuardNode) -> None:
-    """Pacemaker repeats it until somebody cleans up, and fences with the device all the same."""
+def test_recovered_bmc_is_no_longer_reported(guard: GuardNode) -> None:
+    """Pacemaker lists the failure until a cleanup, but still fences with the device."""
     guard.start()
-    guard.pacemaker.failed = {"st-bob": "192.0.2.2 gave no answer within 8.0 s"}
-    asked = guard.machine.children
-    asked.answer(["/usr/sbin/fence_ipmilan"], code=1, stderr=b"no answer")
+    guard.pacemaker.failed = {"st-bob": "192.0.2.2 did not respond within 8.0 s"}
+    children = guard.machine.children
+    children.answer(["/usr/sbin/fence_ipmilan"], code=1, stderr=b"no answer")
     assert "its device 'st-bob' has failed" in guard.monitor().reason
-    asked.answer(["/usr/sbin/fence_ipmilan"])
+    children.answer(["/usr/sbin/fence_ipmilan"])
     assert guard.monitor().code == 0
-    assert any(each.stdin.endswith(b"action=monitor\n") for each in asked.ran)
+    assert any(ran.stdin.endswith(b"action=monitor\n") for ran in children.ran)
 
 
-def test_a_bmc_that_hangs_does_not_cost_the_monitor_its_time(guard: GuardNode) -> None:
+def test_hanging_bmc_does_not_time_out_the_monitor(guard: GuardNode) -> None:
     guard.start()
     guard.pacemaker.failed = {"st-bob": "it hangs"}
     guard.machine.children.answer(["/usr/sbin/fence_ipmilan"], takes=99)
@@ -159,22 +159,22 @@ def test_a_bmc_that_hangs_does_not_cost_the_monitor_its_time(guard: GuardNode) -
 
 @pytest.mark.parametrize("tools", [{"cibadmin"}, {"stonith_admin"}, {"crm_mon"},
                                    {"cibadmin", "stonith_admin", "crm_mon"}])
-def test_a_monitor_and_a_stop_without_an_answer_succeed(guard: GuardNode, tools: set[str]) -> None:
+def test_monitor_and_stop_succeed_if_pacemaker_hangs(guard: GuardNode, tools: set[str]) -> None:
     guard.start()
     guard.pacemaker.silent = tools
     for answer in (guard.monitor(), guard.stop()):
         assert answer.code == 0 and answer.reason == ""
 
 
-def test_a_busy_cib_is_asked_again(guard: GuardNode) -> None:
+def test_busy_cib_is_queried_again(guard: GuardNode) -> None:
     whole, guard.pacemaker.configuration = guard.pacemaker.configuration, b""
     guard.machine.clock.after(3.0, lambda: setattr(guard.pacemaker, "configuration", whole))
     answer = guard.start()
     assert answer.code == 0 and 3.0 <= answer.seconds < 9.0
 
 
-def test_a_draft_in_the_environment_is_not_asked(guard: GuardNode,
-                                                 monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cib_file_and_cib_shadow_are_not_passed_on(guard: GuardNode,
+                                                   monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("CIB_file", "/tmp/draft.xml")
     monkeypatch.setenv("CIB_shadow", "draft")
     monkeypatch.setenv("PCMK_ipc_buffer", "1048576")
@@ -188,23 +188,23 @@ def test_a_draft_in_the_environment_is_not_asked(guard: GuardNode,
 # /run
 
 @pytest.mark.parametrize("number", [errno.EROFS, errno.ENOSPC])
-def test_a_run_that_cannot_be_written_fails_the_start_and_names_the_file(guard: GuardNode,
-                                                                         number: int) -> None:
+def test_unwritable_run_directory_fails_the_start(guard: GuardNode,
+                                                  number: int) -> None:
     guard.machine.files.failing["/run"] = number
     answer = guard.start()
     assert answer.code == 1 and "/run/mailha" in answer.reason
 
 
-def test_a_run_that_cannot_be_written_never_fails_the_stop(guard: GuardNode) -> None:
+def test_unwritable_run_directory_does_not_fail_the_stop(guard: GuardNode) -> None:
     guard.start()
     guard.machine.files.failing["/run"] = errno.EROFS
     answer = guard.stop()
     assert answer.code == 0 and "WARNING: cannot remove /run/mailha" in answer.log
 
 
-def test_a_group_that_left_while_run_was_read_only_is_not_found_on_two_nodes(
+def test_stop_with_read_only_run_is_seen_by_a_probe(
         guard: GuardNode) -> None:
-    """The next cleanup restarted the healthy mail on the other node."""
+    """Regression: the next cleanup restarted the healthy group on the other node."""
     guard.start()
     guard.machine.files.failing["/run"] = errno.EROFS
     assert guard.stop().code == 0
@@ -217,7 +217,7 @@ def test_a_group_that_left_while_run_was_read_only_is_not_found_on_two_nodes(
     assert guard.stop().code == 0 and guard.probe().code == 7
 
 
-def test_a_node_that_can_write_nowhere_is_not_fenced_for_the_mark(guard: GuardNode) -> None:
+def test_stop_succeeds_if_nothing_is_writable(guard: GuardNode) -> None:
     guard.start()
     guard.machine.files.failing.update({"/run": errno.EROFS, "/var": errno.EROFS})
     answer = guard.stop()
@@ -226,7 +226,7 @@ def test_a_node_that_can_write_nowhere_is_not_fenced_for_the_mark(guard: GuardNo
 
 # validate-all
 
-def test_validate_all_finds_what_a_start_would_be_refused_for(guard: GuardNode) -> None:
+def test_validate_all_reports_what_would_refuse_a_start(guard: GuardNode) -> None:
     guard.node = ""
     assert guard.call("validate-all") == (0, "", "", 0.0)
     turn_off_stonith(guard)
@@ -239,7 +239,7 @@ def test_validate_all_finds_what_a_start_would_be_refused_for(guard: GuardNode) 
     assert guard.machine.files.content == before
 
 
-def test_validate_all_does_not_wait_for_a_cluster_that_is_not_there(guard: GuardNode) -> None:
+def test_validate_all_does_not_wait_for_a_missing_cluster(guard: GuardNode) -> None:
     guard.pacemaker.silent = {"cibadmin"}
     answer = guard.call("validate-all")
     assert answer.code == 0 and answer.seconds <= cluster_guard.VALIDATE_TIMEOUT
@@ -247,13 +247,13 @@ def test_validate_all_does_not_wait_for_a_cluster_that_is_not_there(guard: Guard
 
 # A disk of the group is mounted by something else
 
-def test_a_disk_that_was_mounted_by_hand_and_forgotten_is_unmounted(guard: GuardNode) -> None:
+def test_start_unmounts_a_manually_mounted_disk(guard: GuardNode) -> None:
     guard.machine.mount("/mnt/old", "ext4", "/dev/vdb")
     assert guard.start().code == 0
     assert b"/mnt/old" not in guard.machine.files.content["/proc/self/mountinfo"]
 
 
-def test_a_start_is_refused_while_somebody_uses_the_disk(guard: GuardNode) -> None:
+def test_start_is_refused_while_the_disk_is_busy(guard: GuardNode) -> None:
     guard.machine.mount("/mnt/old", "ext4", "/dev/vdb")
     guard.busy = ["/mnt/old"]
     answer = guard.start()
@@ -262,7 +262,7 @@ def test_a_start_is_refused_while_somebody_uses_the_disk(guard: GuardNode) -> No
     assert guard.stop() == (0, "", "", 0.0), "it was never started here"
 
 
-def test_a_container_that_keeps_the_disk_loses_it_at_the_stop(guard: GuardNode) -> None:
+def test_stop_unmounts_the_disk_in_a_container(guard: GuardNode) -> None:
     guard.start()
     guard.contain(77, "/rootfs/srv/mail")
     assert guard.stop().code == 0
@@ -270,7 +270,7 @@ def test_a_container_that_keeps_the_disk_loses_it_at_the_stop(guard: GuardNode) 
 
 
 def test_a_stop_fails_while_a_container_uses_the_disk(guard: GuardNode) -> None:
-    """The other node mounts it next. The stop has 20 s in configurations that exist."""
+    """The other node mounts the disk next. Existing configurations give the stop 20 s."""
     guard.start()
     guard.contain(77, "/rootfs/srv/mail")
     guard.busy = ["/rootfs/srv/mail"]
@@ -282,7 +282,7 @@ def test_a_stop_fails_while_a_container_uses_the_disk(guard: GuardNode) -> None:
 
 
 def test_a_disk_that_a_resource_uses_here_is_left_alone(guard: GuardNode) -> None:
-    """Unmanaged, or in maintenance, Filesystem stays while the guard is stopped and started."""
+    """If Filesystem is unmanaged or in maintenance, it stays mounted while the guard restarts."""
     guard.start()
     guard.machine.mount("/srv/mail", "ext4", "/dev/vdb")
     guard.pacemaker.active = {"disk": "alice"}
@@ -291,7 +291,7 @@ def test_a_disk_that_a_resource_uses_here_is_left_alone(guard: GuardNode) -> Non
 
 
 @pytest.mark.parametrize("kind", ["ocfs2", "gfs2", "nfs4"])
-def test_what_is_made_for_several_nodes_is_left_alone(guard: GuardNode, kind: str) -> None:
+def test_cluster_and_network_file_systems_stay_mounted(guard: GuardNode, kind: str) -> None:
     guard.machine.mount("/srv/shared", kind, "/dev/vdb")
     assert guard.start().code == guard.stop().code == 0
     assert b"/srv/shared" in guard.machine.files.content["/proc/self/mountinfo"]
@@ -332,7 +332,7 @@ def test_a_second_resource_for_the_same_disk_is_reported(guard: GuardNode, more:
     assert not code or answer.reason.startswith("'copy' and 'disk' mount the same disk, /dev/vdb")
 
 
-def test_a_file_system_with_recorded_errors_is_not_green(guard: GuardNode) -> None:
+def test_recorded_file_system_errors_degrade_the_monitor(guard: GuardNode) -> None:
     files = guard.machine.files
     files.put("/sys/fs/ext4/vdb/errors_count", b"0\n")
     files.put("/sys/fs/ext4/vda1/errors_count", b"5\n")
@@ -385,7 +385,7 @@ COPYING = b"""mail role:Primary
 COPIED = COPYING.replace(b"Inconsistent done:5.43", b"UpToDate")
 
 
-@pytest.mark.parametrize("said, progress, shown", [
+@pytest.mark.parametrize("status, progress, shown", [
     (COPYING, b"\tfinish: 2:03:00 speed: 9,000 K/sec", ["--update", "no second copy until about "]),
     (COPYING, b"", ["--update", "no second copy: 5.43 % copied"]),
     (b"mail role:Primary\n  disk:UpToDate\n  bob connection:Connecting\n", b"",
@@ -397,16 +397,16 @@ COPIED = COPYING.replace(b"Inconsistent done:5.43", b"UpToDate")
     (b"mail role:Primary\n  disk:UpToDate\n", b"", ["--update", "no second copy: StandAlone"]),
     (COPIED, b"", ["--delete", ""])])
 def test_crm_mon_shows_until_when_there_is_no_second_copy(
-        guard: GuardNode, said: bytes, progress: bytes, shown: List[str]) -> None:
+        guard: GuardNode, status: bytes, progress: bytes, shown: List[str]) -> None:
     guard.configure(resources=BOTH + MIRRORED, constraints=PROMOTED)
-    guard.machine.children.answer(["drbdsetup", "status"], stdout=said)
+    guard.machine.children.answer(["drbdsetup", "status"], stdout=status)
     guard.machine.children.answer(["/usr/sbin/attrd_updater"])
     guard.machine.children.answer(["/usr/sbin/cibadmin", "--create"])
     guard.machine.files.put("/proc/drbd", progress)
     guard.start()
     assert guard.monitor().code == 0
-    updates = [each.argv for each in guard.machine.children.ran if "attrd_updater" in each.argv[0]]
-    assert [each[1:4] for each in updates] == [["--name", "guard", shown[0]]]
+    updates = [ran.argv for ran in guard.machine.children.ran if "attrd_updater" in ran.argv[0]]
+    assert [argv[1:4] for argv in updates] == [["--name", "guard", shown[0]]]
     assert "".join(updates[0][4:]).startswith(shown[1])
     guard.stop()
     assert guard.machine.children.ran[-1].argv[1:] == ["--name", "guard", "--delete"]
@@ -418,10 +418,10 @@ def test_crm_mon_shows_until_when_there_is_no_second_copy(
     ("UpToDate", "UpToDate", False), ("UpToDate", "DUnknown", False),
     ("Diskless", "UpToDate", False), ("Inconsistent", "UpToDate", False)])
 def test_a_standby_whose_disk_has_failed_may_not_be_promoted(guard, action, own, peer, is_barred):
-    """DRBD calls no handler while the connection lives."""
+    """DRBD calls no handler while the connection is up."""
     guard.configure(resources=BOTH + MIRRORED, constraints=PROMOTED)
-    said = f"mail role:Primary\n  disk:{own}\n  bob role:Secondary\n    peer-disk:{peer}\n"
-    guard.machine.children.answer(["drbdsetup", "status"], stdout=said.encode())
+    status = f"mail role:Primary\n  disk:{own}\n  bob role:Secondary\n    peer-disk:{peer}\n"
+    guard.machine.children.answer(["drbdsetup", "status"], stdout=status.encode())
     guard.machine.children.answer(["/usr/sbin/attrd_updater"])
     guard.machine.children.answer(["/usr/sbin/cibadmin", "--create"])
     guard.machine.files.put("/proc/drbd", b"")
@@ -432,9 +432,9 @@ def test_a_standby_whose_disk_has_failed_may_not_be_promoted(guard, action, own,
             for text in created] == [True] * is_barred
 
 
-def test_a_constraint_that_drbd_forgot_about_does_not_keep_the_other_node_from_taking_over(
+def test_monitor_removes_a_stale_drbd_constraint(
         guard: GuardNode) -> None:
-    """It sees the other copy again before its handler has ended."""
+    """DRBD reconnects before its handler has exited, so it never removes the constraint."""
     guard.configure(resources=BOTH + MIRRORED, constraints=PROMOTED + """<rsc_location
         id="drbd-newest-mail" rsc="drbd"><rule id="r1" role="Promoted" score="-INFINITY"><expression
         id="drbd-newest-mail-node" attribute="#uname" operation="ne" value="alice"/></rule>
@@ -442,11 +442,11 @@ def test_a_constraint_that_drbd_forgot_about_does_not_keep_the_other_node_from_t
     guard.machine.children.answer(["/usr/sbin/attrd_updater"])
     guard.machine.children.answer(["/usr/sbin/cibadmin", "--delete"])
     guard.start()
-    for said, times in ((COPYING, 0), (COPIED, 1)):
-        guard.machine.children.answer(["drbdsetup", "status"], stdout=said)
+    for status, times in ((COPYING, 0), (COPIED, 1)):
+        guard.machine.children.answer(["drbdsetup", "status"], stdout=status)
         assert guard.monitor().code == 0
-        assert len([each for each in guard.machine.children.ran if "--delete" in each.argv
-                    and "cibadmin" in each.argv[0]]) == times
+        assert len([ran for ran in guard.machine.children.ran if "--delete" in ran.argv
+                    and "cibadmin" in ran.argv[0]]) == times
 
 
 def test_the_advertised_times_are_those_of_the_examples() -> None:

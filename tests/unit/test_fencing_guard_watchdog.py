@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The guard and the DRBD handler in a pair with a witness, where bob may outlive his fencing."""
+"""The guard and the DRBD handler in a pair with a witness, where bob may survive its fencing."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ EXAMPLE = Path(__file__).resolve().parents[2] / "examples/fencing"
 
 
 class Bob:
-    """bob as alice sees him. He is a member, until a test lets things happen."""
+    """The node bob as alice sees it. It is a member until a test simulates events."""
 
     def __init__(self, machine):
         self.machine, self.clock = machine, machine.clock
@@ -73,9 +73,9 @@ class Bob:
     def heuristic_fails(self):
         self.has_heuristic = False
 
-    def plays(self, story):
-        """Play "SECOND EVENT, ..." until second 0; later events happen while alice waits."""
-        events = [part.split() for part in story.split(", ") if part]
+    def simulate(self, timeline):
+        """Simulate "SECOND EVENT, ..." up to second 0. Later events occur while alice waits."""
+        events = [part.split() for part in timeline.split(", ") if part]
         first = min([0, *(int(second) for second, _ in events)])
         for second, event in events:
             self.clock.after(int(second) - first, getattr(self, event))
@@ -96,7 +96,7 @@ def guard(monkeypatch, capfd):
 STALL = "-20 leaves, -18 joins_again, 0 fenced"
 
 
-@pytest.mark.parametrize("story, seconds", [
+@pytest.mark.parametrize("timeline, seconds", [
     ("", 0),
     ("-1 leaves", 0),
     ("-20 leaves, 0 fenced", 0),
@@ -112,15 +112,15 @@ STALL = "-20 leaves, -18 joins_again, 0 fenced"
     ("-99 leaves, -60 joins_again, -3 leaves, 0 fenced", 17),
     ("-20 leaves, -19 heuristic_fails, -18 joins_again, -3 leaves, 0 fenced", 20),
     ("-99 heuristic_fails, -20 leaves, 0 fenced", 20)])
-def test_start_waits_only_for_a_node_that_may_have_outlived_its_watchdog(guard, story, seconds):
-    guard.bob.plays(story)
+def test_start_waits_only_if_peer_may_outlive_its_watchdog(guard, timeline, seconds):
+    guard.bob.simulate(timeline)
     answer = guard.start(timeout=watchdog.GUARD_START)
     assert answer.code == 0 and seconds <= answer.seconds <= seconds + 0.5
 
 
-@pytest.mark.parametrize("timeout, story", [(120, STALL), (60, f"{STALL}, 40 leaves")])
-def test_start_fails_in_its_time_while_the_node_may_run(guard, timeout, story):
-    guard.bob.plays(story)
+@pytest.mark.parametrize("timeout, timeline", [(120, STALL), (60, f"{STALL}, 40 leaves")])
+def test_start_fails_in_time_while_the_peer_may_run(guard, timeout, timeline):
+    guard.bob.simulate(timeline)
     answer = guard.start(timeout=timeout)
     assert answer.code == 1 and guard.probe().code == 7
     assert answer.reason.startswith("node 'bob' was fenced by its watchdog but may still run")
@@ -132,8 +132,8 @@ def test_start_fails_in_its_time_while_the_node_may_run(guard, timeout, story):
     ("Operation 'reboot' [9] targeting bob using st-bob returned 1", True),
     ("Operation 'reboot' [9] targeting bob using watchdog returned 0", True),
     ("Operation 'reboot' [9] targeting carol using st-bob returned 0", True)])
-def test_only_the_success_of_a_real_device_spares_the_wait(guard, line, waits):
-    guard.bob.plays("-2 leaves, 0 fenced")
+def test_only_success_of_a_real_device_skips_the_wait(guard, line, waits):
+    guard.bob.simulate("-2 leaves, 0 fenced")
     guard.bob.log = line
     assert (guard.start().seconds > 0) is waits
 
@@ -150,7 +150,7 @@ def test_start_with_sbd_does_not_trust_an_earlier_answer(guard):
     ({"fence-reaction": "stop"}, PRESENT, "fence-reaction is not panic"),
     ({"stonith-watchdog-timeout": "10s"}, AWAY, "stonith-watchdog-timeout is 10 s"),
     ({"stonith-watchdog-timeout": "0", "fence-reaction": "stop"}, AWAY, "")])
-def test_monitor_only_warns_of_the_witness_and_of_wrong_settings(guard, changes, votes, reason):
+def test_monitor_only_warns_about_witness_and_settings(guard, changes, votes, reason):
     guard.configure(options=properties(**{**OPTIONS, **changes}))
     guard.machine.children.answer(watchdog.VOTES, stdout=votes.encode())
     assert guard.start().code == 0
@@ -164,16 +164,16 @@ def test_level_watchdog_without_sbd_is_named(guard):
     assert "its level 'watchdog' needs a running sbd" in guard.start().reason
 
 
-@pytest.mark.parametrize("story, answer, seconds", [
+@pytest.mark.parametrize("timeline, answer, seconds", [
     ("-20 leaves, 0 fenced", drbd_handler.POWERED_OFF, 0),
     (f"{STALL}, 7 leaves", drbd_handler.POWERED_OFF, 27),
     (STALL, drbd_handler.GONE, drbd_handler.FENCING)])
-def test_drbd_hears_off_only_after_the_absence(monkeypatch, story, answer, seconds):
+def test_drbd_handler_waits_until_the_peer_is_absent(monkeypatch, timeline, answer, seconds):
     monkeypatch.setattr(test_cluster_drbd_handler, "CIB", test_cluster_drbd_handler.CIB.replace(
         "</crm_config>", properties(**OPTIONS) + "</crm_config>"))
     cluster = test_cluster_drbd_handler.Cluster(monkeypatch)
     cluster.bob = test_cluster_drbd_handler.OFF
-    Bob(cluster.machine).plays(story)
+    Bob(cluster.machine).simulate(timeline)
     begin = cluster.machine.clock.monotonic()
     assert cluster.fence() == answer
     assert cluster.machine.clock.monotonic() - begin == seconds

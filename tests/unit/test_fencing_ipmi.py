@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A controller by IPMI: what its answers mean."""
+"""Interpreting the IPMI responses of a BMC."""
 
 from __future__ import annotations
 
@@ -18,22 +18,22 @@ STATUS = bytes([0x61, 0, 0x40])
 
 
 class Script(ipmi.IpmiSession):
-    """A session that answers as told, and in the end with the last answer for ever."""
+    """A session that returns the given responses, and then repeats the last one."""
 
     def __init__(self, *answers):
         self._login = LOGIN
         self.answers = list(answers)
-        self.asked = []
+        self.requests = []
 
     def request(self, function, command, data=b""):
-        self.asked.append((function, command, list(data)))
+        self.requests.append((function, command, list(data)))
         return self.answers.pop(0) if len(self.answers) > 1 else self.answers[0]
 
 
 @example(0, bytes([0x61, 0, 0]))
 @example(0, bytes([0x60, 0, 0]))
 @given(st.integers(0, 255), st.binary(max_size=8))
-def test_no_answer_but_a_good_one_is_a_reading(code, data):
+def test_only_a_valid_response_is_a_reading(code, data):
     device = Script((code, data))
     if code == 0 and len(data) >= 3:
         assert device.is_on() == bool(data[0] & 1)
@@ -42,13 +42,13 @@ def test_no_answer_but_a_good_one_is_a_reading(code, data):
             device.is_on()
 
 
-@pytest.mark.parametrize("code, look", [(0xd5, True), (0xcc, True), (0xff, True), (0xc1, False),
-                                        (0xd6, False)])
-def test_a_refused_order_is_never_a_success(code, look):
+@pytest.mark.parametrize("code, maybe_done", [
+    (0xd5, True), (0xcc, True), (0xff, True), (0xc1, False), (0xd6, False)])
+def test_refused_power_command_is_never_a_success(code, maybe_done):
     with pytest.raises(failures.PowerCommandRefused,
                        match=f"192.0.2.7 refused.*{code:#x}") as caught:
         Script((code, b"")).set_power(False)
-    assert caught.value.maybe_done is look
+    assert caught.value.maybe_done is maybe_done
 
 
 # The login
@@ -64,7 +64,7 @@ def test_each_status_has_its_class(status, kind):
 
 
 @given(st.integers(0, 255))
-def test_no_reason_of_a_login_has_a_secret_or_the_word_of_another_class(status):
+def test_login_error_shows_no_secret_and_no_timeout(status):
     reason = str(LOGIN.refused(status))
     assert "192.0.2.7" in reason
     assert "s3cret" not in reason
@@ -85,7 +85,7 @@ def test_an_unusual_port_is_named():
 # The address
 
 
-def test_a_name_server_that_is_dead_does_not_hold_us(monkeypatch):
+def test_dead_name_server_does_not_block(monkeypatch):
     over = threading.Event()
     monkeypatch.setattr(socket, "getaddrinfo", lambda *words, **more: over.wait(60) and [])
     with pytest.raises(failures.NameUnknown, match="no name server responds"):
@@ -94,14 +94,14 @@ def test_a_name_server_that_is_dead_does_not_hold_us(monkeypatch):
 
 
 @pytest.mark.parametrize("name", ["a..b", "x" * 70 + ".example"])
-def test_a_name_that_is_none_is_unknown(name):
+def test_invalid_host_name_is_unknown(name):
     with pytest.raises(failures.NameUnknown):
         values.resolve(name, 623, 60)
 
 
 @pytest.mark.parametrize("text, key", [
     ("00ff", b"\x00\xff"), ("0x00FF", b"\x00\xff"), (" 00ff ", b"\x00\xff"), ("0000", b"")])
-def test_a_key_is_taken_as_it_may_be_written(monkeypatch, text, key):
+def test_key_is_accepted_in_every_notation(monkeypatch, text, key):
     monkeypatch.setattr(ipmi, "IpmiSession", lambda login, deadline: login)
     settings = FenceSettings(fence_ipmi.AGENT, {"ip": "192.0.2.7", "hexadecimal_kg": text})
     assert settings.problems == [] and ipmi.connect(settings).key == key

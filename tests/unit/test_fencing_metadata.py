@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The help, and that a definition for fence_ipmilan needs only another name."""
+"""Metadata and help of the fence agents, and compatibility with fence_ipmilan definitions."""
 
 from __future__ import annotations
 
@@ -20,28 +20,28 @@ every_agent = pytest.mark.parametrize("agent", AGENTS, ids=[agent.name for agent
 @pytest.mark.parametrize("action", ["metadata", "meta-data", "manpage", "METADATA"])
 def test_metadata_are_shown_whatever_else_is_given(action: str) -> None:
     node = Node()
-    said = call(node, {"action": action, "ip": "-x", "delay": "soon", "method": "cycle"})
-    assert (said.code, said.stderr) == (0, "")
-    assert said.stdout == metadata.text(fence_ipmi.AGENT)
-    assert call(node, arguments=("-o", action)).stdout == said.stdout and node.events == []
+    result = call(node, {"action": action, "ip": "-x", "delay": "soon", "method": "cycle"})
+    assert (result.code, result.stderr) == (0, "")
+    assert result.stdout == metadata.text(fence_ipmi.AGENT)
+    assert call(node, arguments=("-o", action)).stdout == result.stdout and node.events == []
 
 
 @every_agent
 def test_the_help_has_every_option_and_fits_a_terminal(agent: FenceAgent) -> None:
     for arguments in (("-h",), ("--help",), ("-o", "off", "-h")):
-        said = call(Node(), arguments=arguments, agent=agent)
-        assert (said.code, said.stderr) == (0, "")
+        result = call(Node(), arguments=arguments, agent=agent)
+        assert (result.code, result.stderr) == (0, "")
         for option in agent.options:
-            assert "--" + option.name.replace("_", "-") in said.stdout
-        assert all(len(line) <= 100 for line in said.stdout.splitlines())
-    assert call(Node(), {"help": "1", "action": "off"}, agent=agent).stdout == said.stdout
+            assert "--" + option.name.replace("_", "-") in result.stdout
+        assert all(len(line) <= 100 for line in result.stdout.splitlines())
+    assert call(Node(), {"help": "1", "action": "off"}, agent=agent).stdout == result.stdout
 
 
 @every_agent
 def test_the_version_is_that_of_the_suite(agent: FenceAgent) -> None:
-    for said in (call(Node(), arguments=("-V",), agent=agent),
-                 call(Node(), {"version": "1"}, agent=agent)):
-        assert (said.code, said.stdout) == (0, f"{agent.name} (mailha) {mailha.__version__}\n")
+    for result in (call(Node(), arguments=("-V",), agent=agent),
+                   call(Node(), {"version": "1"}, agent=agent)):
+        assert (result.code, result.stdout) == (0, f"{agent.name} (mailha) {mailha.__version__}\n")
 
 
 # Definitions that work with fence_ipmilan 4.12.1, on stdin as Pacemaker gives them.
@@ -97,14 +97,14 @@ DEFINITIONS: Dict[str, List[str]] = {
 
 
 @pytest.mark.parametrize("name", DEFINITIONS)
-def test_a_definition_for_fence_ipmilan_needs_only_another_name(
+def test_fence_ipmilan_definition_works_unchanged(
         name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("_socket.getaddrinfo", lambda *words: [])
     node = Node()
-    given = DEFINITIONS[name]
-    more = PACEMAKER if not any(line.startswith("plug=") for line in given) else PACEMAKER[:1]
+    definition = DEFINITIONS[name]
+    more = PACEMAKER if not any(line.startswith("plug=") for line in definition) else PACEMAKER[:1]
     for action in ("validate-all", "monitor", "off"):
-        said = call(node, stdin="\n".join([*more, *given, f"action={action}"]).encode())
-        assert said.code == 0, said.stderr
-        assert action != "monitor" or "WARNING" not in said.stderr, "every minute is too often"
+        result = call(node, stdin="\n".join([*more, *definition, f"action={action}"]).encode())
+        assert result.code == 0, result.stderr
+        assert action != "monitor" or "WARNING" not in result.stderr, "every minute is too often"
     assert set(node.passwords) == {"" if name == "without a password" else "sesame"}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""fence_racadm: what racadm and ssh say, and what it means. The dialogue is in tests/contract."""
+"""fence_racadm interprets the output of racadm and ssh. tests/contract tests the dialogue."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ def settings(**texts):
         **texts})
 
 
-def controller(answer, **texts):
-    """Return a controller that gives one answer to everything."""
+def make_bmc(answer, **texts):
+    """Return a BMC that gives the same reply to every command."""
     class Shell:
         def __init__(self, settings):
             pass
@@ -42,17 +42,17 @@ def controller(answer, **texts):
     ("Server power status: ON", True), ("Server Power Status: off.", False),
     ("Server power status: Powering OFF", True),
     ("SECURITY WARNING: the default password is in use\nServer power status: ON", True)])
-def test_the_line_of_an_idrac_is_the_power(answer, on):
-    assert controller(answer).is_on() is on
+def test_power_status_line_is_parsed(answer, on):
+    assert make_bmc(answer).is_on() is on
 
 
 @pytest.mark.parametrize("answer", [
     "", "OFF", "Server power status: OFFLINE", "Server power status: OFF (cached)",
     "The server power status: OFF", "Server power status: OFF\nServer power status: OFF",
     "Server power status: OFF Server power status: ON", "racadm serveraction powerstatus"])
-def test_what_is_not_the_line_is_no_reading(answer):
+def test_other_output_is_not_a_reading(answer):
     with pytest.raises(BadResponse):
-        controller(answer).is_on()
+        make_bmc(answer).is_on()
 
 
 @pytest.mark.parametrize("answer, failure", [
@@ -61,12 +61,12 @@ def test_what_is_not_the_line_is_no_reading(answer):
     ("ERROR: the command was successfully parsed, but failed", PowerCommandRefused),
     ("ERROR: RAC1000: User does not have the required privilege.", PrivilegeTooLow),
     ("RAC0218: The maximum number of user sessions is reached", SessionsExhausted)])
-def test_what_an_answer_to_an_order_means(answer, failure):
+def test_reply_to_a_power_command_is_classified(answer, failure):
     if failure is None:
-        controller(answer).set_power(False)
+        make_bmc(answer).set_power(False)
         return
     with pytest.raises(failure) as caught:
-        controller(answer).set_power(False)
+        make_bmc(answer).set_power(False)
     assert answer in str(caught.value) and getattr(caught.value, "maybe_done", True)
 
 
@@ -77,7 +77,7 @@ def test_what_an_answer_to_an_order_means(answer, failure):
     ({"command_prompt": "("}, "regular expression"), ({"command_prompt": ".*"}, "empty line"),
     ({"username": "-oProxyCommand=x"}, "dash"), ({"ssh_options": "-oProxyCommand=x"}, "Proxy"),
     ({"ssh_options": "-F /tmp/config"}, "'-F' is not one of")])
-def test_what_would_be_unsafe_or_makes_no_sense_is_refused(texts, reason):
+def test_unsafe_or_invalid_option_is_refused(texts, reason):
     [problem] = settings(**texts).problems
     assert reason in problem
 
@@ -94,7 +94,7 @@ def test_options_of_ssh_are_known_ones_or_refused(text):
 REFUSED = "Unable to negotiate with 192.0.2.1 port 22: no matching "
 
 
-@pytest.mark.parametrize("said, failure, reason", [
+@pytest.mark.parametrize("stderr, failure, reason", [
     ("ssh: Could not resolve hostname idrac: Name or service not known", NameUnknown,
      "cannot resolve"),
     ("ssh: connect to host 192.0.2.1 port 22: Connection refused", BmcUnreachable, "refused"),
@@ -114,33 +114,33 @@ REFUSED = "Unable to negotiate with 192.0.2.1 port 22: no matching "
     ("command-line: line 0: Bad configuration option: iqd", BadResponse,
      "before the login: \"comm"),
     ("", BadResponse, "without a message")])
-def test_why_ssh_gave_up_is_told_from_its_words(said, failure, reason):
-    found = ssh.login_error(said + "\nTransferred: sent 3000, received 4000 bytes\n", settings())
-    assert type(found) is failure and reason in str(found), found
-    assert "timed out" not in str(found) and "192.0.2.1" in str(found) and found.remedy
+def test_ssh_error_is_classified(stderr, failure, reason):
+    error = ssh.login_error(stderr + "\nTransferred: sent 3000, received 4000 bytes\n", settings())
+    assert type(error) is failure and reason in str(error), error
+    assert "timed out" not in str(error) and "192.0.2.1" in str(error) and error.remedy
 
 
 @given(st.text(max_size=500), st.text(min_size=1, max_size=10))
 def test_a_quotation_is_one_short_line_without_the_secret(text, secret):
-    said = ssh.quoted(text + secret + text, secret)
-    assert said.isprintable() and len(said) <= 162
+    quoted = ssh.quoted(text + secret + text, secret)
+    assert quoted.isprintable() and len(quoted) <= 162
     if not set(secret) & set('*". '):
-        assert secret not in said
+        assert secret not in quoted
 
 
 @given(st.text(max_size=200))
-def test_no_noise_is_a_reading(text):
+def test_random_text_is_not_a_reading(text):
     try:
-        controller(text).is_on()
+        make_bmc(text).is_on()
     except FencingFailed as failure:
         assert str(failure).isprintable()
     else:
         assert "server power status" in text.lower()
 
 
-def test_a_flood_of_words_that_begin_a_known_text_is_judged_at_once():
-    """Half of it took 6 s, in which no watchdog of Python's could speak."""
+def test_patterns_are_fast_on_repeated_prefixes():
+    """Half of this input once took 6 s, during which no Python signal handler could run."""
     flood = "limit already " * 10000
-    begun = time.monotonic()
+    started = time.monotonic()
     assert not ssh.SESSIONS.search(flood) and not fence_racadm._ALREADY.search(flood)
-    assert time.monotonic() - begun < 5
+    assert time.monotonic() - started < 5

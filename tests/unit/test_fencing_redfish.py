@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a Redfish service answers and what it means: only one PowerState is off."""
+"""Interpreting the responses of a Redfish service. Only one PowerState counts as off."""
 
 from __future__ import annotations
 
@@ -21,19 +21,19 @@ SYSTEM = {"@odata.type": "#ComputerSystem.v1_20_0.ComputerSystem", "PowerState":
 
 
 class RedfishConnection:
-    """Answers as planned, one request after the other."""
+    """A connection that returns the given responses in order."""
 
     def __init__(self, *answers):
         self.answers = list(answers)
-        self.asked = []
+        self.requests = []
 
     def request(self, method, path, content=None, headers={}):
-        self.asked.append((method, path, *(content or {}).values()))
+        self.requests.append((method, path, *(content or {}).values()))
         status, body, *more = self.answers.pop(0)
-        found = Message()
+        response_headers = Message()
         for name, value in (more[0] if more else {}).items():
-            found[name] = value
-        return RedfishResponse(status, found, body)
+            response_headers[name] = value
+        return RedfishResponse(status, response_headers, body)
 
     def begin_closing(self):
         pass
@@ -42,7 +42,7 @@ class RedfishConnection:
         pass
 
 
-def controller(*answers):
+def make_bmc(*answers):
     settings = FenceSettings(fence_bmc_redfish.AGENT, {
         "ip": "192.0.2.1", "username": "fencing", "password": "x", "systems_uri": "/system"})
     with pytest.MonkeyPatch.context() as patch:
@@ -54,64 +54,64 @@ def controller(*answers):
 @pytest.mark.parametrize("state, is_on", [
     ("On", True), ("Off", False), ("PoweringOn", True), ("PoweringOff", True), ("Paused", True)])
 def test_every_state_of_the_standard_is_known(state, is_on):
-    assert controller((200, {**SYSTEM, "PowerState": state})).is_on() is is_on
+    assert make_bmc((200, {**SYSTEM, "PowerState": state})).is_on() is is_on
 
 
 @pytest.mark.parametrize("state", [None, "", "off", "OFF", " Off", "Unknown", 0, False, [], ["Off"],
                                    {"Off": "Off"}])
-def test_nothing_else_is_a_reading(state):
+def test_other_states_are_not_a_reading(state):
     with pytest.raises(BadResponse, match="does not report the power state") as failed:
-        controller((200, {**SYSTEM, "PowerState": state})).is_on()
+        make_bmc((200, {**SYSTEM, "PowerState": state})).is_on()
     assert failed.value.transient
 
 
-def test_a_chassis_is_no_system():
+def test_chassis_is_not_a_system():
     with pytest.raises(FencingFailed, match="expected a ComputerSystem"):
-        controller((200, {"@odata.type": "#Chassis.v1_0_0.Chassis", "PowerState": "Off"}))
+        make_bmc((200, {"@odata.type": "#Chassis.v1_0_0.Chassis", "PowerState": "Off"}))
 
 
 @pytest.mark.parametrize("collection, reason", [
     ({"Members": []}, "lists no system"), ({"Members": None}, "lists no system"),
     ({"Members": [{"@odata.id": "/a"}, {"@odata.id": "/b"}]}, "several systems: /a, /b"),
     ({"Members": [{"@odata.id": "/a"}], "Members@odata.nextLink": "/2"}, "several systems: /a")])
-def test_only_a_collection_of_one_has_the_node(collection, reason):
+def test_collection_must_have_exactly_one_system(collection, reason):
     with pytest.raises(FencingFailed, match=reason):
-        controller((200, collection))
+        make_bmc((200, collection))
 
 
-@pytest.mark.parametrize("body, said", [
+@pytest.mark.parametrize("body, message", [
     ({"error": {"@Message.ExtendedInfo": [{"Message": "No.\n  Never."}]}}, r"No\. Never \(HTTP"),
     ({"error": {"@Message.ExtendedInfo": [{"MessageId": "iLO.No"}]}}, r"iLO\.No \(HTTP 400"),
     ({"@Message.ExtendedInfo": [{"Message": "No"}]}, r"No \(HTTP 400"),
     ({"error": {"message": "No"}}, r"No \(HTTP 400"), ({"error": "No"}, "HTTP 400"),
     ({"error": {"@Message.ExtendedInfo": {}}}, "HTTP 400"), ({}, "HTTP 400"),
     ({"error": {"message": "x" * 5000}}, r"x{160}\.\.\. \(")])
-def test_a_refusal_is_quoted_however_it_is_wrapped(body, said):
-    with pytest.raises(PowerCommandRefused, match=f"refused ForceOff: {said}") as refused:
-        controller((200, SYSTEM), (400, body)).set_power(False)
+def test_a_refusal_is_quoted_however_it_is_wrapped(body, message):
+    with pytest.raises(PowerCommandRefused, match=f"refused ForceOff: {message}") as refused:
+        make_bmc((200, SYSTEM), (400, body)).set_power(False)
     assert refused.value.maybe_done
 
 
 @pytest.mark.parametrize("status, kind, transient", [
     (403, PrivilegeTooLow, False), (401, SessionLost, True), (404, FencingFailed, False),
     (500, FencingFailed, True), (503, FencingFailed, True), (429, FencingFailed, True)])
-def test_what_may_pass_is_tried_again(status, kind, transient):
+def test_transient_errors_are_marked_for_retry(status, kind, transient):
     with pytest.raises(kind) as failed:
-        controller((200, SYSTEM), (status, {})).set_power(False)
+        make_bmc((200, SYSTEM), (status, {})).set_power(False)
     assert failed.value.transient is transient
 
 
-def test_a_redirect_is_followed_at_the_same_controller():
-    bmc = controller((308, {}, {"Location": "https://198.51.100.7/system/"}), (200, SYSTEM))
-    assert bmc._connection.asked == [("GET", "/system"), ("GET", "/system/")]
+def test_redirect_is_followed_on_the_same_bmc():
+    bmc = make_bmc((308, {}, {"Location": "https://198.51.100.7/system/"}), (200, SYSTEM))
+    assert bmc._connection.requests == [("GET", "/system"), ("GET", "/system/")]
 
 
-def test_a_redirect_without_an_end():
+def test_endless_redirect_fails():
     with pytest.raises(BadResponse, match="too many times"):
-        controller(*[(308, {}, {"Location": "/system"})] * 9)
+        make_bmc(*[(308, {}, {"Location": "/system"})] * 9)
 
 
 @pytest.mark.parametrize("text", ["", "ab", "g" * 64, "ab" * 33, f"{'ab' * 32} x", ","])
-def test_what_is_no_fingerprint_is_refused(text):
+def test_invalid_fingerprint_is_refused(text):
     with pytest.raises(Invalid, match="64 hexadecimal digits"):
         fence_bmc_redfish._parse_fingerprints(text)

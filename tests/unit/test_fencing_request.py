@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""stdin and the command line: as fence_ipmilan reads them, without what it loses or shows."""
+"""Parsing stdin and the command line as fence_ipmilan does, without losing or leaking values."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ OPTIONS = fence_ipmi.AGENT.options
 
 
 def lines(text: bytes) -> Dict[str, str]:
-    """Return what stdin means."""
+    """Return the options parsed from stdin."""
     return request.from_lines(text, OPTIONS).texts
 
 
 def words(*arguments: str) -> Dict[str, str]:
-    """Return what the command line means."""
+    """Return the options parsed from the command line."""
     return request.from_arguments(arguments, OPTIONS).texts
 
 
@@ -33,11 +33,11 @@ def test_a_password_arrives_as_it_was_sent(password: str) -> None:
     assert words(f"--password={password}")["password"] == password
     assert words("-p", password)["password"] == password
     node = Node()
-    said = call(node, {**GOOD, "action": "status", "password": password})
-    assert said.code == 0 and node.passwords == [password]
+    result = call(node, {**GOOD, "action": "status", "password": password})
+    assert result.code == 0 and node.passwords == [password]
 
 
-def test_a_password_that_is_no_utf_8_arrives_byte_by_byte() -> None:
+def test_non_utf_8_password_arrives_unchanged() -> None:
     text = lines(b"password=\xfcber\xff\n")["password"]
     assert text.encode("utf-8", "surrogateescape") == b"\xfcber\xff"
 
@@ -47,7 +47,7 @@ def test_a_password_that_is_no_utf_8_arrives_byte_by_byte() -> None:
     (b'password="a"b"', 'a"b'), (b'password=""', ""), (b'password="a" ', "a"),
     (b'password= "a"', ' "a"'), (b'  password="a"', "a"), (b'password="a"\r', "a"),
     (b'password=a\r', "a"), (b'password="a', '"a')])
-def test_a_value_in_double_quotes_is_what_is_between_them(text: bytes, value: str) -> None:
+def test_double_quotes_around_a_value_are_removed(text: bytes, value: str) -> None:
     assert lines(text)["password"] == value
 
 
@@ -55,40 +55,40 @@ def test_a_value_in_double_quotes_is_what_is_between_them(text: bytes, value: st
     b"ip=192.0.2.7", b"ip= 192.0.2.7 ", b"\tip=192.0.2.7", b'ip="192.0.2.7"', b"ip=192.0.2.7\r\n",
     b"ipaddr=192.0.2.7", b"ip = 192.0.2.7", b"ip=192.0.2.6\nip=192.0.2.7",
     b"ipaddr=192.0.2.6\nip=192.0.2.7", b"#ip=192.0.2.6\n\n  # ip=1\nip=192.0.2.7"])
-def test_a_line_is_read_as_it_was_meant(text: bytes) -> None:
+def test_whitespace_comments_and_old_names_are_handled(text: bytes) -> None:
     assert lines(text) == {"ip": "192.0.2.7"}
 
 
-def test_a_dash_and_an_underscore_are_one_letter_in_a_name() -> None:
+def test_dash_and_underscore_are_equivalent_in_a_name() -> None:
     for name in ("power_timeout", "power-timeout"):
         assert lines(f"{name}=30".encode()) == {"power_timeout": "30"}
         assert words(f"--{name}=30") == {"power_timeout": "30"}
 
 
-def test_the_last_of_several_wins_and_the_log_names_the_option_only() -> None:
-    given = request.from_lines(b"password=first\npassword=second\n", OPTIONS)
-    assert given.texts == {"password": "second"}
-    assert len(given.notes) == 1 and "option password" in given.notes[0]
-    assert "first" not in given.notes[0] and "second" not in given.notes[0]
+def test_last_duplicate_wins_and_no_value_is_logged() -> None:
+    parsed = request.from_lines(b"password=first\npassword=second\n", OPTIONS)
+    assert parsed.texts == {"password": "second"}
+    assert len(parsed.notes) == 1 and "option password" in parsed.notes[0]
+    assert "first" not in parsed.notes[0] and "second" not in parsed.notes[0]
 
 
 @pytest.mark.parametrize("line", [
     "pasword=hunter2hunter2", "hunter2hunter2", "my hunter2hunter2=x", "=hunter2hunter2",
     "hunter2hunter2hunter2hunter2hunter2=x", "pcmk_host_list=hunter2hunter2"])
-def test_an_unknown_line_is_ignored_and_logged_without_anything_secret(line: str) -> None:
+def test_unknown_line_is_ignored_and_not_logged_in_full(line: str) -> None:
     node = Node()
-    said = call(node, stdin=("\n".join([*(f"{k}={v}" for k, v in GOOD.items()), "action=status",
-                                        "verbose=1", line])).encode())
-    assert said.code == 0
-    assert "hunter2" not in said.everything
-    assert "unknown and ignored" in said.logged and "line 6" in said.logged
+    result = call(node, stdin=("\n".join([*(f"{k}={v}" for k, v in GOOD.items()), "action=status",
+                                          "verbose=1", line])).encode())
+    assert result.code == 0
+    assert "hunter2" not in result.everything
+    assert "unknown and ignored" in result.logged and "line 6" in result.logged
     if line.startswith("pasword"):
-        assert "pasword" in said.logged
+        assert "pasword" in result.logged
 
 
-def test_the_name_of_the_node_is_no_unknown_option() -> None:
-    given = request.from_lines(b"nodename=bob\nplug=bob\n", OPTIONS)
-    assert given.nodename == "bob" and given.notes == [] and given.texts == {"plug": "bob"}
+def test_nodename_is_not_an_unknown_option() -> None:
+    parsed = request.from_lines(b"nodename=bob\nplug=bob\n", OPTIONS)
+    assert parsed.nodename == "bob" and parsed.notes == [] and parsed.texts == {"plug": "bob"}
 
 
 def test_a_password_line_without_its_equals_sign_is_refused() -> None:
@@ -108,20 +108,20 @@ def test_endless_input_is_refused() -> None:
     ("--ip", "192.0.2.7", "--username", "fencer", "--password", "x", "--action", "off"),
     ("--ip=192.0.2.7", "--user=fencer", "--password=x", "--act=off"),
     ("--ipaddr=192.0.2.7", "--login=fencer", "--passwd=x", "-o", "on", "-o", "off")])
-def test_the_command_line_has_the_ways_of_getopt(arguments: str) -> None:
+def test_command_line_follows_getopt(arguments: str) -> None:
     assert words(*arguments) == {"ip": "192.0.2.7", "username": "fencer", "password": "x",
                                  "action": "off"}
 
 
-def test_letters_may_be_bundled_and_the_last_may_have_a_value() -> None:
+def test_short_options_can_be_bundled() -> None:
     assert words("-vPa", "192.0.2.7") == {"verbose": "1", "lanplus": "1", "ip": "192.0.2.7"}
     assert words("-vvqCthree") == {"verbose": "1", "quiet": "1", "cipher": "three"}
 
 
-def test_no_letter_and_no_name_means_two_options() -> None:
+def test_flags_and_names_are_unique() -> None:
     for agent in (fence_ipmi.AGENT, fence_racadm.AGENT):
-        letters = [option.flag for option in agent.options if option.flag]
-        assert len(letters) == len(set(letters))
+        flags = [option.flag for option in agent.options if option.flag]
+        assert len(flags) == len(set(flags))
         names = [name for option in agent.options for name in (option.name, *option.obsoletes)]
         assert len(names) == len(set(names))
 
@@ -133,39 +133,39 @@ def test_no_letter_and_no_name_means_two_options() -> None:
     (("--colour=1",), "unknown option"),
     (("--i=1",), "is ambiguous"), (("--ip",), "requires a value"), (("-a",), "requires a value"),
     (("-n", "1"), "no plugs"), (("--=x",), "unknown option")])
-def test_a_command_line_that_cannot_be_meant_is_refused(arguments: tuple[str, ...],
-                                                        complaint: str) -> None:
+def test_invalid_command_line_is_refused(arguments: tuple[str, ...],
+                                         complaint: str) -> None:
     with pytest.raises(InvalidOption, match=complaint) as caught:
         words(*arguments)
     assert "\n" not in str(caught.value)
 
 
-def test_a_refused_argument_is_not_shown_because_it_may_be_a_password() -> None:
+def test_refused_argument_is_hidden_like_a_password() -> None:
     for arguments in (("hunter2",), ("-p", "x", "hunter2"), ("--hunter2 is it=1",)):
         with pytest.raises(InvalidOption) as caught:
             words(*arguments)
         assert "hunter2" not in str(caught.value)
 
 
-def test_a_password_on_the_command_line_is_taken_and_complained_about_without_it() -> None:
+def test_password_on_the_command_line_works_with_a_warning() -> None:
     node = Node()
-    said = call(node, arguments=("-a", "192.0.2.7", "-p", "hunter2", "-o", "status"))
-    assert said.code == 0 and node.passwords == ["hunter2"]
-    assert "WARNING: option password is on the command line" in said.logged
-    assert "hunter2" not in said.everything
+    result = call(node, arguments=("-a", "192.0.2.7", "-p", "hunter2", "-o", "status"))
+    assert result.code == 0 and node.passwords == ["hunter2"]
+    assert "WARNING: option password is on the command line" in result.logged
+    assert "hunter2" not in result.everything
 
 
-def test_a_plug_is_taken_on_the_command_line_with_port_as_ip() -> None:
+def test_plug_argument_is_accepted_with_port_as_ip() -> None:
     assert words("--port-as-ip", "-n", "192.0.2.7")["plug"] == "192.0.2.7"
     node = Node()
-    said = call(node, arguments=("--port-as-ip", "-n", "192.0.2.8", "-o", "status", "-v"))
-    assert said.code == 0 and "ip=192.0.2.8" in said.logged
+    result = call(node, arguments=("--port-as-ip", "-n", "192.0.2.8", "-o", "status", "-v"))
+    assert result.code == 0 and "ip=192.0.2.8" in result.logged
 
 
 def test_plug_is_the_address_with_port_as_ip_on_stdin_too() -> None:
     node = Node()
-    said = call(node, {**GOOD, "action": "status", "plug": "192.0.2.9", "port_as_ip": "1",
-                       "nodename": "bob"})
-    assert said.code == 0 and "ip=192.0.2.9" in said.logged
-    said = call(node, {**GOOD, "action": "status", "plug": "192.0.2.9", "port_as_ip": "0"})
-    assert said.code == 0 and "ip=192.0.2.7" in said.logged
+    result = call(node, {**GOOD, "action": "status", "plug": "192.0.2.9", "port_as_ip": "1",
+                         "nodename": "bob"})
+    assert result.code == 0 and "ip=192.0.2.9" in result.logged
+    result = call(node, {**GOOD, "action": "status", "plug": "192.0.2.9", "port_as_ip": "0"})
+    assert result.code == 0 and "ip=192.0.2.7" in result.logged

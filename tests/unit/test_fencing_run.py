@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Actions, exit codes, reasons, the log's one line, the right node, values that cannot be right."""
+"""Running a fence agent: actions, exit codes, reasons, the log line, and checks of options."""
 
 from __future__ import annotations
 
@@ -23,64 +23,64 @@ HERE = os.uname().nodename
 @pytest.mark.parametrize("is_on, action, code, stdout", [
     (True, "status", 0, "Status: ON\n"), (False, "status", 2, "Status: OFF\n"),
     (True, "monitor", 0, ""), (False, "monitor", 0, "")])
-def test_what_only_looks_reads_once_and_ends_as_pacemaker_expects(
+def test_status_and_monitor_read_once(
         is_on: bool, action: str, code: int, stdout: str) -> None:
     node = Node(is_on)
-    said = call(node, {**GOOD, "action": action})
-    assert (said.code, said.stdout, said.stderr) == (code, stdout, "")
+    result = call(node, {**GOOD, "action": action})
+    assert (result.code, result.stdout, result.stderr) == (code, stdout, "")
     assert node.names() == ["login", "read", "close"]
 
 
 @pytest.mark.parametrize("action", ["status", "monitor", "on", "off", "reboot"])
-def test_a_controller_that_cannot_be_asked_is_one_failure_with_one_reason(action: str) -> None:
+def test_failed_login_gives_one_reason(action: str) -> None:
     node = Node()
     node.login_failures = [failures.LoginRefused("192.0.2.7 does not know the user fencer",
                                                  remedy="check username")]
-    said = call(node, {**GOOD, "action": action})
-    assert (said.code, said.stdout) == (1, "")
-    assert said.stderr == "192.0.2.7 does not know the user fencer; check username\n"
-    assert 'result=failed' in said.logged and "LoginRefused" not in said.everything
+    result = call(node, {**GOOD, "action": action})
+    assert (result.code, result.stdout) == (1, "")
+    assert result.stderr == "192.0.2.7 does not know the user fencer; check username\n"
+    assert 'result=failed' in result.logged and "LoginRefused" not in result.everything
 
 
-def test_blanks_around_a_refused_password_are_mentioned_because_fence_ipmilan_loses_them() -> None:
+def test_spaces_around_a_refused_password_are_mentioned() -> None:
     for password, mentioned in (("trail ", True), (" lead", True), ("in side", False)):
         node = Node()
         node.login_failures = [failures.LoginRefused("192.0.2.7 does not take the password")]
-        said = off(node, password=password)
-        assert ("spaces around" in said.stderr) is mentioned \
-            and password.strip() not in said.stderr
+        result = off(node, password=password)
+        assert ("spaces around" in result.stderr) is mentioned \
+            and password.strip() not in result.stderr
 
 
 @pytest.mark.parametrize("action", ["diag", "cycle", "list", "", "off\u00a0", "enable", "stop"])
-def test_an_unknown_action_is_said_in_the_words_that_pacemaker_knows(action: str) -> None:
+def test_unknown_action_has_the_wording_pacemaker_expects(action: str) -> None:
     node = Node()
-    said = call(node, {**GOOD, "action": action})
-    assert said.code == (0 if action.strip() == "off" else 1)
-    if said.code:
-        assert said.stderr.startswith("unrecognised action") and node.events == []
+    result = call(node, {**GOOD, "action": action})
+    assert result.code == (0 if action.strip() == "off" else 1)
+    if result.code:
+        assert result.stderr.startswith("unrecognised action") and node.events == []
 
 
 def test_the_log_has_one_line_with_the_time_of_each_phase() -> None:
     node = Node()
-    said = off(node)
-    (line,) = said.logged.splitlines()
+    result = off(node)
+    (line,) = result.logged.splitlines()
     assert re.fullmatch(
         r"INFO: action=off node=bob ip=192\.0\.2\.7 result=ok login=0\.010 order=0\.010 "
         r"verify=0\.520 close=0\.000 total=0\.540 logins=1 orders=1 reads=2 found=on", line), line
 
 
-def test_the_log_tells_a_power_cut_from_a_hang() -> None:
+def test_log_distinguishes_a_power_cut_from_a_hang() -> None:
     node = Node()
     node.is_on = False
     assert off(node).logged.endswith(" found=off\n")
 
 
-def test_the_line_of_a_monitor_is_for_debugging_as_there_is_one_a_minute() -> None:
+def test_monitor_logs_at_debug_level() -> None:
     node = Node()
     assert call(node, {**GOOD, "action": "monitor"}).logged.startswith("DEBUG: action=monitor ")
 
 
-def test_verbose_has_on_stderr_what_is_logged_and_quiet_has_nothing() -> None:
+def test_verbose_logs_to_stderr_and_quiet_prints_nothing() -> None:
     node = Node()
     assert off(node, verbose="1").stderr.startswith("INFO: action=off ")
     for more in ({"verbose_level": "2"}, {"verbose": "on", "quiet": "1"}):
@@ -91,24 +91,24 @@ def test_verbose_has_on_stderr_what_is_logged_and_quiet_has_nothing() -> None:
     assert (off(failing, quiet="1").code, off(failing, quiet="1").stderr) == (1, "")
 
 
-def test_a_file_for_debugging_gets_what_is_logged_and_cannot_spoil_the_result(
+def test_debug_file_gets_the_log_and_cannot_fail_the_action(
         tmp_path: Path) -> None:
     path = tmp_path / "debug"
     assert off(Node(), debug_file=str(path)).code == 0
     assert "action=off node=bob" in path.read_text() and path.stat().st_mode & 0o077 == 0
     assert GOOD["password"] not in path.read_text()
     for bad in (tmp_path, tmp_path / "no/such"):
-        said = off(Node(), debug=str(bad))
-        assert said.code == 0 and "cannot write to" in said.logged
+        result = off(Node(), debug=str(bad))
+        assert result.code == 0 and "cannot write to" in result.logged
 
 
 @pytest.mark.parametrize("name", ["timeout", "Timed Out", "power_timeout"])
-def test_only_a_timeout_has_the_words_by_which_pacemaker_knows_one(name: str) -> None:
+def test_only_a_real_timeout_mentions_a_timeout(name: str) -> None:
     node = Node()
     node.login_failures = [failures.LoginRefused(f"192.0.2.7 said {name}")]
-    said = off(node)
-    assert said.code == 1 and "192.0.2.7 said" in said.stderr
-    assert "timeout" not in said.stderr.lower() and "timed out" not in said.stderr.lower()
+    result = off(node)
+    assert result.code == 1 and "192.0.2.7 said" in result.stderr
+    assert "timeout" not in result.stderr.lower() and "timed out" not in result.stderr.lower()
     assert "timed out" in str(_time_up(Node()))
 
 
@@ -123,24 +123,24 @@ def _time_up(node: Node) -> FenceTimedOut:
 @pytest.mark.parametrize("error", [ValueError("x"), OSError(5, "I/O"), MemoryError(), KeyError(),
                                    RecursionError("deep"), KeyboardInterrupt(), SystemExit(0),
                                    UnicodeDecodeError("utf-8", b"\xff", 0, 1, "bad")])
-def test_a_defect_is_a_failure_with_one_line_and_no_traceback(error: BaseException) -> None:
+def test_internal_error_gives_one_line_and_no_traceback(error: BaseException) -> None:
     node = Node()
 
     def fail() -> None:
         raise error
     node.after = fail
-    said = off(node)
-    assert (said.code, said.stdout) == (1, "")
-    assert said.stderr.count("\n") == 1 and "Traceback" not in said.stderr
-    assert len(said.stderr) > 20
+    result = off(node)
+    assert (result.code, result.stdout) == (1, "")
+    assert result.stderr.count("\n") == 1 and "Traceback" not in result.stderr
+    assert len(result.stderr) > 20
 
 
 def test_a_secret_that_a_device_repeats_is_hidden() -> None:
     node = Node()
     node.login_failures = [failures.LoginRefused("192.0.2.7 said: horse battery? no")]
-    said = off(node)
-    assert "192.0.2.7 said: (secret)? no" in said.stderr
-    assert "horse battery" not in said.everything
+    result = off(node)
+    assert "192.0.2.7 said: (secret)? no" in result.stderr
+    assert "horse battery" not in result.everything
     node = Node()
 
     def fail() -> None:
@@ -149,61 +149,61 @@ def test_a_secret_that_a_device_repeats_is_hidden() -> None:
     assert "horse battery" not in off(node).everything
 
 
-def test_a_user_that_was_given_by_another_name_is_said_to_be_missing() -> None:
+def test_misnamed_user_option_is_reported() -> None:
     node = Node()
-    node.login_failures = [failures.LoginRefused("192.0.2.7 takes nobody without a name")]
-    said = call(node, {"ip": "192.0.2.7", "user": "root", "passwd": "calvin", "action": "off"})
-    assert "username is not set; unknown and ignored: user" in said.stderr
+    node.login_failures = [failures.LoginRefused("192.0.2.7 requires a user name")]
+    result = call(node, {"ip": "192.0.2.7", "user": "root", "passwd": "calvin", "action": "off"})
+    assert "username is not set; unknown and ignored: user" in result.stderr
 
 
-def test_a_device_that_answers_for_every_node_is_said_when_the_fencer_asks() -> None:
-    given = {**GOOD, "action": "status", "nodename": "bob"}
-    assert "every node" in call(Node(), given).logged
-    assert "every node" not in call(Node(), {**given, "node": "bob"}).logged
-    assert "every node" not in call(Node(), given, environment={}).logged
+def test_device_without_node_is_logged_for_the_fencer() -> None:
+    options = {**GOOD, "action": "status", "nodename": "bob"}
+    assert "every node" in call(Node(), options).logged
+    assert "every node" not in call(Node(), {**options, "node": "bob"}).logged
+    assert "every node" not in call(Node(), options, environment={}).logged
 
 
-def test_hiding_a_short_secret_does_not_tell_it() -> None:
+def test_hiding_a_short_secret_does_not_reveal_it() -> None:
     node = Node()
     node.login_failures = [failures.LoginRefused("the administrator said admin, not adm")]
-    said = off(node, password="admin")
-    assert said.stderr == "the administrator said (secret), not adm\n"
+    result = off(node, password="admin")
+    assert result.stderr == "the administrator said (secret), not adm\n"
 
 
 # The right node
 
 
 @pytest.mark.parametrize("action", ["on", "off", "reboot", "status"])
-def test_no_action_that_concerns_a_node_is_done_for_another_one(action: str) -> None:
+def test_action_for_another_node_is_refused(action: str) -> None:
     node = Node()
-    said = call(node, {**GOOD, "action": action, "node": "alice", "nodename": "bob",
-                       "plug": "bob"})
-    assert said.code == 1 and node.events == []
-    assert "alice" in said.stderr and "bob" in said.stderr
+    result = call(node, {**GOOD, "action": action, "node": "alice", "nodename": "bob",
+                         "plug": "bob"})
+    assert result.code == 1 and node.events == []
+    assert "alice" in result.stderr and "bob" in result.stderr
 
 
 @pytest.mark.parametrize("nodename", ["", "bob", "BOB"])
-def test_the_right_node_in_any_case_of_letters_is_acted_on(nodename: str) -> None:
+def test_node_name_is_case_insensitive(nodename: str) -> None:
     node = Node()
     assert call(node, {**GOOD, "action": "off", "node": "Bob", "nodename": nodename}).code == 0
 
 
-def test_an_empty_name_of_the_node_is_refused_because_it_would_let_every_node_through() -> None:
+def test_empty_node_option_is_refused() -> None:
     node = Node()
-    said = call(node, {**GOOD, "action": "off", "node": "", "nodename": "bob"})
-    assert said.code == 1 and "option node" in said.stderr and node.events == []
+    result = call(node, {**GOOD, "action": "off", "node": "", "nodename": "bob"})
+    assert result.code == 1 and "option node" in result.stderr and node.events == []
 
 
-@pytest.mark.parametrize("given", [{"node": HERE}, {"nodename": HERE}, {"node": HERE.upper()}])
+@pytest.mark.parametrize("options", [{"node": HERE}, {"nodename": HERE}, {"node": HERE.upper()}])
 @pytest.mark.parametrize("action", ["off", "reboot"])
-def test_by_hand_nobody_switches_off_the_node_on_which_he_sits(action: str,
-                                                               given: Dict[str, str]) -> None:
+def test_manual_call_cannot_power_off_the_local_node(action: str,
+                                                     options: Dict[str, str]) -> None:
     for environment in ({}, {"PCMK_service": "stonith_admin"}):
         node = Node()
-        said = call(node, {**GOOD, "action": action, **given}, environment=environment)
-        assert said.code == 1 and "by hand" in said.stderr and node.events == []
+        result = call(node, {**GOOD, "action": action, **options}, environment=environment)
+        assert result.code == 1 and "by hand" in result.stderr and node.events == []
     node = Node()
-    assert call(node, {**GOOD, "action": action, **given}, environment=FENCER).code == 0
+    assert call(node, {**GOOD, "action": action, **options}, environment=FENCER).code == 0
 
 
 @pytest.mark.parametrize("name, hostname, same", [
@@ -227,35 +227,35 @@ def test_a_machine_is_known_with_and_without_its_domain(name: str, hostname: str
     {"verbose": "2"}, {"verbose": "0"}, {"lanplus": "y"}, {"debug": "1"}, {"debug_file": "log"},
     {"login_timeout": "7200"}, {"power_timeout": "86400"}, {"retry_on": "-1"}, {"delay": "-1"},
     {"power_wait": "-2"}, {"shell_timeout": "99999"}, {"stonith_status_sleep": "2"}])
-def test_what_is_harmless_in_a_definition_for_fence_ipmilan_keeps_no_node_from_being_fenced(
+def test_harmless_fence_ipmilan_options_allow_fencing(
         more: Dict[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     node = Node()
-    said = call(node, {**GOOD, **more, "action": "off"})
-    assert (said.code, said.stdout, node.is_on) == (0, "Success: Powered OFF\n", False)
-    assert bool(said.stderr) == (more.get("verbose") == "2")
+    result = call(node, {**GOOD, **more, "action": "off"})
+    assert (result.code, result.stdout, node.is_on) == (0, "Success: Powered OFF\n", False)
+    assert bool(result.stderr) == (more.get("verbose") == "2")
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_relative_debug_file_is_said_and_an_immense_slowness_is_an_hour() -> None:
-    said = call(Node(), {**GOOD, "debug": "1", "action": "off"})
-    assert "option debug_file is ignored" in said.everything
+def test_relative_debug_file_is_ignored_and_timeout_is_capped() -> None:
+    result = call(Node(), {**GOOD, "debug": "1", "action": "off"})
+    assert "option debug_file is ignored" in result.everything
     settings = FenceSettings(fence_ipmi.AGENT, {"ip": "192.0.2.7", "power_timeout": "86400"})
     assert settings["power_timeout"] == 3600
 
 
-def test_a_person_at_a_terminal_is_told_what_is_waited_for(
+def test_terminal_user_gets_a_hint(
         monkeypatch: pytest.MonkeyPatch) -> None:
     assert "terminal" not in call(Node(), {**GOOD, "action": "status"}).everything
     monkeypatch.setattr(os, "isatty", lambda descriptor: descriptor == 0)
-    said = call(Node(), {**GOOD, "action": "status"})
-    assert (said.code, said.stdout) == (0, "Status: ON\n")
-    assert said.stderr.startswith("INFO: reading name=value lines from the terminal until ")
+    result = call(Node(), {**GOOD, "action": "status"})
+    assert (result.code, result.stdout) == (0, "Status: ON\n")
+    assert result.stderr.startswith("INFO: reading name=value lines from the terminal until ")
 
 
 def test_the_command_line_may_give_a_switch_a_value() -> None:
-    said = call(Node(), arguments=["-a", "192.0.2.7", "--lanplus=maybe", "-o", "status"])
-    assert said.code == 1 and "option lanplus" in said.stderr
+    result = call(Node(), arguments=["-a", "192.0.2.7", "--lanplus=maybe", "-o", "status"])
+    assert result.code == 1 and "option lanplus" in result.stderr
 
 
 @pytest.mark.parametrize("more, complaint", [
@@ -278,32 +278,32 @@ def test_the_command_line_may_give_a_switch_a_value() -> None:
     ({"password_file": "relative"}, "slash"), ({"password_script": "./x"}, "not executable"),
     ({"verbose_level": "very"}, "verbose_level"),
     ({"power_timeout": "-1"}, "time"), ({"verbose": "loud"}, "true")])
-def test_a_value_that_cannot_be_right_is_refused_with_its_option_before_anything_is_done(
+def test_invalid_value_is_refused_before_any_action(
         more: Dict[str, str], complaint: str) -> None:
     node = Node()
-    said = call(node, {**GOOD, **more, "action": "off"})
-    assert said.code == 1 and node.events == []
+    result = call(node, {**GOOD, **more, "action": "off"})
+    assert result.code == 1 and node.events == []
     (name,) = more
-    assert complaint in said.stderr, said.stderr
-    assert name.replace("timeout", "time-out") in said.stderr or name in said.stderr
-    assert len(said.stderr.splitlines()) == 1
+    assert complaint in result.stderr, result.stderr
+    assert name.replace("timeout", "time-out") in result.stderr or name in result.stderr
+    assert len(result.stderr.splitlines()) == 1
     if name in ("hexadecimal_kg", "password"):
-        assert more[name] not in said.everything
+        assert more[name] not in result.everything
 
 
-def test_bytes_that_are_no_utf_8_are_refused_in_everything_but_a_password() -> None:
+def test_invalid_utf_8_is_refused_except_in_a_password() -> None:
     for name in ("ip", "node", "username", "action", "privlvl", "delay"):
         node = Node()
-        said = call(node, stdin=b"ip=192.0.2.7\naction=status\n" + name.encode() + b"=\xff\xfe\n")
-        assert said.code == 1 and node.events == [] and "Traceback" not in said.everything
+        result = call(node, stdin=b"ip=192.0.2.7\naction=status\n" + name.encode() + b"=\xff\xfe\n")
+        assert result.code == 1 and node.events == [] and "Traceback" not in result.everything
 
 
 @pytest.mark.parametrize("text, value", [
     ("192.0.2.7", "192.0.2.7"), ("2001:DB8::1", "2001:db8::1"), ("[2001:db8::1]", "2001:db8::1"),
     ("fe80::1%eth0", "fe80::1%eth0"), ("BMC-bob.example.com.", "bmc-bob.example.com"),
     ("bob_ipmi", "bob_ipmi"), ("::ffff:127.0.0.1", "::ffff:127.0.0.1"), ("localhost", "localhost")])
-def test_an_address_is_taken_in_all_the_ways_in_which_people_write_it(text: str,
-                                                                      value: str) -> None:
+def test_address_is_accepted_in_every_notation(text: str,
+                                               value: str) -> None:
     assert values.parse_address(text) == value
 
 
@@ -311,29 +311,29 @@ def test_an_address_is_taken_in_all_the_ways_in_which_people_write_it(text: str,
     "fe80::1%", "192.0.2.7%eth0", "fe80::1%a/b", "::1::", "a..b", "-a", "a-", "[::1", "a/b",
     "a:623", "bob ipmi", "$(reboot)", "bob;reboot", "", " ", "fe80::1%eth0 -X",
     "1" * 64 + ".example"])
-def test_what_is_no_address_is_refused(text: str) -> None:
+def test_invalid_address_is_refused(text: str) -> None:
     with pytest.raises(agent_values.Invalid):
         values.parse_address(text)
 
 
-def test_all_wrong_values_are_said_at_once() -> None:
-    said = call(Node(), {"action": "off", "delay": "x", "privlvl": "y", "method": "fly"})
+def test_all_invalid_values_are_reported_at_once() -> None:
+    result = call(Node(), {"action": "off", "delay": "x", "privlvl": "y", "method": "fly"})
     for name in ("ip", "delay", "privlvl", "method"):
-        assert f"option {name}:" in said.stderr
+        assert f"option {name}:" in result.stderr
 
 
-def test_what_has_no_effect_is_accepted_and_said_to_have_none() -> None:
-    idle = {"auth": "md5", "login_timeout": "9", "shell_timeout": "9", "retry_on": "3",
-            "disable_timeout": "true", "stonith_status_sleep": "2", "plug_separator": ";",
-            "ipmitool_path": "/opt/ipmitool", "ipmitool_timeout": "4", "use_sudo": "1",
-            "sudo_path": "/usr/bin/sudo"}
-    said = off(Node(), **idle)
-    assert said.code == 0 and said.stderr == ""
-    for name in idle:
-        assert f"INFO: {name} has no effect: " in said.logged
-    said = call(Node(), {**GOOD, **idle, "action": "validate-all"})
-    for name in idle:
-        assert f"WARNING: {name} has no effect: " in said.stderr
+def test_option_without_effect_is_accepted_and_logged() -> None:
+    unused = {"auth": "md5", "login_timeout": "9", "shell_timeout": "9", "retry_on": "3",
+              "disable_timeout": "true", "stonith_status_sleep": "2", "plug_separator": ";",
+              "ipmitool_path": "/opt/ipmitool", "ipmitool_timeout": "4", "use_sudo": "1",
+              "sudo_path": "/usr/bin/sudo"}
+    result = off(Node(), **unused)
+    assert result.code == 0 and result.stderr == ""
+    for name in unused:
+        assert f"INFO: {name} has no effect: " in result.logged
+    result = call(Node(), {**GOOD, **unused, "action": "validate-all"})
+    for name in unused:
+        assert f"WARNING: {name} has no effect: " in result.stderr
 
 
 def test_a_secret_is_never_a_plain_value() -> None:
@@ -349,10 +349,10 @@ def test_a_secret_is_never_a_plain_value() -> None:
 # validate-all
 
 
-def test_validate_all_takes_a_good_definition_and_asks_nobody() -> None:
+def test_validate_all_does_not_contact_the_bmc() -> None:
     node = Node()
-    said = call(node, {**GOOD, "node": "bob", "action": "validate-all"})
-    assert (said.code, said.stdout, said.stderr) == (0, "", "") and node.events == []
+    result = call(node, {**GOOD, "node": "bob", "action": "validate-all"})
+    assert (result.code, result.stdout, result.stderr) == (0, "", "") and node.events == []
 
 
 def test_validate_all_warns_of_a_name_that_cannot_be_resolved(
@@ -362,17 +362,18 @@ def test_validate_all_warns_of_a_name_that_cannot_be_resolved(
     def fail(*words: object) -> None:
         raise _socket.gaierror(-2, "Name or service not known")
     monkeypatch.setattr("_socket.getaddrinfo", fail)
-    said = call(Node(), {**GOOD, "node": "bob", "ip": "no.such.example", "action": "validate-all"})
-    assert said.code == 0
-    assert said.stderr.startswith("WARNING: option ip: cannot resolve no.such.example "
-                                  "on this node: Name or service not known; ")
+    result = call(Node(),
+                  {**GOOD, "node": "bob", "ip": "no.such.example", "action": "validate-all"})
+    assert result.code == 0
+    assert result.stderr.startswith("WARNING: option ip: cannot resolve no.such.example "
+                                    "on this node: Name or service not known; ")
 
 
-def test_validate_all_warns_without_a_node_and_is_silent_with_port_as_ip() -> None:
+def test_validate_all_warns_without_node_unless_port_as_ip() -> None:
     assert "option node is not set" in call(Node(), {**GOOD, "action": "validate-all"}).stderr
-    said = call(Node(), {"username": "x", "password": "y", "plug": "192.0.2.7", "port_as_ip": "1",
-                         "action": "validate-all"})
-    assert (said.code, said.stderr) == (0, "")
+    result = call(Node(), {"username": "x", "password": "y", "plug": "192.0.2.7", "port_as_ip": "1",
+                           "action": "validate-all"})
+    assert (result.code, result.stderr) == (0, "")
 
 
 @pytest.mark.parametrize("action", ["off", "validate-all"])
@@ -381,16 +382,16 @@ def test_a_missing_library_is_named_with_its_package(action: str) -> None:
         import module_that_is_not_there  # noqa: F401
     missing = failures.missing_library("module_that_is_not_there", caught.value)
     node = Node()
-    said = call(node, {**GOOD, "node": "bob", "action": action},
-                agent=agent_for(node, missing=missing))
-    assert said.code == 1 and node.events == []
-    assert "is not installed on this node; install the package python3-module" in said.stderr
+    result = call(node, {**GOOD, "node": "bob", "action": action},
+                  agent=agent_for(node, missing=missing))
+    assert result.code == 1 and node.events == []
+    assert "is not installed on this node; install the package python3-module" in result.stderr
 
 
 # Small parts
 
 
-def test_a_phase_that_comes_twice_adds_up_and_one_that_fails_counts() -> None:
+def test_repeated_and_failed_phases_are_counted() -> None:
     clock = Clock()
     phases = Phases(clock)
     for _ in range(2):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Passwords from a program and from a file, and that they go nowhere else."""
+"""Passwords are read from a program or a file, and are never shown."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ Program = Callable[..., str]
 
 @pytest.fixture
 def program(tmp_path: Path) -> Program:
-    """Return a function that makes a program out of lines of shell and returns its path."""
+    """Return a function that writes a shell script and returns its path."""
     def make(*lines: str, interpreter: str = "#!/bin/sh") -> str:
         path = tmp_path / f"program{len(list(tmp_path.iterdir()))}"
         path.write_text("\n".join([interpreter, *lines, ""]))
@@ -34,12 +34,12 @@ def program(tmp_path: Path) -> Program:
     ("sesame\\n", "sesame"), ("sesame", "sesame"), ("  two words \\n", "  two words "),
     ("sesame\\r\\n", "sesame"), ("sesame\\n\\n\\r\\n", "sesame"),
     ("\\303\\274ber\\n", "\u00fcber"), ("\\t\\n", "\t")])
-def test_the_one_line_that_a_program_prints_is_the_password_blanks_included(
+def test_program_output_is_the_password_including_spaces(
         program: Program, printed: str, password: str) -> None:
     assert secrets.from_program(program(f"printf '{printed}'"), Deadline(25)) == password
 
 
-def test_a_shell_runs_it_as_for_fence_ipmilan(tmp_path: Path) -> None:
+def test_password_script_runs_in_a_shell(tmp_path: Path) -> None:
     path = tmp_path / "passwords"
     path.write_text("alice sesame\nbob simsim\n")
     assert secrets.from_program(f"grep bob {path} | cut -d' ' -f2", Deadline(25)) == "simsim"
@@ -47,7 +47,7 @@ def test_a_shell_runs_it_as_for_fence_ipmilan(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["", " ", "relative/path", "./x", "/no/such"])
-def test_what_is_no_command_is_refused(text: str) -> None:
+def test_invalid_command_is_refused(text: str) -> None:
     with pytest.raises(FencingFailed, match="option password_script"):
         secrets.from_program(text, Deadline(25))
 
@@ -58,21 +58,21 @@ def test_what_is_no_command_is_refused(text: str) -> None:
     (("echo",), "no password"), (("printf 'sesame-hidden\\nb\\n'",), "more than one line"),
     (("printf 'sesame-hidden\\000'",), "NUL"),
     (("head -c 5000 /dev/zero | tr '\\0' a",), "more than")])
-def test_a_program_that_fails_is_a_failure_and_no_empty_password(
+def test_failed_program_does_not_give_an_empty_password(
         program: Program, lines: tuple[str, ...], complaint: str) -> None:
     path = program(*lines)
     node = Node()
-    said = call(node, {"ip": "192.0.2.7", "action": "off", "password_script": path})
-    assert said.code == 1 and complaint in said.stderr and path in said.stderr
-    assert "sesame-hidden" not in said.everything and node.events == []
+    result = call(node, {"ip": "192.0.2.7", "action": "off", "password_script": path})
+    assert result.code == 1 and complaint in result.stderr and path in result.stderr
+    assert "sesame-hidden" not in result.everything and node.events == []
 
 
-def test_a_program_that_hangs_leaves_half_of_the_time_for_the_controller(program: Program) -> None:
+def test_hanging_program_is_killed_after_half_the_time(program: Program) -> None:
     with pytest.raises(FencingFailed, match="did not finish within 0.1 s and was killed"):
         secrets.from_program(program("sleep 1000"), Deadline(0.2))
 
 
-def test_a_program_comes_before_a_password_as_it_does_for_fence_ipmilan() -> None:
+def test_program_overrides_the_password_option() -> None:
     node = Node()
     assert call(node, {"ip": "192.0.2.7", "action": "off", "password": "old",
                        "password_script": "/bin/echo new"}).code == 0
@@ -104,29 +104,29 @@ def test_the_one_line_of_a_file_is_the_password(tmp_path: Path, content: bytes,
 
 
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o620, 0o602, 0o777, 0o610])
-def test_a_file_that_others_can_touch_is_refused(tmp_path: Path, mode: int) -> None:
+def test_file_that_others_can_access_is_refused(tmp_path: Path, mode: int) -> None:
     path = tmp_path / "password"
     path.write_text("sesame-hidden\n")
     path.chmod(mode)
     for action in ("off", "validate-all"):
         node = Node()
-        said = call(node, {"ip": "192.0.2.7", "action": action, "password_file": str(path)})
-        assert said.code == 1 and f"{mode:04o}" in said.stderr and "chmod 0600" in said.stderr
-        assert node.events == [] and "sesame-hidden" not in said.everything
+        result = call(node, {"ip": "192.0.2.7", "action": action, "password_file": str(path)})
+        assert result.code == 1 and f"{mode:04o}" in result.stderr and "chmod 0600" in result.stderr
+        assert node.events == [] and "sesame-hidden" not in result.everything
 
 
-def test_a_file_of_somebody_else_is_refused(tmp_path: Path,
-                                            monkeypatch: pytest.MonkeyPatch) -> None:
+def test_file_of_another_user_is_refused(tmp_path: Path,
+                                         monkeypatch: pytest.MonkeyPatch) -> None:
     path = tmp_path / "password"
     path.write_text("sesame\n")
     path.chmod(0o600)
     real = os.fstat
 
-    def of_another(descriptor: int) -> os.stat_result:
+    def fstat_with_other_owner(descriptor: int) -> os.stat_result:
         state = list(real(descriptor))
         state[stat.ST_UID] = 4242
         return os.stat_result(state)
-    monkeypatch.setattr("os.fstat", of_another)
+    monkeypatch.setattr("os.fstat", fstat_with_other_owner)
     with pytest.raises(FencingFailed, match="4242"):
         secrets.from_file(str(path))
 
@@ -134,8 +134,8 @@ def test_a_file_of_somebody_else_is_refused(tmp_path: Path,
 @pytest.mark.parametrize("content, complaint", [
     (b"", "no password"), (b"\n", "no password"), (b"sesame-hidden\nb\n", "more than one line"),
     (b"sesame-hidden\0", "NUL"), (b"sesame-hidden" * 1000, "more than 4096")])
-def test_a_file_with_something_else_in_it_is_refused(tmp_path: Path, content: bytes,
-                                                     complaint: str) -> None:
+def test_file_with_invalid_content_is_refused(tmp_path: Path, content: bytes,
+                                              complaint: str) -> None:
     path = tmp_path / "password"
     path.write_bytes(content)
     path.chmod(0o600)
@@ -144,7 +144,7 @@ def test_a_file_with_something_else_in_it_is_refused(tmp_path: Path, content: by
     assert "sesame" not in str(caught.value)
 
 
-def test_what_is_no_file_is_refused_and_waited_for_by_nobody(tmp_path: Path) -> None:
+def test_non_regular_file_is_refused_without_blocking(tmp_path: Path) -> None:
     fifo = tmp_path / "fifo"
     os.mkfifo(fifo, 0o600)
     for path in (fifo, tmp_path, tmp_path / "missing", Path("/dev/null")):
@@ -158,46 +158,46 @@ def test_a_program_and_a_file_together_are_refused(tmp_path: Path) -> None:
     path.chmod(0o600)
     for action in ("off", "validate-all"):
         node = Node()
-        said = call(node, {"ip": "192.0.2.7", "action": action, "password_file": str(path),
-                           "password_script": "/bin/echo x"})
-        assert said.code == 1 and "only one" in said.stderr and node.events == []
+        result = call(node, {"ip": "192.0.2.7", "action": action, "password_file": str(path),
+                             "password_script": "/bin/echo x"})
+        assert result.code == 1 and "only one" in result.stderr and node.events == []
 
 
 def test_validate_all_does_not_run_the_program(program: Program, tmp_path: Path) -> None:
-    witness = tmp_path / "witness"
-    path = program(f"touch {witness}")
-    said = call(Node(), {"ip": "192.0.2.7", "node": "bob", "action": "validate-all",
-                         "password_script": path})
-    assert said.code == 0 and not witness.exists()
+    marker = tmp_path / "witness"
+    path = program(f"touch {marker}")
+    result = call(Node(), {"ip": "192.0.2.7", "node": "bob", "action": "validate-all",
+                           "password_script": path})
+    assert result.code == 0 and not marker.exists()
 
 
 @pytest.mark.parametrize("script", ["/no/such/program", "/etc/passwd", "/tmp"])
 def test_validate_all_finds_a_program_that_cannot_be_run(script: str) -> None:
-    said = call(Node(), {"ip": "192.0.2.7", "node": "bob", "action": "validate-all",
-                         "password_script": script})
-    assert said.code == 1 and "password_script" in said.stderr
+    result = call(Node(), {"ip": "192.0.2.7", "node": "bob", "action": "validate-all",
+                           "password_script": script})
+    assert result.code == 1 and "password_script" in result.stderr
     assert call(Node(), {"ip": "192.0.2.7", "action": "off", "password_script": script}).code == 1
 
 
 @pytest.mark.parametrize("mode", [0o757, 0o777, 0o702])
 def test_a_program_that_others_can_change_is_never_run(program: Program, tmp_path: Path,
                                                        mode: int) -> None:
-    witness = tmp_path / "ran"
-    path = program(f"touch {witness}", "echo sesame")
+    marker = tmp_path / "ran"
+    path = program(f"touch {marker}", "echo sesame")
     os.chmod(path, mode)
     with pytest.raises(FencingFailed, match=f"mode {mode:04o}.*chmod go-w"):
         secrets.from_program(path, Deadline(25))
-    said = call(Node(), {"ip": "192.0.2.7", "action": "validate-all", "password_script": path})
-    assert said.code == 1 and "other users could change what runs" in said.stderr
-    assert not witness.exists()
+    result = call(Node(), {"ip": "192.0.2.7", "action": "validate-all", "password_script": path})
+    assert result.code == 1 and "other users could change what runs" in result.stderr
+    assert not marker.exists()
 
 
-def test_a_password_that_is_no_name_of_an_option_is_not_shown() -> None:
-    said = call(Node(), stdin=b"ip=192.0.2.7\nc2VzYW1l=\nc2VzYW1l=x\nsesame=\naction=status\n")
-    assert "c2VzYW1l" not in said.everything and "sesame" not in said.everything
+def test_password_mistaken_for_an_option_is_not_shown() -> None:
+    result = call(Node(), stdin=b"ip=192.0.2.7\nc2VzYW1l=\nc2VzYW1l=x\nsesame=\naction=status\n")
+    assert "c2VzYW1l" not in result.everything and "sesame" not in result.everything
 
 
-def test_a_password_that_is_no_utf_8_is_hidden_however_it_is_shown() -> None:
+def test_non_utf_8_password_is_hidden_in_every_encoding() -> None:
     secret = b"ses\xe4me-hidden".decode("utf-8", "surrogateescape")
     log = FenceLog("fence")
     log.hide(secret)

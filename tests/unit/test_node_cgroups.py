@@ -33,7 +33,7 @@ def fill(group: Path, procs: str) -> None:
 
 
 @pytest.mark.parametrize("layout", LAYOUTS)
-def test_processes_and_whether_there_are_any(tmp_path: Path, layout: str) -> None:
+def test_populated_and_processes(tmp_path: Path, layout: str) -> None:
     group = build(tmp_path, layout)
     cgroups = Cgroups(str(tmp_path))
     assert not cgroups.populated(GROUP)
@@ -43,7 +43,7 @@ def test_processes_and_whether_there_are_any(tmp_path: Path, layout: str) -> Non
     assert cgroups.processes(GROUP) == [7, 12]
 
 
-def test_processes_in_groups_below_count(tmp_path: Path) -> None:
+def test_processes_in_subgroups_count(tmp_path: Path) -> None:
     group = build(tmp_path, "old")
     below = group / "a" / "b"
     below.mkdir(parents=True)
@@ -55,18 +55,18 @@ def test_processes_in_groups_below_count(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("layout", LAYOUTS)
 @pytest.mark.parametrize("path", ["", "/", "/system.slice/gone.service"])
-def test_group_that_is_gone_or_never_was_is_empty(tmp_path: Path, layout: str, path: str) -> None:
+def test_missing_group_is_empty(tmp_path: Path, layout: str, path: str) -> None:
     build(tmp_path, layout)
     assert not Cgroups(str(tmp_path)).populated(path)
     assert Cgroups(str(tmp_path)).processes(path) == []
 
 
-def test_without_any_hierarchy_nothing_is_called_empty(tmp_path: Path) -> None:
+def test_missing_hierarchy_is_an_error(tmp_path: Path) -> None:
     with pytest.raises(errors.Failed, match="cannot find the control groups.*mount cgroup2"):
         Cgroups(str(tmp_path)).populated(GROUP)
 
 
-def test_unreadable_group_is_not_called_empty(tmp_path: Path) -> None:
+def test_unreadable_group_is_an_error(tmp_path: Path) -> None:
     group = build(tmp_path, "unified")
     (group / "cgroup.events").unlink()
     (group / "cgroup.events").mkdir()

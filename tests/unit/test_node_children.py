@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Children: every one has an end, and takes nothing of ours with it."""
+"""Child processes: each has a timeout, and inherits no environment or files from the parent."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ def until(condition: Callable[[], Any]) -> Any:
     """Wait for an event, at most 60 s."""
     deadline = time.monotonic() + 60
     while time.monotonic() < deadline:
-        found = condition()
-        if found:
-            return found
+        result = condition()
+        if result:
+            return result
         time.sleep(0.005)
     raise AssertionError("it did not happen")
 
@@ -41,11 +41,11 @@ def alive(pid: int) -> bool:
         return False
 
 
-def test_much_input_and_much_output_on_both_do_not_block_each_other() -> None:
+def test_large_input_and_output_do_not_deadlock() -> None:
     data = os.urandom(300_000)
-    finished = RUN(["sh", "-c", "head -c 400000 /dev/zero >&2; cat"], timeout=60, stdin=data)
-    assert finished.stdout == data
-    assert finished.stderr == bytes(400_000)
+    result = RUN(["sh", "-c", "head -c 400000 /dev/zero >&2; cat"], timeout=60, stdin=data)
+    assert result.stdout == data
+    assert result.stderr == bytes(400_000)
 
 
 def test_program_that_never_stops_printing_is_killed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -54,11 +54,11 @@ def test_program_that_never_stops_printing_is_killed(monkeypatch: pytest.MonkeyP
         RUN(["yes"], timeout=600)
 
 
-def test_setup_of_a_busy_machine_does_not_end_since_systemctl_is_impatient() -> None:
+def test_systemctl_gets_a_long_bus_timeout() -> None:
     assert RUN(["sh", "-c", "echo $SYSTEMD_BUS_TIMEOUT"], timeout=60).stdout == b"1h\n"
 
 
-def test_child_that_reads_no_input_is_no_error() -> None:
+def test_child_may_ignore_its_input() -> None:
     assert RUN(["true"], timeout=60, stdin=bytes(1_000_000)).code == 0
 
 
@@ -71,28 +71,28 @@ def test_hanging_child_is_killed_with_all_its_group() -> None:
     until(lambda: not alive(grandchild))
 
 
-def test_grandchild_that_holds_the_output_does_not_hold_us(monkeypatch: pytest.MonkeyPatch
-                                                           ) -> None:
+def test_grandchild_with_open_output_does_not_block(monkeypatch: pytest.MonkeyPatch
+                                                    ) -> None:
     monkeypatch.setattr(commands, "_GRACE", 0.05)
     before = time.monotonic()
-    finished = RUN(["sh", "-c", "sleep 600 & echo $!"], timeout=300)
+    result = RUN(["sh", "-c", "sleep 600 & echo $!"], timeout=300)
     assert time.monotonic() - before < 100
-    os.kill(int(finished.stdout), signal.SIGKILL)
+    os.kill(int(result.stdout), signal.SIGKILL)
 
 
-def test_child_gets_nothing_of_our_environment_and_files(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_child_inherits_no_environment_and_no_files(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("OCF_RESKEY_password", "secret")
     held = fcntl.fcntl(0, fcntl.F_DUPFD, 100)       # a number that ls itself does not get
     try:
-        finished = RUN(["sh", "-c", "env; ls /proc/self/fd"], timeout=60)
+        result = RUN(["sh", "-c", "env; ls /proc/self/fd"], timeout=60)
     finally:
         os.close(held)
-    assert b"secret" not in finished.stdout and b"LC_ALL=C\n" in finished.stdout
-    assert str(held).encode() not in finished.stdout.split()
+    assert b"secret" not in result.stdout and b"LC_ALL=C\n" in result.stdout
+    assert str(held).encode() not in result.stdout.split()
     assert RUN(["/usr/bin/env"], timeout=60, environment={"A": "b"}).stdout == b"A=b\n"
 
 
-def test_child_is_in_a_session_of_its_own() -> None:
+def test_child_runs_in_a_new_session() -> None:
     # kopano-server up to 8.7 sends SIGTERM to its own process group when it cannot bind.
     with pytest.raises(ChildFailed) as caught:
         RUN(["sh", "-c", "kill -TERM 0; sleep 600"], timeout=60)
@@ -100,7 +100,7 @@ def test_child_is_in_a_session_of_its_own() -> None:
     assert "was killed by signal 15" in str(caught.value)
 
 
-def test_failure_names_the_command_the_code_and_the_last_words() -> None:
+def test_failure_names_the_exit_code_and_last_line() -> None:
     with pytest.raises(ChildFailed) as caught:
         RUN(["sh", "-c", "echo out; echo first >&2; echo 'last\tword' >&2; echo >&2; exit 7"],
             timeout=60)
@@ -123,7 +123,7 @@ def test_missing_and_forbidden_programs(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("number", [errno.EAGAIN, errno.ENOMEM, errno.EMFILE])
-def test_no_process_left_is_a_failure_with_its_reason(
+def test_failed_fork_is_reported_with_its_reason(
         monkeypatch: pytest.MonkeyPatch, number: int) -> None:
     def fail(*_: Any, **__: Any) -> Any:
         raise OSError(number, os.strerror(number))
@@ -141,23 +141,23 @@ def test_no_process_left_is_a_failure_with_its_reason(
 
 @pytest.mark.parametrize("argument", ["a b", "it's \"quoted\"", "line\nbreak", "-rf", "", "\udcff"])
 def test_arguments_arrive_as_they_are(argument: str) -> None:
-    finished = RUN(["printf", "%s|", "x", argument], timeout=60)
-    assert finished.stdout == b"x|" + os.fsencode(argument) + b"|"
+    result = RUN(["printf", "%s|", "x", argument], timeout=60)
+    assert result.stdout == b"x|" + os.fsencode(argument) + b"|"
 
 
-def test_nul_in_an_argument_is_a_failure_and_no_traceback() -> None:
+def test_nul_in_an_argument_raises_child_failed() -> None:
     with pytest.raises(ChildFailed):
         RUN(["echo", "a\0b"], timeout=60)
 
 
 # bounded
 
-def test_bounded_gives_back_bytes_however_many() -> None:
+def test_bounded_returns_output_of_any_size() -> None:
     assert BOUNDED(lambda: b"x" * 1_000_000, timeout=60) == b"x" * 1_000_000
     assert BOUNDED(lambda: b"", timeout=60) == b""
 
 
-def test_bounded_gives_back_exceptions_with_their_number() -> None:
+def test_bounded_passes_on_exceptions_with_errno() -> None:
     with pytest.raises(ChildFailed, match="FileNotFoundError.*No such file") as caught:
         BOUNDED(lambda: open("/mailha/none", "rb").read(), timeout=60)
     assert caught.value.errno == errno.ENOENT
@@ -170,7 +170,7 @@ def test_bounded_gives_back_exceptions_with_their_number() -> None:
     assert caught.value.code == errors.ERR_GENERIC
 
 
-def test_bounded_function_that_hangs_is_left_at_the_deadline() -> None:
+def test_bounded_times_out_if_the_function_hangs() -> None:
     def hang() -> bytes:
         time.sleep(600)
         return b""
@@ -181,8 +181,8 @@ def test_bounded_function_that_hangs_is_left_at_the_deadline() -> None:
     assert time.monotonic() - before < 30
 
 
-def test_child_that_cannot_be_killed_does_not_hold_us(monkeypatch: pytest.MonkeyPatch) -> None:
-    """SIGKILL does nothing to a process in state D; here it is not even sent."""
+def test_unkillable_child_does_not_block(monkeypatch: pytest.MonkeyPatch) -> None:
+    """SIGKILL has no effect on a process in state D. The test simulates that by not sending it."""
     pids: list[int] = []
     monkeypatch.setattr("mailha.node.commands._kill", pids.append)
     before = time.monotonic()
@@ -196,13 +196,13 @@ def test_child_that_cannot_be_killed_does_not_hold_us(monkeypatch: pytest.Monkey
 def test_bounded_child_holds_neither_our_output_nor_our_files() -> None:
     reader, writer = os.pipe()
 
-    def look() -> bytes:
-        names = [os.readlink(f"/proc/self/fd/{each}") for each in os.listdir("/proc/self/fd")
-                 if os.path.lexists(f"/proc/self/fd/{each}")]
+    def list_descriptors() -> bytes:
+        names = [os.readlink(f"/proc/self/fd/{fd}") for fd in os.listdir("/proc/self/fd")
+                 if os.path.lexists(f"/proc/self/fd/{fd}")]
         return "\n".join(names).encode()
 
     try:
-        seen = BOUNDED(look, timeout=60).decode().split("\n")
+        seen = BOUNDED(list_descriptors, timeout=60).decode().split("\n")
     finally:
         os.close(reader)
         os.close(writer)
@@ -210,19 +210,19 @@ def test_bounded_child_holds_neither_our_output_nor_our_files() -> None:
     assert sum(name.startswith("pipe:") for name in seen) == 1
 
 
-def test_bounded_child_runs_nothing_of_ours_at_its_end(tmp_path: Path) -> None:
+def test_bounded_child_runs_no_handlers_of_the_parent(tmp_path: Path) -> None:
     mark = tmp_path / "mark"
     handler = signal.signal(signal.SIGTERM, lambda *_: mark.write_text("handler"))
     parent = os.getpid()
 
-    def suicide() -> bytes:
+    def terminate_self() -> bytes:
         os.kill(os.getpid(), signal.SIGTERM)
         time.sleep(600)
         return b""
 
     try:
         with pytest.raises(ChildFailed, match="was killed by signal 15"):
-            BOUNDED(suicide, timeout=60)
+            BOUNDED(terminate_self, timeout=60)
         with pytest.raises(ChildFailed):
             BOUNDED(lambda: exit(3) or b"", timeout=60)
     finally:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""From a mount down to its disks, with the texts that the kernel has for what no test can have."""
+"""Following a mount down to its disks, in a simulated /sys for hardware that tests lack."""
 
 from __future__ import annotations
 
@@ -41,15 +41,15 @@ SAS = "pci0000:00/0000:00:06.0/host0/port-0:0/end_device-0:0/target0:0:0/0:0:0:0
     ("nvme0n1", "pci0000:00/0000:00:05.0/nvme/nvme0", "nvme0n1 (NVMe)"),
     ("xvdb", "vbd-51728", "xvdb (Xen)"), ("mmcblk0", "platform/emmc", "mmcblk0"),
     ("rapid0", "", "rapid0"), ("mdisk0", "", "mdisk0")])
-def test_a_disk_is_named_with_the_way_it_is_connected(tree: StorageTree, name: str, place: str,
-                                                      words: str) -> None:
+def test_disk_is_named_with_its_transport(tree: StorageTree, name: str, place: str,
+                                          words: str) -> None:
     tree.disk(name, "8:16", place=place)
     mount(tree, "8:16", f"/dev/{name}")
-    found = examine(tree)
-    assert found.fit and found.chain == [words] and not found.warnings
+    result = examine(tree)
+    assert result.fit and result.chain == [words] and not result.warnings
 
 
-def test_nvme_over_a_network_is_told_apart(tree: StorageTree) -> None:
+def test_nvme_over_fabrics_is_recognized(tree: StorageTree) -> None:
     tree.disk("nvme1n1", "259:0", place="virtual/nvme-fabrics/ctl/nvme1", state="live",
               device__transport="tcp")
     mount(tree, "259:0", "/dev/nvme1n1")
@@ -63,7 +63,7 @@ def test_a_partition_of_an_nvme_disk_leads_to_it(tree: StorageTree) -> None:
     assert examine(tree).fit and examine(tree).chain == ["nvme0n1p2", "nvme0n1 (NVMe)"]
 
 
-def test_encrypted_lvm_over_multipath_over_fibre_channel_is_followed_to_every_path(
+def test_encrypted_lvm_on_multipath_is_followed_to_every_path(
         tree: StorageTree) -> None:
     tree.disk("sdb", "8:16", place=FIBRE, state="running")
     tree.disk("sdc", "8:32", place=FIBRE.replace("1:0", "2:0"), state="running")
@@ -72,9 +72,9 @@ def test_encrypted_lvm_over_multipath_over_fibre_channel_is_followed_to_every_pa
     tree.mapped("dm-2", "253:2", ["dm-1"], identity="LVM-abc", label="vg-mail")
     tree.mapped("dm-3", "253:3", ["dm-2"], identity="CRYPT-LUKS2-abc", label="mail")
     mount(tree, "253:3", "/dev/mapper/mail", "xfs")
-    found = examine(tree)
-    assert found.fit and not found.warnings
-    assert found.chain == [
+    result = examine(tree)
+    assert result.fit and not result.warnings
+    assert result.chain == [
         "dm-3 (encrypted mail)", "dm-2 (LVM vg-mail)", "dm-1 (multipath mpatha1)",
         "dm-0 (multipath mpatha)", "sdb (Fibre Channel)", "sdc (Fibre Channel)"]
 
@@ -89,54 +89,54 @@ def test_bcache_is_followed_to_both_of_its_disks(tree: StorageTree) -> None:
 
 @pytest.mark.parametrize("state", ["offline", "transport-offline", "cancel", "deleted", "dead",
                                    "deleting"])
-def test_one_dead_path_of_two_is_a_warning_and_both_are_a_refusal(tree: StorageTree,
-                                                                  state: str) -> None:
+def test_one_dead_path_warns_and_all_dead_paths_refuse(tree: StorageTree,
+                                                       state: str) -> None:
     tree.disk("sdb", "8:16", place=FIBRE, state="running")
     tree.disk("sdc", "8:32", place=FIBRE, state=state)
     tree.mapped("dm-0", "253:0", ["sdb", "sdc"], identity="mpath-1", label="mpatha")
     mount(tree, "253:0", "/dev/mapper/mpatha")
-    found = examine(tree)
-    assert found.fit and found.warnings == [f"sdc is {state}; other disks are left"]
+    result = examine(tree)
+    assert result.fit and result.warnings == [f"sdc is {state}; other disks are left"]
     tree.write(f"/sys/devices/{FIBRE}/block/sdb/device/state", f"{state}\n")
-    found = examine(tree)
-    assert not found.fit and f"sdb is {state}; sdc is {state}" in found.reason
+    result = examine(tree)
+    assert not result.fit and f"sdb is {state}; sdc is {state}" in result.reason
 
 
 @pytest.mark.parametrize("state", ["blocked", "quiesce", "connecting", "resetting"])
-def test_a_disk_that_may_come_back_by_itself_takes_nothing_down(tree: StorageTree,
-                                                                state: str) -> None:
+def test_temporarily_blocked_disk_is_only_a_warning(tree: StorageTree,
+                                                    state: str) -> None:
     tree.disk("sdb", "8:16", place=ISCSI, state=state)
     mount(tree, "8:16", "/dev/sdb")
-    found = examine(tree)
-    assert found.fit and found.warnings == [f"sdb does not answer at the moment: it is {state}"]
+    result = examine(tree)
+    assert result.fit and result.warnings == [f"sdb does not answer at the moment: it is {state}"]
 
 
-def test_a_disconnected_nbd_is_refused_and_a_connected_one_warned_of(tree: StorageTree) -> None:
+def test_nbd_warns_if_connected_and_is_refused_if_not(tree: StorageTree) -> None:
     tree.disk("nbd0", "43:0")
     mount(tree, "43:0", "/dev/nbd0")
-    found = examine(tree)
-    assert found.fit and found.chain == ["nbd0 (network block device)"]
-    assert "network block device" in found.warnings[0]
+    result = examine(tree)
+    assert result.fit and result.chain == ["nbd0 (network block device)"]
+    assert "network block device" in result.warnings[0]
     tree.write("/sys/devices/virtual/block/nbd0/size", "0\n")
-    found = examine(tree)
-    assert not found.fit and "nbd0 has size 0" in found.reason
+    result = examine(tree)
+    assert not result.fit and "nbd0 has size 0" in result.reason
 
 
 def test_a_device_that_is_gone_while_mounted_is_refused(tree: StorageTree) -> None:
     mount(tree, "8:16", "/dev/sdb")
-    found = examine(tree)
-    assert not found.fit and "device 8:16 is gone" in found.reason
+    result = examine(tree)
+    assert not result.fit and "device 8:16 is gone" in result.reason
 
 
-def test_a_device_of_no_disks_is_refused(tree: StorageTree) -> None:
-    """dmsetup's targets error and zero, and an md that was taken apart."""
+def test_device_without_underlying_disks_is_refused(tree: StorageTree) -> None:
+    """Examples are dmsetup's targets error and zero, and a stopped md array."""
     tree.mapped("dm-0", "253:0", [], identity="", label="hole")
     mount(tree, "253:0", "/dev/mapper/hole")
-    found = examine(tree)
-    assert not found.fit and "dm-0 has no underlying disk" in found.reason
+    result = examine(tree)
+    assert not result.fit and "dm-0 has no underlying disk" in result.reason
 
 
-def test_a_suspended_volume_is_a_warning_because_every_snapshot_makes_one(
+def test_volume_suspended_for_a_snapshot_is_only_a_warning(
         tree: StorageTree) -> None:
     tree.disk("sdb", "8:16")
     tree.mapped("dm-0", "253:0", ["sdb"], identity="LVM-a", label="vg-mail", dm__suspended="1")
@@ -148,12 +148,12 @@ def test_a_device_that_became_read_only_is_refused(tree: StorageTree) -> None:
     """A DRBD that was demoted, or a LUN that the storage has locked."""
     tree.disk("drbd0", "147:0", read_only=True)
     mount(tree, "147:0", "/dev/drbd0")
-    found = examine(tree)
-    assert not found.fit and "device drbd0 is read-only" in found.reason
+    result = examine(tree)
+    assert not result.fit and "device drbd0 is read-only" in result.reason
 
 
 @pytest.mark.parametrize("name", ["zram0", "ram1"])
-def test_a_disk_in_memory_is_refused_for_what_lasts_and_fit_for_what_does_not(
+def test_ram_disk_is_accepted_only_for_ephemeral_data(
         tree: StorageTree, name: str) -> None:
     tree.disk(name, "251:0")
     mount(tree, "251:0", f"/dev/{name}")
@@ -161,7 +161,7 @@ def test_a_disk_in_memory_is_refused_for_what_lasts_and_fit_for_what_does_not(
     assert examine(tree, rule=EPHEMERAL).fit
 
 
-def test_more_devices_on_each_other_than_anybody_builds_end(tree: StorageTree) -> None:
+def test_too_deep_device_stack_is_refused(tree: StorageTree) -> None:
     tree.disk("sdb", "8:16")
     below = "sdb"
     for number in range(disks.MAX_DEPTH + 2):
@@ -171,7 +171,7 @@ def test_more_devices_on_each_other_than_anybody_builds_end(tree: StorageTree) -
     assert "are stacked" in examine(tree).reason
 
 
-def test_devices_that_are_made_of_each_other_end(tree: StorageTree) -> None:
+def test_device_cycle_terminates(tree: StorageTree) -> None:
     tree.mapped("dm-0", "253:0", [])
     tree.mapped("dm-1", "253:1", ["dm-0"])
     for name in ("dm-0", "dm-1"):
@@ -182,8 +182,8 @@ def test_devices_that_are_made_of_each_other_end(tree: StorageTree) -> None:
     assert examine(tree).chain == ["dm-1 (device mapper)", "dm-0 (device mapper)"]
 
 
-def test_without_sys_nothing_is_said(tree: StorageTree) -> None:
-    """A check that cannot be made is not the same as a disk that is gone."""
+def test_missing_sys_is_an_error(tree: StorageTree) -> None:
+    """A check that cannot run must not report that the disk is gone."""
     mount(tree, "8:16", "/dev/sdb")
     (tree.root / "sys").rename(tree.root / "not-mounted")
     with pytest.raises(errors.Failed) as caught:
@@ -199,21 +199,22 @@ def loop(tree: StorageTree, file: str) -> None:
     mount(tree, "7:3", "/dev/loop3")
 
 
-def test_a_loop_file_on_a_disk_is_fit(tree: StorageTree) -> None:
+def test_loop_file_on_a_disk_is_accepted(tree: StorageTree) -> None:
     tree.disk("sdb", "8:16")
     tree.mount("/srv", "xfs", "/dev/sdb", device="8:16")
     loop(tree, "/srv/spool.img")
-    found = examine(tree)
-    assert found.fit and found.chain == ["loop3 (loop)", "'/srv/spool.img' on xfs /dev/sdb", "sdb"]
+    result = examine(tree)
+    assert result.fit and result.chain == ["loop3 (loop)", "'/srv/spool.img' on xfs /dev/sdb",
+                                           "sdb"]
 
 
 @pytest.mark.parametrize("fstype", ["nfs4", "nfs", "cifs", "fuse.sshfs", "newfangledfs"])
 def test_a_loop_file_on_a_server_is_refused(tree: StorageTree, fstype: str) -> None:
     tree.mount("/srv", fstype, "filer:/export", device="0:50")
     loop(tree, "/srv/spool.img")
-    found = examine(tree)
-    assert not found.fit and found.type == "ext4"
-    assert f"'/srv/spool.img', is on {fstype} 'filer:/export' at '/srv'" in found.reason
+    result = examine(tree)
+    assert not result.fit and result.type == "ext4"
+    assert f"'/srv/spool.img', is on {fstype} 'filer:/export' at '/srv'" in result.reason
 
 
 def test_a_loop_file_in_memory_is_refused(tree: StorageTree) -> None:
@@ -237,13 +238,13 @@ def test_a_loop_file_in_a_loop_file_on_nfs_is_refused(tree: StorageTree) -> None
     assert "/srv/outer.img" in examine(tree).reason
 
 
-def test_a_loop_file_whose_path_is_one_of_the_host_is_fit_in_a_container(tree: StorageTree) -> None:
+def test_loop_file_of_the_host_is_accepted_in_a_container(tree: StorageTree) -> None:
     tree.mount("/", "overlay", "overlay", device="0:60", super_options="rw,lowerdir=/l,upperdir=/u")
     loop(tree, "/host/only/spool.img")
     assert examine(tree).fit
 
 
-# --- file systems with no device of their own -----------------------------------------------------
+# --- file systems without a single device ---------------------------------------------------------
 
 def test_btrfs_over_several_disks_is_followed_to_all_of_them(tree: StorageTree) -> None:
     tree.disk("sdb", "8:16", place=ISCSI)
@@ -253,8 +254,8 @@ def test_btrfs_over_several_disks_is_followed_to_all_of_them(tree: StorageTree) 
         tree.link(f"/sys/fs/btrfs/0d4b-uuid/devices/{name}",
                   f"{tree.machine.root}/sys/devices/{where}")
     mount(tree, "0:52", "/dev/sdb", "btrfs")
-    found = examine(tree)
-    assert not found.fit and "/srv/second.img" in found.reason
+    result = examine(tree)
+    assert not result.fit and "/srv/second.img" in result.reason
 
 
 def test_btrfs_whose_device_is_gone_is_refused(tree: StorageTree) -> None:
@@ -264,12 +265,12 @@ def test_btrfs_whose_device_is_gone_is_refused(tree: StorageTree) -> None:
 
 @pytest.mark.parametrize("fstype, source", [("zfs", "tank/mail"),
                                             ("bcachefs", "/dev/sdb:/dev/sdc")])
-def test_a_pool_is_fit_and_says_that_its_disks_were_not_looked_at(tree: StorageTree, fstype: str,
-                                                                  source: str) -> None:
+def test_pool_is_accepted_with_unchecked_disks(tree: StorageTree, fstype: str,
+                                               source: str) -> None:
     mount(tree, "0:52", source, fstype)
-    found = examine(tree)
-    assert found.fit and found.chain == [f"{fstype} {source}"]
-    assert "not checked" in found.warnings[0]
+    result = examine(tree)
+    assert result.fit and result.chain == [f"{fstype} {source}"]
+    assert "not checked" in result.warnings[0]
 
 
 # --- names of devices -----------------------------------------------------------------------------
@@ -290,7 +291,7 @@ def test_devices_are_known_by_every_name_that_udev_gives_them(tree: StorageTree)
         assert disks.number_of(tree.machine, name) == number, name
 
 
-def test_a_name_that_leads_out_of_dev_is_not_followed_there(tree: StorageTree) -> None:
+def test_link_out_of_dev_is_not_followed(tree: StorageTree) -> None:
     """It may lead to a dead server."""
     tree.node("/dev/strange", "/net/filer/disk")
     tree.node("/net/filer/disk", "/dev/vda1")
@@ -298,7 +299,7 @@ def test_a_name_that_leads_out_of_dev_is_not_followed_there(tree: StorageTree) -
     assert disks.number_of(tree.machine, "/net/filer/disk") == ""
 
 
-def test_names_that_lead_round_in_a_circle_end(tree: StorageTree) -> None:
+def test_link_cycle_terminates(tree: StorageTree) -> None:
     tree.node("/dev/one", "two")
     tree.node("/dev/two", "one")
     assert disks.number_of(tree.machine, "/dev/one") == ""

@@ -16,12 +16,12 @@ PARTS = ["clock", "processes", "cgroups", "systemd", "sockets", "children", "fil
 
 
 @pytest.mark.parametrize("part", PARTS)
-def test_every_public_method_takes_what_the_real_one_takes(part: str) -> None:
+def test_fakes_have_the_signatures_of_the_real_classes(part: str) -> None:
     real, fake = type(getattr(Machine(), part)), type(getattr(FakeMachine(), part))
     check_same_methods(real, fake)
 
 
-def test_connections_take_what_the_real_ones_take() -> None:
+def test_fake_connection_has_the_real_signatures() -> None:
     from fake_machine import FakeConnection
     check_same_methods(sockets.ClientSocket, FakeConnection)
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Small files: whole or not at all, and nothing left behind."""
+"""Small files: writes are atomic and leave no temporary file."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from mailha.common import errors
 from mailha.node.files import Files
 
 
-def test_mode_is_as_asked_under_pacemakers_umask(tmp_path: Path) -> None:
+def test_mode_is_independent_of_pacemakers_umask(tmp_path: Path) -> None:
     before = os.umask(0o026)
     try:
         Files().write_atomic(str(tmp_path / "x"), b"data", 0o644)
@@ -32,7 +32,7 @@ def test_mode_is_as_asked_under_pacemakers_umask(tmp_path: Path) -> None:
 @pytest.mark.parametrize("call", ["open", "fsync", "rename", "fchmod"])
 @pytest.mark.parametrize("number, remedy", [(errno.ENOSPC, "free space"),
                                             (errno.EROFS, "remount it")])
-def test_full_or_read_only_disk_leaves_the_old_file_and_no_other(
+def test_failed_write_leaves_only_the_old_file(
         tmp_path: Path, monkeypatch: pytest.MonkeyPatch, call: str, number: int,
         remedy: str) -> None:
     path = tmp_path / "x"
@@ -55,7 +55,7 @@ def test_missing_directory_is_named(tmp_path: Path) -> None:
         Files().write_atomic(str(tmp_path / "no/x"), b"")
 
 
-def test_read_tells_missing_from_unreadable_and_refuses_the_huge(tmp_path: Path) -> None:
+def test_read_reports_missing_unreadable_and_huge_files(tmp_path: Path) -> None:
     files = Files(str(tmp_path))
     (tmp_path / "x").write_bytes(b"12345")
     assert files.read("/x") == b"12345"
@@ -75,12 +75,12 @@ def test_fifo_in_the_place_of_a_file_does_not_hang(tmp_path: Path) -> None:
         Files().read(str(tmp_path / "x"))
 
 
-def test_device_is_told_from_a_file(tmp_path: Path) -> None:
+def test_is_device_distinguishes_devices_from_files(tmp_path: Path) -> None:
     (tmp_path / "x").write_bytes(b"")
     os.symlink("/dev/null", tmp_path / "link")
-    found = [Files().is_device(path) for path in (
+    results = [Files().is_device(path) for path in (
         "/dev/null", str(tmp_path / "link"), str(tmp_path / "x"), str(tmp_path), "/none")]
-    assert found == [True, True, False, False, False]
+    assert results == [True, True, False, False, False]
 
 
 def test_remove_exists_names_modified(tmp_path: Path) -> None:
@@ -105,7 +105,7 @@ def test_directory_is_not_made_over_a_file(tmp_path: Path) -> None:
         Files(str(tmp_path)).make_directory("/x")
 
 
-def test_link_says_where_it_points_and_nothing_else_is_one(tmp_path: Path) -> None:
+def test_link_returns_the_target_or_an_empty_string(tmp_path: Path) -> None:
     (tmp_path / "x").write_bytes(b"")
     os.symlink("../somewhere else", tmp_path / "link")
     files = Files(str(tmp_path))
@@ -115,7 +115,7 @@ def test_link_says_where_it_points_and_nothing_else_is_one(tmp_path: Path) -> No
         files.link("/" + "x" * 300)
 
 
-def test_block_device_has_a_number_and_nothing_else_has(tmp_path: Path) -> None:
+def test_only_a_block_device_has_a_device_number(tmp_path: Path) -> None:
     (tmp_path / "x").write_bytes(b"")
     assert [Files().block_device(path) for path in (
         "/dev/null", str(tmp_path / "x"), str(tmp_path), "/none")] == [""] * 4

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Which mount a path is on, from texts of the kernel's table."""
+"""Finding the mount of a path in the kernel's mount table."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ REAL = b"""\
 """
 
 
-def box(table: bytes = REAL) -> Any:
+def machine_with(table: bytes = REAL) -> Any:
     """Return a machine with that table of mounts."""
     machine = FakeMachine()
     machine.files.put(node_mounts.TABLE, table)
@@ -44,43 +44,43 @@ def line(identifier: int, parent: int, point: str, fstype: str = "ext4", root: s
     ("//srv//data/.", "xfs"), ("/srv/mail store/a/b", "nfs4"), ("/srv/mail", "xfs"),
     ("/run/mailha", "tmpfs"), ("/mnt/empty/x", "tmpfs")])
 def test_a_path_is_on_the_nearest_mount_above_it(path: str, fstype: str) -> None:
-    assert node_mounts.mount_of(box(), path).fstype == fstype
+    assert node_mounts.mount_of(machine_with(), path).fstype == fstype
 
 
 @pytest.mark.parametrize("path, answer", [
     ("/", True), ("/srv", True), ("/srv/", True), ("/srv/mail store", True), ("/srv/mail", False),
     ("/srv/mail store/x", False), ("/var", False)])
-def test_only_what_is_mounted_there_makes_a_mount_point(path: str,
-                                                        answer: bool) -> None:
-    assert node_mounts.is_mountpoint(box(), path) is answer
+def test_is_mountpoint(path: str,
+                       answer: bool) -> None:
+    assert node_mounts.is_mountpoint(machine_with(), path) is answer
 
 
 def test_every_field_is_read() -> None:
-    mount = node_mounts.mount_of(box(), "/srv/mail store")
+    mount = node_mounts.mount_of(machine_with(), "/srv/mail store")
     assert (mount.identifier, mount.parent, mount.device, mount.root) == (91, 90, "0:60", "/low")
     assert (mount.source, mount.super_options) == ("filer:/export/low", "rw,vers=4.2")
-    assert node_mounts.mount_of(box(), "/mnt/empty").source == ""
+    assert node_mounts.mount_of(machine_with(), "/mnt/empty").source == ""
 
 
-def test_of_mounts_stacked_on_one_directory_the_last_is_seen() -> None:
+def test_topmost_of_stacked_mounts_is_visible() -> None:
     table = line(1, 0, "/") + b"".join(line(number, number - 1, "/a", f"fs{number}")
                                        for number in range(2, 6))
     for shuffled in (table, b"\n".join(reversed(table.split(b"\n"))) + b"\n"):
-        assert node_mounts.mount_of(box(shuffled), "/a/x").fstype == "fs5"
+        assert node_mounts.mount_of(machine_with(shuffled), "/a/x").fstype == "fs5"
 
 
 def test_a_mount_over_the_root_itself_is_followed() -> None:
     table = line(1, 1, "/", "rootfs") + line(2, 1, "/", "ext4") + line(3, 2, "/a", "xfs")
-    assert node_mounts.mount_of(box(table), "/a").fstype == "xfs"
-    assert node_mounts.mount_of(box(table), "/").fstype == "ext4"
+    assert node_mounts.mount_of(machine_with(table), "/a").fstype == "xfs"
+    assert node_mounts.mount_of(machine_with(table), "/").fstype == "ext4"
 
 
-def test_a_removed_mount_point_is_told_apart() -> None:
+def test_deleted_mount_point_is_recognized() -> None:
     table = line(1, 0, "/") + line(2, 1, "/a//deleted", "xfs")
     table += line(3, 1, "/b", "xfs", "/x//deleted")
-    assert node_mounts.mount_of(box(table), "/a").fstype == "ext4"
-    assert node_mounts.mount_of(box(table), "/b").deleted
-    assert not node_mounts.mount_of(box(table), "/a").deleted
+    assert node_mounts.mount_of(machine_with(table), "/a").fstype == "ext4"
+    assert node_mounts.mount_of(machine_with(table), "/b").deleted
+    assert not node_mounts.mount_of(machine_with(table), "/a").deleted
 
 
 def test_below_a_path_only_the_visible_mounts_count() -> None:
@@ -92,7 +92,7 @@ def test_below_a_path_only_the_visible_mounts_count() -> None:
     assert [mount.identifier for mount in table.below("/")] == [4, 5, 6, 7]
 
 
-def test_the_way_names_every_mount_that_is_passed() -> None:
+def test_chain_lists_every_mount_along_a_path() -> None:
     table = node_mounts.MountTable(line(1, 0, "/") + line(2, 1, "/a", "autofs")
                                    + line(3, 2, "/a", "nfs4") + line(4, 3, "/a/b", "ext4"))
     assert [mount.fstype for mount in table.chain("/a/b/c")] == ["ext4", "autofs", "nfs4", "ext4"]
@@ -102,7 +102,7 @@ def test_the_way_names_every_mount_that_is_passed() -> None:
     assert table.at("/b") == []
 
 
-def test_a_source_that_looks_like_the_mount_point_is_none() -> None:
+def test_source_is_not_mistaken_for_a_mount_point() -> None:
     table = node_mounts.MountTable(line(1, 0, "/") + b"2 1 0:9 /a /b rw - overlay /a rw\n"
                                    + b"3 2 0:9 /a /b/c rw - /a /a rw\n")
     assert table.at("/a") == [] and table.find("/a/x").identifier == 1
@@ -110,7 +110,7 @@ def test_a_source_that_looks_like_the_mount_point_is_none() -> None:
     assert [mount.mount_point for mount in table.below("/b")] == ["/b/c"]
 
 
-def test_a_line_that_no_path_leads_to_need_not_be_understood() -> None:
+def test_unrelated_damaged_line_is_ignored() -> None:
     table = node_mounts.MountTable(line(1, 0, "/") + b"7 garbage\n" + line(2, 1, "/a"))
     assert table.find("/a/b").identifier == 2
     with pytest.raises(node_mounts.MountTableDamaged):
@@ -118,29 +118,29 @@ def test_a_line_that_no_path_leads_to_need_not_be_understood() -> None:
 
 
 def test_another_process_has_its_own_table() -> None:
-    machine = box()
+    machine = machine_with()
     machine.files.put("/proc/7/mountinfo", line(1, 0, "/", "btrfs"))
     assert node_mounts.mounts(machine, "7").find("/srv").fstype == "btrfs"
     assert node_mounts.mounts(machine).find("/srv").fstype == "xfs"
 
 
 @pytest.mark.parametrize("path", ["", "srv", "./srv", "/srv/../etc", "/..", "/a\0b"])
-def test_paths_whose_meaning_would_need_a_look_are_refused(path: str) -> None:
+def test_relative_or_invalid_path_is_refused(path: str) -> None:
     with pytest.raises(errors.Failed):
-        node_mounts.mount_of(box(), path)
+        node_mounts.mount_of(machine_with(), path)
 
 
 @pytest.mark.parametrize("table", [
     b"garbage\n", b"1 0 8:1 / / rw ext4 src rw\n", b"x 0 8:1 / / rw - ext4 src rw\n",
     b"1 0 8:1 / / rw - ext4\n", b"1 0 8:1 / /a rw - ext4 src rw\n", b""])
-def test_a_damaged_table_is_said_so(table: bytes) -> None:
+def test_damaged_table_is_reported(table: bytes) -> None:
     with pytest.raises(node_mounts.MountTableDamaged) as caught:
-        node_mounts.mount_of(box(table), "/a")
+        node_mounts.mount_of(machine_with(table), "/a")
     assert "mountinfo" in str(caught.value)
 
 
-def test_a_missing_table_is_said_so() -> None:
-    machine = box()
+def test_missing_table_is_reported() -> None:
+    machine = machine_with()
     machine.files.remove(node_mounts.TABLE)
     with pytest.raises(node_mounts.MountTableDamaged):
         node_mounts.mounts(machine)
@@ -175,7 +175,7 @@ def test_any_path_survives_the_kernels_escapes(parts: List[bytes]) -> None:
 
 
 @given(st.binary(max_size=200))
-def test_no_bytes_at_all_raise_anything_but_a_reason(table: bytes) -> None:
+def test_random_bytes_raise_only_mount_table_damaged(table: bytes) -> None:
     try:
         node_mounts.MountTable(table).find("/srv")
     except node_mounts.MountTableDamaged as error:
@@ -185,7 +185,7 @@ def test_no_bytes_at_all_raise_anything_but_a_reason(table: bytes) -> None:
 @given(st.lists(st.tuples(st.sampled_from("mu"), st.sampled_from(["/a", "/a/b", "/a/b/c", "/d"])),
                 max_size=12))
 def test_the_walk_agrees_with_a_simulated_kernel(actions: List[Tuple[str, str]]) -> None:
-    """Mount and unmount at will; the simulation knows what a path leads to, the table only ids."""
+    """Mount and unmount at random. The simulation tracks paths; the table has only mount IDs."""
     next_id = 2
     mounted = {1: (0, "/")}
 

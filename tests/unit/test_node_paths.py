@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Links are followed, and only where nothing can hang."""
+"""Symbolic links are followed only on file systems that cannot hang."""
 
 from __future__ import annotations
 
@@ -24,23 +24,23 @@ TABLE = mounts.MountTable(b"""\
 
 
 def links(**targets: str) -> Callable[[str], str]:
-    """Return a readlink for a tree in which only these links exist; it notes what it was asked."""
+    """Return a readlink for a tree with only these links. It records its calls."""
     table: Dict[str, str] = {f"/{name.replace('__', '/')}": target
                              for name, target in targets.items()}
-    asked: List[str] = []
+    calls: List[str] = []
 
     def readlink(path: str) -> str:
-        asked.append(path)
+        calls.append(path)
         if path in table:
             return table[path]
         raise OSError(errno.EINVAL, "Invalid argument")
 
-    readlink.asked = asked  # type: ignore[attr-defined]
+    readlink.calls = calls  # type: ignore[attr-defined]
     return readlink
 
 
 def follow(path: str, readlink: Callable[[str], str]) -> str:
-    """Follow with the table above."""
+    """Follow a path with TABLE as the mount table."""
     return paths.follow(TABLE, path, mounts.is_local, readlink)
 
 
@@ -53,21 +53,21 @@ def test_links_lead_where_the_kernel_leads(target: str, result: str) -> None:
 
 
 @pytest.mark.parametrize("target, mount", [("/net/mail", "nfs4"), ("/auto/mail", "autofs")])
-def test_nothing_below_a_dead_server_is_ever_looked_at(target: str, mount: str) -> None:
+def test_path_on_a_network_mount_is_never_accessed(target: str, mount: str) -> None:
     readlink: Any = links(var__lib__kopano=target)
     with pytest.raises(paths.MountRejected) as caught:
         follow("/var/lib/kopano/x", readlink)
     assert caught.value.mount.fstype == mount
-    assert not [path for path in readlink.asked if path.startswith(("/net", "/auto"))]
+    assert not [path for path in readlink.calls if path.startswith(("/net", "/auto"))]
 
 
-def test_a_mount_point_is_not_looked_at() -> None:
+def test_mount_point_is_not_accessed() -> None:
     readlink: Any = links()
     follow("/srv/x", readlink)
-    assert readlink.asked == ["/srv/x"]
+    assert readlink.calls == ["/srv/x"]
 
 
-def test_a_loop_ends() -> None:
+def test_link_loop_fails() -> None:
     with pytest.raises(errors.Failed) as caught:
         follow("/a", links(a="/b", b="/a"))
     assert "symbolic links" in str(caught.value)
@@ -82,8 +82,8 @@ def test_real_links_are_resolved_in_a_child(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("number, remedy", [(errno.EACCES, "run as root"),
                                             (errno.EIO, "namei -l /x")])
-def test_who_may_not_read_is_told_to_ask_as_root(monkeypatch: pytest.MonkeyPatch, number: int,
-                                                 remedy: str) -> None:
+def test_readlink_error_has_a_remedy(monkeypatch: pytest.MonkeyPatch, number: int,
+                                     remedy: str) -> None:
     def refuse(path: str) -> NoReturn:
         raise OSError(number, os.strerror(number), path)
 
@@ -93,7 +93,7 @@ def test_who_may_not_read_is_told_to_ask_as_root(monkeypatch: pytest.MonkeyPatch
     assert os.strerror(number) in caught.value.reason and remedy in caught.value.remedy
 
 
-def test_a_silent_disk_is_named() -> None:
+def test_unresponsive_disk_is_named() -> None:
     machine: Any = FakeMachine()
     machine.children.hanging.add("*")
     with pytest.raises(paths.DiskTimedOut) as caught:
@@ -101,7 +101,7 @@ def test_a_silent_disk_is_named() -> None:
     assert caught.value.reason == "'/var/lib/kopano' did not respond within 3 s"
 
 
-def test_what_is_left_of_a_refused_path_is_known(tmp_path: Path) -> None:
+def test_rejection_includes_the_rest_of_the_path(tmp_path: Path) -> None:
     with pytest.raises(paths.MountRejected) as caught:
         follow("/var/x", links(var__x="/net/a/../b"))
     assert (caught.value.path, caught.value.rest) == ("/net", "a/../b")

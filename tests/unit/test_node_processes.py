@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Processes: who they are, whether they are still the same, and how they are signalled."""
+"""Finding processes, detecting reused pids, and sending signals."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ def until(condition: Callable[[], Any]) -> Any:
     """Wait for an event, at most 60 s."""
     deadline = time.monotonic() + 60
     while time.monotonic() < deadline:
-        found = condition()
-        if found:
-            return found
+        result = condition()
+        if result:
+            return result
         time.sleep(0.005)
     raise AssertionError("it did not happen")
 
@@ -46,15 +46,15 @@ def sleeper() -> Iterator[subprocess.Popen[bytes]]:
 def add(root: Path, pid: int, *, comm: str = "x", state: str = "S", start: int = 7,
         executable: Optional[str] = "/bin/x", arguments: bytes = b"x\0", thread: bool = False,
         namespace: str = "pid:[1]") -> None:
-    """Put a process into a picture of /proc."""
-    place = root / "proc" / str(pid)
-    (place / "ns").mkdir(parents=True)
+    """Add a process to a simulated /proc."""
+    directory = root / "proc" / str(pid)
+    (directory / "ns").mkdir(parents=True)
     rest = [state, "1", *["0"] * 17, str(start), *["0"] * 15, "-1" if thread else "17", "0"]
-    (place / "stat").write_bytes(f"{pid} ({comm}) ".encode() + " ".join(rest).encode() + b"\n")
-    (place / "cmdline").write_bytes(arguments)
+    (directory / "stat").write_bytes(f"{pid} ({comm}) ".encode() + " ".join(rest).encode() + b"\n")
+    (directory / "cmdline").write_bytes(arguments)
     if executable is not None:
-        (place / "exe").symlink_to(executable)
-    (place / "ns" / "pid").symlink_to(namespace)
+        (directory / "exe").symlink_to(executable)
+    (directory / "ns" / "pid").symlink_to(namespace)
 
 
 @pytest.fixture
@@ -65,31 +65,32 @@ def root(tmp_path: Path) -> Path:
 
 
 @given(st.binary(max_size=30), st.integers(0, 2**63), st.integers(0, 2**22))
-def test_stat_is_read_right_whatever_the_command_is_called(
+def test_stat_is_parsed_with_any_command_name(
         command: bytes, start: int, parent: int) -> None:
     fields = [b"S", b"%d" % parent, *[b"0"] * 17, b"%d" % start, *[b"0"] * 30]
-    found = processes.parse_stat(b"42 (" + command + b") " + b" ".join(fields))
-    assert found is not None
-    assert (os.fsencode(found[0]), *found[1:]) == (command, "S", parent, start, False)
+    parsed = processes.parse_stat(b"42 (" + command + b") " + b" ".join(fields))
+    assert parsed is not None
+    assert (os.fsencode(parsed[0]), *parsed[1:]) == (command, "S", parent, start, False)
 
 
 @given(st.binary(max_size=200))
-def test_damaged_stat_is_nobody_and_no_exception(data: bytes) -> None:
-    found = processes.parse_stat(data)
-    assert found is None or len(found) == 5
+def test_damaged_stat_raises_no_exception(data: bytes) -> None:
+    parsed = processes.parse_stat(data)
+    assert parsed is None or len(parsed) == 5
 
 
 @given(st.binary(max_size=200))
-def test_damaged_cgroup_file_is_no_exception(data: bytes) -> None:
+def test_damaged_cgroup_file_raises_no_exception(data: bytes) -> None:
     assert isinstance(processes.parse_cgroup(data), str)
 
 
 def test_this_process_is_seen_as_it_is() -> None:
-    found = Machine().processes.read(os.getpid())
-    assert found is not None
-    assert (found.pid, found.parent, found.executable) == (os.getpid(), os.getppid(), SELF)
-    assert found.alive and not found.stopped and found.arguments
-    assert 0 <= Machine().processes.age(found) < 3600
+    own_process = Machine().processes.read(os.getpid())
+    assert own_process is not None
+    assert (own_process.pid, own_process.parent, own_process.executable) == (os.getpid(),
+                                                                             os.getppid(), SELF)
+    assert own_process.alive and not own_process.stopped and own_process.arguments
+    assert 0 <= Machine().processes.age(own_process) < 3600
     assert os.getpid() in [process.pid for process in Machine().processes.all()]
 
 
@@ -98,8 +99,9 @@ def test_name_with_spaces_and_parentheses_does_not_shift_the_fields(tmp_path: Pa
     shutil.copy("/bin/sleep", program)
     child = subprocess.Popen([str(program), "600"])
     try:
-        found = until(lambda: next(iter(Machine().processes.find(str(program))), None))
-        assert (found.pid, found.parent, found.command) == (child.pid, os.getpid(), ") S 1 (x y")
+        process = until(lambda: next(iter(Machine().processes.find(str(program))), None))
+        assert (process.pid, process.parent, process.command) == (child.pid, os.getpid(),
+                                                                  ") S 1 (x y")
     finally:
         child.kill()
         child.wait()
@@ -112,9 +114,9 @@ def test_program_is_found_after_an_upgrade_removed_its_file(tmp_path: Path) -> N
     try:
         until(lambda: Machine().processes.find(str(program)))
         program.unlink()
-        found = Machine().processes.find(str(program))
-        assert [process.pid for process in found] == [child.pid]
-        assert found[0].executable == str(program)
+        matches = Machine().processes.find(str(program))
+        assert [process.pid for process in matches] == [child.pid]
+        assert matches[0].executable == str(program)
     finally:
         child.kill()
         child.wait()
@@ -125,8 +127,8 @@ def test_script_is_found_by_its_path_through_its_interpreter(tmp_path: Path) -> 
     script.write_text("import time\ntime.sleep(600)\n")
     child = subprocess.Popen([sys.executable, "-I", "-X", "utf8", str(script), "-F"])
     try:
-        found = until(lambda: Machine().processes.find(str(script)))
-        assert [process.pid for process in found] == [child.pid]
+        matches = until(lambda: Machine().processes.find(str(script)))
+        assert [process.pid for process in matches] == [child.pid]
         assert str(script) not in str(Machine().processes.find("/usr/sbin/kopano-search"))
     finally:
         child.kill()
@@ -148,11 +150,11 @@ def test_editor_of_a_script_is_not_its_interpreter(root: Path) -> None:
 
 
 @pytest.mark.parametrize("pid", [0, -1, -2**31, 2**22 + 1, 2**64])
-def test_absurd_pids_are_nobody(pid: int) -> None:
+def test_out_of_range_pid_has_no_process(pid: int) -> None:
     assert Machine().processes.read(pid) is None
 
 
-def test_number_of_a_thread_is_no_process() -> None:
+def test_thread_id_is_not_a_process() -> None:
     seen: list[Any] = []
     thread = threading.Thread(
         target=lambda: seen.append(Machine().processes.read(threading.get_native_id())))
@@ -163,19 +165,19 @@ def test_number_of_a_thread_is_no_process() -> None:
 
 def test_zombie_counts_as_dead() -> None:
     child = subprocess.Popen(["true"])
-    found = until(lambda: (p := Machine().processes.read(child.pid)) and p.state == "Z" and p)
-    assert not found.alive
-    assert (found.executable, found.arguments) == ("", [])
-    assert not Machine().processes.is_same(found)
-    assert Machine().processes.signal(found, signal.SIGKILL) is False
+    zombie = until(lambda: (p := Machine().processes.read(child.pid)) and p.state == "Z" and p)
+    assert not zombie.alive
+    assert (zombie.executable, zombie.arguments) == ("", [])
+    assert not Machine().processes.is_same(zombie)
+    assert Machine().processes.signal(zombie, signal.SIGKILL) is False
     child.wait()
 
 
 def test_kernel_thread_has_neither_program_nor_arguments(root: Path) -> None:
     add(root, 2, comm="kthreadd", executable=None, arguments=b"")
-    found = Processes(str(root)).read(2)
-    assert found is not None
-    assert (found.executable, found.arguments, found.alive) == ("", [], True)
+    thread = Processes(str(root)).read(2)
+    assert thread is not None
+    assert (thread.executable, thread.arguments, thread.alive) == ("", [], True)
 
 
 def test_process_that_vanishes_half_way_is_none(root: Path) -> None:

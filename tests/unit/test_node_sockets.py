@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Who listens where, which addresses are here, and connections that cannot hang."""
+"""Listening sockets, local addresses, and connections with timeouts."""
 
 from __future__ import annotations
 
@@ -37,16 +37,16 @@ def inode(listener: socket.socket) -> int:
     return os.fstat(listener.fileno()).st_ino
 
 
-def find(listener: socket.socket, found: list[TcpListener]) -> TcpListener:
-    return next(each for each in found if each.inode == inode(listener))
+def find(listener: socket.socket, listeners: list[TcpListener]) -> TcpListener:
+    return next(entry for entry in listeners if entry.inode == inode(listener))
 
 
 # Listeners
 
-def test_listener_is_seen_with_its_owner_and_no_connection_is_made(
+def test_listener_and_owner_are_found_without_connecting(
         server: socket.socket) -> None:
-    found = find(server, SOCKETS.listeners())
-    assert (found.family, found.address, found.port) == (4, *server.getsockname())
+    entry = find(server, SOCKETS.listeners())
+    assert (entry.family, entry.address, entry.port) == (4, *server.getsockname())
     assert inode(server) in SOCKETS.owned_inodes(os.getpid())
     assert SOCKETS.owned_inodes(os.getpid(), {inode(server)}) >= {inode(server)}
     server.setblocking(False)
@@ -69,22 +69,22 @@ IPV6_LISTENERS = [
 @pytest.mark.skipif(not socket.has_ipv6 or not os.path.exists("/proc/net/if_inet6"),
                     reason="no IPv6 here")
 @pytest.mark.parametrize("address, only6, v4, v6", IPV6_LISTENERS)
-def test_ipv6_listener_serves_whom_it_serves(address: str, only6: int, v4: bool,
-                                             v6: bool) -> None:
+def test_ipv6_listener_agrees_with_the_kernel(address: str, only6: int, v4: bool,
+                                              v6: bool) -> None:
     with socket.socket(socket.AF_INET6) as listener:
         listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, only6)
         listener.bind((address, 0))
         listener.listen()
         port = listener.getsockname()[1]
-        found = find(listener, SOCKETS.listeners())
-        assert listens(found, "127.0.0.1", port) is v4
-        assert listens(found, "::1", port) is v6
+        entry = find(listener, SOCKETS.listeners())
+        assert listens(entry, "127.0.0.1", port) is v4
+        assert listens(entry, "::1", port) is v6
         assert reaches(socket.AF_INET, ("127.0.0.1", port)) is v4
         assert reaches(socket.AF_INET6, ("::1", port)) is v6
 
 
 def reaches(family: int, address: tuple[str, int]) -> bool:
-    """What the kernel says to the question that listens() answers."""
+    """Return True if the kernel accepts a connection, for comparison with listens()."""
     with socket.socket(family) as client:
         client.settimeout(10)
         return client.connect_ex(address) == 0
@@ -105,7 +105,7 @@ def reaches(family: int, address: tuple[str, int]) -> bool:
     (TcpListener(4, "127.0.0.1", 1, 1), "localhost", True),
     (TcpListener(4, "192.0.2.1", 1, 1), "localhost", False),
     (TcpListener(4, "0.0.0.0", 1, 1), "mail.example.com", False)])
-def test_whom_a_listener_serves(listener: TcpListener, host: str, answer: bool) -> None:
+def test_listens_matches_host_and_port(listener: TcpListener, host: str, answer: bool) -> None:
     assert listens(listener, host, 1) is answer
     assert not listens(listener, host, 2)
 
@@ -124,7 +124,7 @@ def test_sockets_of_a_process_that_is_gone(tmp_path: Path) -> None:
     assert Sockets(str(tmp_path)).owned_inodes(5) == set()
 
 
-def test_no_descriptor_left_is_a_failure_and_no_empty_answer(
+def test_descriptor_shortage_is_an_error(
         monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(*_: Any) -> Any:
         raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
@@ -139,15 +139,15 @@ def test_no_descriptor_left_is_a_failure_and_no_empty_answer(
 # Addresses
 
 def test_local_addresses_are_those_of_the_kernel() -> None:
-    found = SOCKETS.local_addresses()
-    assert "127.0.0.1" in found and "192.0.2.254" not in found
+    addresses = SOCKETS.local_addresses()
+    assert "127.0.0.1" in addresses and "192.0.2.254" not in addresses
 
 
 @pytest.mark.parametrize("address, answer", [
     ("127.0.0.1", True), ("127.1.2.3", True), ("*", True), ("0.0.0.0", True), ("::", True),
     ("localhost", True), ("192.0.2.9", True), ("::ffff:192.0.2.9", True), ("192.0.2.8", False),
     ("2001:DB8::0:1", True), ("nonsense", False)])
-def test_what_can_be_bound(address: str, answer: bool) -> None:
+def test_is_local(address: str, answer: bool) -> None:
     assert sockets.is_local(address, {"127.0.0.1", "192.0.2.9", "2001:db8::1"}) is answer
 
 
@@ -155,16 +155,16 @@ def attribute(kind: int, value: bytes) -> bytes:
     return struct.pack("=HH", 4 + len(value), kind) + value + bytes(-len(value) % 4)
 
 
-@pytest.mark.parametrize("flags, there", [(0x80, True), (0x40, False), (0x08, False),
-                                          (0x44, True), (0x4C, False)])
-def test_ipv6_address_in_duplicate_detection_cannot_be_bound_yet(flags: int, there: bool) -> None:
+@pytest.mark.parametrize("flags, usable", [(0x80, True), (0x40, False), (0x08, False),
+                                           (0x44, True), (0x4C, False)])
+def test_tentative_ipv6_address_cannot_be_bound(flags: int, usable: bool) -> None:
     payload = struct.pack("=BBBBI", socket.AF_INET6, 64, flags & 0xFF, 0, 1) \
         + attribute(sockets.IFA_ADDRESS, socket.inet_pton(socket.AF_INET6, "2001:db8::1")) \
         + attribute(sockets.IFA_FLAGS, struct.pack("=I", flags))
-    assert sockets.parse_address(payload) == ("2001:db8::1" if there else "")
+    assert sockets.parse_address(payload) == ("2001:db8::1" if usable else "")
 
 
-def test_own_end_of_a_point_to_point_link_is_the_local_one() -> None:
+def test_point_to_point_link_gives_its_local_address() -> None:
     payload = struct.pack("=BBBBI", socket.AF_INET, 32, 0, 0, 1) \
         + attribute(sockets.IFA_ADDRESS, bytes([192, 0, 2, 2])) \
         + attribute(sockets.IFA_LOCAL, bytes([192, 0, 2, 1]))
@@ -186,7 +186,7 @@ def test_garbage_from_netlink_is_a_failure_and_never_a_loop(data: bytes) -> None
 
 
 @given(st.lists(st.tuples(st.integers(16, 100), st.binary(max_size=40)), max_size=5))
-def test_messages_of_one_datagram_come_out_as_they_went_in(
+def test_messages_of_a_datagram_round_trip(
         rows: list[tuple[int, bytes]]) -> None:
     data = b"".join(struct.pack("=IHHII", 16 + len(payload), kind, 2, 0, 0) + payload
                     + bytes(-len(payload) % 4) for kind, payload in rows)
@@ -194,7 +194,7 @@ def test_messages_of_one_datagram_come_out_as_they_went_in(
 
 
 class Table:
-    """Plays the kernel's end of a netlink socket: one list of datagrams for each question."""
+    """Simulates the kernel's end of a netlink socket: one list of datagrams per request."""
 
     def __init__(self, *answers: list[bytes]) -> None:
         self.answers = list(answers)
@@ -216,12 +216,12 @@ def test_table_that_changed_while_it_was_read_is_read_again() -> None:
     whole = [row(20, b"one!") + row(20, b"two!"), row(sockets.NLMSG_DONE)]
     table: Any = Table(list(torn), whole)
     assert sockets.dump(table, 20, b"") == [(20, b"one!"), (20, b"two!")]
-    restless: Any = Table(*[list(torn) for _ in range(9)])
+    changing: Any = Table(*[list(torn) for _ in range(9)])
     with pytest.raises(OSError):
-        sockets.dump(restless, 20, b"")
+        sockets.dump(changing, 20, b"")
 
 
-def test_error_of_the_kernel_keeps_its_number() -> None:
+def test_kernel_error_keeps_its_errno() -> None:
     table: Any = Table([row(sockets.NLMSG_ERROR, struct.pack("=i", -errno.EPERM))])
     with pytest.raises(PermissionError):
         sockets.dump(table, 20, b"")
@@ -242,7 +242,7 @@ def test_conversation_by_lines_and_bytes(server: socket.socket) -> None:
         assert client.receive(10, 10) == b""
 
 
-def test_service_that_trickles_or_is_mute_is_left_at_the_deadline(server: socket.socket) -> None:
+def test_slow_or_unresponsive_service_times_out(server: socket.socket) -> None:
     done = threading.Event()
 
     def trickle() -> None:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What systemctl prints, and how it fails; against real systemd it is tested in the lab."""
+"""Parsing the output and the errors of systemctl. tests/lab tests against a real systemd."""
 
 from __future__ import annotations
 
@@ -45,13 +45,13 @@ def systemd(tmp_path: Path) -> Systemd:
 
 
 def command(monkeypatch: pytest.MonkeyPatch, *results: Any) -> List[List[str]]:
-    """Let systemctl give these results; return the list in which its calls will be."""
+    """Make systemctl return these results. Return the list that records its calls."""
     ran: List[List[str]] = []
-    left = list(results)
+    remaining = list(results)
 
     def run(_: Any, argv: List[str], **__: Any) -> ChildResult:
         ran.append(argv[3:])
-        result = left.pop(0) if len(left) > 1 else left[0]
+        result = remaining.pop(0) if len(remaining) > 1 else remaining[0]
         if isinstance(result, Exception):
             raise result
         return ChildResult(0, result)
@@ -64,41 +64,41 @@ def failure(message: str) -> ChildFailed:
     return ChildFailed("x", command=["systemctl"], exit_code=1, stderr=message.encode())
 
 
-def test_units_come_back_under_the_names_asked_for(
+def test_units_are_returned_under_the_requested_names(
         systemd: Systemd, monkeypatch: pytest.MonkeyPatch) -> None:
     command(monkeypatch, SHOW, b"7 mariadb.service stop running\n")
-    found = systemd.units(["mysql.service", "m.service", "x@.service"])
-    its = found["mysql.service"]
-    assert (its.name, its.active, its.job) == ("mariadb.service", "active", "stop")
-    assert its.commands == [["/bin/sh", "-c", "a=b"], ["/usr/sbin/mariadbd", "-u", "x"]]
-    assert its.files == ["/lib/systemd/system/mariadb.service", "/etc/a.conf", "/etc/b.conf"]
-    assert (its.outdated, its.enabled, its.restart, its.stop_timeout) == (
+    units = systemd.units(["mysql.service", "m.service", "x@.service"])
+    mariadb = units["mysql.service"]
+    assert (mariadb.name, mariadb.active, mariadb.job) == ("mariadb.service", "active", "stop")
+    assert mariadb.commands == [["/bin/sh", "-c", "a=b"], ["/usr/sbin/mariadbd", "-u", "x"]]
+    assert mariadb.files == ["/lib/systemd/system/mariadb.service", "/etc/a.conf", "/etc/b.conf"]
+    assert (mariadb.outdated, mariadb.enabled, mariadb.restart, mariadb.stop_timeout) == (
         True, "enabled", "no", "15min")
-    assert (its.condition, its.assertion, its.result) == (True, False, "exit-code")
-    assert (found["m.service"].load, found["m.service"].files) == ("masked", [])
-    assert (found["x@.service"].load, found["x@.service"].result) == ("not-found", "success")
+    assert (mariadb.condition, mariadb.assertion, mariadb.result) == (True, False, "exit-code")
+    assert (units["m.service"].load, units["m.service"].files) == ("masked", [])
+    assert (units["x@.service"].load, units["x@.service"].result) == ("not-found", "success")
 
 
-def test_only_what_is_loaded_and_active_is_listed(
+def test_active_lists_only_loaded_and_active_units(
         systemd: Systemd, monkeypatch: pytest.MonkeyPatch) -> None:
     ran = command(monkeypatch, b"a.service loaded active running An active unit\n"
                   b"b.service loaded activating auto-restart start Crashes\n"
                   b"c.service masked active running c.service\nd.service loaded failed failed D\n")
-    found = systemd.active(["a.service", "b.service", "x@.service"])
-    assert {name: unit[:4] for name, unit in found.items()} == {
+    units = systemd.active(["a.service", "b.service", "x@.service"])
+    assert {name: unit[:4] for name, unit in units.items()} == {
         "a.service": ("a.service", "loaded", "active", "running")}
     assert ran[0][-3:] == ["--", "a.service", "b.service"]
 
 
-def test_a_job_that_ends_between_two_looks_has_changed_its_unit(
+def test_unit_is_read_again_if_its_job_ended_meanwhile(
         systemd: Systemd, monkeypatch: pytest.MonkeyPatch) -> None:
     before = b"Id=a.service\nActiveState=inactive\nJob=7\n"
     command(monkeypatch, before, b"", b"Id=a.service\nActiveState=active\nJob=\n")
-    its = systemd.units(["a.service"])["a.service"]
-    assert (its.active, its.job) == ("active", "")
+    unit = systemd.units(["a.service"])["a.service"]
+    assert (unit.active, unit.job) == ("active", "")
 
 
-def test_fewer_units_than_asked_for_is_no_answer(
+def test_wrong_number_of_units_is_an_error(
         systemd: Systemd, monkeypatch: pytest.MonkeyPatch) -> None:
     command(monkeypatch, SHOW)
     with pytest.raises(SystemdUnavailable, match="2 units instead of 1"):
@@ -108,13 +108,13 @@ def test_fewer_units_than_asked_for_is_no_answer(
 @pytest.mark.parametrize("name", [
     "", ".", ".service", "x", "x@.service", "@.service", "a b.service", "a/b.service",
     "x" * 300 + ".service", "-x\n.service", "é.service", "*.service"])
-def test_names_that_no_unit_can_have_are_never_sent(name: str) -> None:
+def test_invalid_unit_name_is_not_loadable(name: str) -> None:
     assert not _is_loadable(name)
 
 
 @pytest.mark.parametrize("name", ["kopano-server.service", "x@a\\x2db.service", "-.mount",
                                   "postgresql@15-main.service", "postfix@-.service"])
-def test_names_that_units_have(name: str) -> None:
+def test_valid_unit_name_is_loadable(name: str) -> None:
     assert _is_loadable(name)
 
 
@@ -123,7 +123,7 @@ def test_names_that_units_have(name: str) -> None:
     "Failed to get properties: Connection reset by peer",
     "Failed to start x.service: Connection timed out",
     "Failed to list jobs: Transport endpoint is not connected"])
-def test_a_systemd_that_is_not_reached_is_asked_again(
+def test_unreachable_systemd_is_queried_again(
         systemd: Systemd, monkeypatch: pytest.MonkeyPatch, message: str) -> None:
     monkeypatch.setattr("mailha.node.systemd._RETRY_PAUSE", 0.001)
     ran = command(monkeypatch, failure(message), failure(message), b"SystemState=degraded\n")
@@ -161,7 +161,7 @@ def test_a_refusal_is_final(systemd: Systemd, monkeypatch: pytest.MonkeyPatch, m
     assert len(ran) == 1
 
 
-def test_a_unit_that_ended_meanwhile_is_no_failure(
+def test_unit_that_ended_meanwhile_is_not_an_error(
         systemd: Systemd, monkeypatch: pytest.MonkeyPatch) -> None:
     command(monkeypatch, failure("Failed to kill unit a.service: Unit a.service not loaded."))
     systemd.kill("a.service")

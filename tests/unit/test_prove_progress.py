@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`mailha prove` says that it works, and refuses before it does."""
+"""`mailha prove` shows its progress, and checks its limits before it starts."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def test_one_long_task_shows_progress(monkeypatch):
     assert shown[:2] == ["remedies: 0 of 1"] * 2 and shown[-1] == ""
 
 
-def test_too_many_resources_are_refused_before_the_older_configuration_is_simulated():
+def test_resource_limit_is_checked_before_the_baseline_runs():
     shown = []
     with pytest.raises(UnsupportedConfiguration,
                        match="101 resources are too many: the limit is 100"):

@@ -30,7 +30,7 @@ def test_a_script_is_followed_without_running_it(script, expected):
     assert words(script) == expected
 
 
-@pytest.mark.parametrize("script, said", [
+@pytest.mark.parametrize("script, message", [
     ("for x in a; do\npcs $x\n", "line 1: the matching 'done' is missing"),
     ("pcs 'a\n", "line 1: unterminated quote"),
     ("f() { f; }\nf", "line 1: the script never ends"),
@@ -41,12 +41,12 @@ def test_a_script_is_followed_without_running_it(script, expected):
     ("x=a\n" + "x=$x$x\n" * 60, "more than 65536 characters")],
     ids=["loop", "quote", "recursion", "invisible", "backslash", "long loops", "deep loops",
          "long value"])
-def test_a_script_that_makes_no_sense_is_refused_with_its_line(script, said):
-    with pytest.raises(errors.Failed, match=said):
+def test_invalid_script_is_refused_with_its_line(script, message):
+    with pytest.raises(errors.Failed, match=message):
         shell.commands(script)
 
 
-def drafted(script, cib="<cib><configuration/></cib>"):
+def build_cib(script, cib="<cib><configuration/></cib>"):
     root = ElementTree.fromstring(cib)
     draft = pcs.CibBuilder(root)
     for command in shell.commands(script):
@@ -55,9 +55,9 @@ def drafted(script, cib="<cib><configuration/></cib>"):
     return root
 
 
-def test_what_only_a_shell_knows_is_refused_where_it_matters():
+def test_command_substitution_is_refused_where_it_matters():
     with pytest.raises(errors.Failed, match=r"line 2: the value of \$\(hostname\) is not in"):
-        drafted('pcs -f "$(mktemp)" status\npcs resource create $(hostname) Dummy')
+        build_cib('pcs -f "$(mktemp)" status\npcs resource create $(hostname) Dummy')
 
 
 SCRIPT = """
@@ -79,48 +79,51 @@ pcs stonith level add 1 alice off
 
 def test_pcs_commands_become_the_cib_that_pcs_makes():
     """Compared with pcs 0.11.5 once, for 17 published scripts."""
-    cib = drafted(SCRIPT)
+    cib = build_cib(SCRIPT)
     assert [node.get("uname") for node in cib.iter("node")] == ["alice", "bob"]
-    pairs = {(each.get("name"), each.get("value")) for each in cib.iter("nvpair")}
+    pairs = {(pair.get("name"), pair.get("value")) for pair in cib.iter("nvpair")}
     assert {("stonith-enabled", "true"), ("resource-stickiness", "100"), ("promotable", "true"),
             ("notify", "true"), ("priority", "5"), ("device", "/dev/drbd0")} <= pairs
-    agents = {each.get("id"): (each.get("class"), each.get("provider"), each.get("type"))
-              for each in cib.iter("primitive")}
+    agents = {primitive.get("id"): (primitive.get("class"), primitive.get("provider"),
+                                    primitive.get("type"))
+              for primitive in cib.iter("primitive")}
     assert agents == {"off": ("stonith", None, "fence_apc"), "mirror": ("ocf", "linbit", "drbd"),
                       "disk": ("ocf", "heartbeat", "Filesystem"),
                       "db": ("systemd", None, "postgresql")}
-    assert [each.get("id") for each in cib.find(".//group[@id='all']")] == ["disk", "db"]
+    assert [member.get("id") for member in cib.find(".//group[@id='all']")] == ["disk", "db"]
     assert cib.find(".//clone[@id='mirror-clone']/primitive[@id='mirror']") is not None
-    monitors = [each.get("role") for each in cib.iterfind(".//primitive[@id='mirror']//op")]
+    monitors = [op.get("role") for op in cib.iterfind(".//primitive[@id='mirror']//op")]
     assert monitors == [None, "Master"], "pcs takes them from the agent"
     colocation, order = cib.find(".//rsc_colocation"), cib.find(".//rsc_order")
     assert (colocation.get("rsc"), colocation.get("with-rsc-role")) == ("all", "Master")
     assert (order.get("first-action"), order.get("then")) == ("promote", "all")
-    assert [each.get("score") for each in cib.iter("rsc_location")] == ["50", "INFINITY", None]
+    assert [location.get("score")
+            for location in cib.iter("rsc_location")] == ["50", "INFINITY", None]
     assert cib.find(".//rule").get("boolean-op") == "or" and len(cib.findall(".//expression")) == 2
     assert len(cib.findall(".//resource_set")) == 2
     assert cib.find(".//fencing-level").get("devices") == "off"
 
 
-def test_the_name_of_a_constraint_is_no_part_of_its_rule():
-    """The mail was said to stay on a node that its users do not reach."""
-    cib = drafted("pcs resource create a Dummy\n"
-                  "pcs constraint location a rule constraint-id=here score=5 not_defined pingd")
+def test_constraint_id_is_not_part_of_the_rule():
+    """Regression: prove reported that the mail stays on a node that its users cannot reach."""
+    cib = build_cib("pcs resource create a Dummy\n"
+                    "pcs constraint location a rule constraint-id=here score=5 not_defined pingd")
     assert cib.find(".//rsc_location").get("id") == "here"
-    assert [(each.get("attribute"), each.get("operation")) for each in cib.iter("expression")] == [
+    assert [(expression.get("attribute"), expression.get("operation"))
+            for expression in cib.iter("expression")] == [
         ("pingd", "not_defined")]
 
 
-def test_what_waits_for_a_promotion_is_started_and_not_promoted():
-    """A correct DRBD was called broken: without an action, Pacemaker takes the first one's."""
-    cib = drafted("pcs resource create drbd ocf:linbit:drbd promotable\npcs resource create fs "
-                  "Filesystem\npcs constraint order promote drbd-clone then fs")
+def test_then_action_defaults_to_start_after_promote():
+    """Pacemaker defaults then-action to first-action, so a correct DRBD setup seemed broken."""
+    cib = build_cib("pcs resource create drbd ocf:linbit:drbd promotable\npcs resource create fs "
+                    "Filesystem\npcs constraint order promote drbd-clone then fs")
     order = cib.find(".//rsc_order")
     assert (order.get("first-action"), order.get("then-action")) == ("promote", "start")
 
 
-def test_nodes_without_a_vote_and_containers_are_not_passed_over():
-    cib = drafted("""
+def test_remote_nodes_guests_and_bundles_are_read():
+    cib = build_cib("""
         pcs cluster setup pair alice bob
         pcs cluster node add-remote carol 192.0.2.3 reconnect_interval=60 op monitor interval=30s
         pcs resource create machine VirtualDomain config=/etc/dave.xml
@@ -137,7 +140,7 @@ def test_nodes_without_a_vote_and_containers_are_not_passed_over():
 
 
 def test_a_resource_can_be_changed_and_replaced():
-    cib = drafted("""
+    cib = build_cib("""
         pcs resource create a Dummy x=1
         pcs resource update a x=2 op monitor interval=5s
         pcs resource disable a
@@ -145,22 +148,22 @@ def test_a_resource_can_be_changed_and_replaced():
         pcs constraint order a then b
         pcs resource delete b
         pcs resource create b Dummy clone interleave=true""")
-    assert {each.get("value") for each in cib.iter("nvpair")} == {"2", "Stopped", "true"}
+    assert {pair.get("value") for pair in cib.iter("nvpair")} == {"2", "Stopped", "true"}
     assert cib.find(".//rsc_order") is None and cib.find(".//clone/primitive[@id='b']") is not None
 
 
-@pytest.mark.parametrize("script, said", [
+@pytest.mark.parametrize("script, message", [
     ("pcs resource create a Dummy bundle", "line 1: cannot interpret 'pcs resource create a Dummy"),
     ("\npcs resource update gone x=1", "line 2: the resource gone does not exist"),
     ("pcs constraint colocation add", "cannot interpret"),
     ("pcs resource create a Dummy\npcs constraint location a rule new=1 pingd gt 0",
      "line 2: cannot interpret")])
-def test_a_command_that_is_not_known_is_refused_with_its_line(script, said):
-    with pytest.raises(errors.Failed, match=said):
-        drafted(script)
+def test_a_command_that_is_not_known_is_refused_with_its_line(script, message):
+    with pytest.raises(errors.Failed, match=message):
+        build_cib(script)
 
 
-def test_what_a_session_of_crm_takes_becomes_a_file_for_load():
+def test_crm_session_is_converted_to_a_loadable_file():
     text, notes = crmsh.normalize(
         "primitive a Dummy \\\n  op monitor interval=10s\ncommit\n"
         "property a=1 default-resource-stickiness=5\nproperty a=2 b='3 4'\n")
@@ -171,13 +174,13 @@ def test_what_a_session_of_crm_takes_becomes_a_file_for_load():
 
 def test_a_here_document_belongs_to_the_command_that_reads_it():
     script = "function build() {\n  cat <<EOF | crm configure\nprimitive a Dummy\nEOF\n}\nbuild"
-    assert [(each.words, each.body) for each in shell.commands(script)] == [
+    assert [(command.words, command.body) for command in shell.commands(script)] == [
         (["cat"], ""), (["crm", "configure"], "primitive a Dummy\n")]
 
 
-def test_a_variable_stands_for_a_value_that_is_not_in_the_script():
-    [command] = [each for each in shell.commands("X=$(hostname)\npcs cluster setup a $X $Y")
-                 if each.words[0] == "pcs"]
+def test_unknown_variable_becomes_a_placeholder():
+    [command] = [parsed for parsed in shell.commands("X=$(hostname)\npcs cluster setup a $X $Y")
+                 if parsed.words[0] == "pcs"]
     assert command.resolved_words()[-2:] == ["X", "Y"] and command.unknown() == {"$X", "$Y"}
 
 

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What clusters out there have in their configurations changes only where somebody sees it.
+"""The public names of the agents change only with a review.
 
-Names, defaults and types of parameters and actions are promises: a configuration that was written
-for the release before has to go on working. So the metadata of every agent lie in the repository,
-and a change of them is part of the change that is reviewed. Resource agents print these files.
+Names, defaults and types of parameters and actions are promises: a configuration for the previous
+release must keep working. So the repository stores the metadata of every agent, and each change
+appears in the diff. Resource agents print these files.
 """
 
 from __future__ import annotations
@@ -33,16 +33,16 @@ def current(name: str) -> str:
 
 
 @pytest.mark.parametrize("name", [*OCF_AGENTS, *FENCE_AGENTS])
-def test_the_metadata_are_those_that_were_reviewed(name: str) -> None:
+def test_metadata_match_the_stored_files(name: str) -> None:
     recorded = (RECORDED / f"{name}.xml").read_text()
     changed = [line for line in difflib.unified_diff(
         recorded.split("\n"), current(name).split("\n"), "recorded", "now", lineterm="", n=0)]
     assert not changed, "\n".join([
-        f"the metadata of {name} have changed. Does a configuration that was written before still "
-        "work? Then renew them by 'make metadata', and let the change be reviewed with yours:",
+        f"the metadata of {name} have changed. If existing configurations still work, run "
+        "'make metadata' and commit the result with your change:",
         *changed])
 
 
-def test_no_agent_has_gone_without_a_word() -> None:
+def test_every_stored_agent_still_exists() -> None:
     assert sorted(path.stem for path in RECORDED.glob("*.xml")) == sorted(
         [*OCF_AGENTS, *FENCE_AGENTS])

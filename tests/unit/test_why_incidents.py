@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""How many inputs ``mailha why`` simulates. The scheduler is replaced by one that restarts."""
+"""How many inputs ``mailha why`` simulates. A fake scheduler restarts the resource each time."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def flapping():
                     for at in range(60, 12001, 60)))
 
 
-def test_last_incident_of_a_flapping_resource_needs_only_the_last_inputs(flapping):
+def test_last_incident_needs_only_the_last_inputs(flapping):
     scheduler = Restarts()
     incidents = IncidentFinder(scheduler, [], logs(), lambda done, total: None).latest(flapping)
     assert incidents[-1].began == BEGIN + 12000 and len(scheduler.explained) == WINDOW
@@ -46,7 +46,7 @@ def test_since_explains_only_that_time_and_reports_progress(flapping):
     incidents = IncidentFinder(Restarts(), [], logs(),
                                lambda *counts: progress.append(counts)).since(
         flapping, BEGIN + 11900)
-    assert [each.began - BEGIN for each in incidents] == [11940, 12000]
+    assert [incident.began - BEGIN for incident in incidents] == [11940, 12000]
     assert progress == [(done, 17) for done in range(1, 18)]
 
 
@@ -55,5 +55,5 @@ def test_a_lost_node_with_a_watchdog_needs_no_takeover():
         'value="true"/><nvpair id="b" name="stonith-watchdog-timeout" value="20s"/>' \
         "</cluster_property_set></crm_config><nodes>"
     [now] = series(cib(0, 1, states=("online", "lost")).replace(b"<nodes>", options.encode()))
-    [said] = [item.text for item in incident_text.open_items(now, [], None) if "bob" in item.text]
-    assert "after its watchdog timeout" in said
+    [text] = [item.text for item in incident_text.open_items(now, [], None) if "bob" in item.text]
+    assert "after its watchdog timeout" in text

@@ -20,51 +20,52 @@ from mailha.why.record import LOG, MAX_SIZE, NOW, NodeRecord
 STARTED, PROBED = operation("start", 0), operation("monitor", 1, 7, expected=7)
 
 
-def told(inputs):
-    return [(each.when - BEGIN, each.restarted) for each in inputs]
+def timeline(inputs):
+    return [(entry.when - BEGIN, entry.restarted) for entry in inputs]
 
 
-def test_versions_that_begin_again_after_a_blackout_are_not_mixed_with_the_earlier_ones():
+def test_versions_after_a_blackout_are_ordered_separately():
     again = operation("start", 205, dc="second")
     inputs = series(cib(10, 20, STARTED, PROBED), cib(50, 60, STARTED, PROBED), cib(200, 10),
                     cib(210, 30, "", again))
-    assert told(inputs) == [(10, False), (50, False), (200, True), (210, False)]
+    assert timeline(inputs) == [(10, False), (50, False), (200, True), (210, False)]
     assert clocks(inputs) == {}
 
 
 def test_restart_is_seen_without_its_first_input():
-    assert told(series(cib(50, 60, STARTED), cib(210, 30, operation("start", 205, dc="second")))) \
+    assert timeline(series(cib(50, 60, STARTED),
+                           cib(210, 30, operation("start", 205, dc="second")))) \
         == [(50, False), (210, True)]
 
 
-def test_node_that_boots_in_isolation_is_no_restart_while_the_other_one_serves():
+def test_isolated_boot_is_not_a_restart_while_peer_serves():
     alone = cib(200, 5, dc="bob", states=("left", "online"), quorum=False)
-    assert told(series(cib(50, 60, STARTED), alone, cib(300, 70, STARTED))) \
+    assert timeline(series(cib(50, 60, STARTED), alone, cib(300, 70, STARTED))) \
         == [(50, False), (300, False)]
 
 
 @pytest.mark.parametrize("later", [[], [cib(70, 80, operation("monitor", 61))]])
-def test_refresh_of_all_resources_is_no_restart(later):
+def test_refresh_of_all_resources_is_not_a_restart(later):
     inputs = series(cib(50, 60, STARTED), cib(60, 70), *later)
-    assert len(inputs) == 2 + len(later) and not any(each.restarted for each in inputs)
+    assert len(inputs) == 2 + len(later) and not any(entry.restarted for entry in inputs)
 
 
-def test_clock_that_was_set_back_is_no_restart():
-    assert told(series(cib(100, 1, STARTED), cib(200, 2, STARTED), cib(150, 3, STARTED))) \
+def test_clock_set_back_is_not_a_restart():
+    assert timeline(series(cib(100, 1, STARTED), cib(200, 2, STARTED), cib(150, 3, STARTED))) \
         == [(100, False), (200, False), (150, False)]
 
 
 @pytest.mark.parametrize("later, history, is_cut", [
     (40, operation("monitor", 130, 7, expected=7), False), (1, PROBED, True), (90, PROBED, True)])
-def test_nodes_that_die_one_after_the_other_are_no_cut_network(later, history, is_cut):
-    """bob's history shows whether he has booted since alice lost him."""
+def test_consecutive_node_deaths_are_not_a_network_cut(later, history, is_cut):
+    """bob's history shows whether bob has booted since alice lost it."""
     inputs = series(cib(100, 10, STARTED, PROBED, states=("online", "lost")),
                     cib(100 + later, 11, STARTED, history, dc="bob", states=("lost", "online")))
-    assert [each.cut for each in inputs] == ([True] if is_cut else [False, False])
+    assert [entry.cut for entry in inputs] == ([True] if is_cut else [False, False])
 
 
-def test_input_without_a_date_or_an_operation_is_not_of_1970():
-    assert told(series(cib(None, 1), cib(None, 2, operation("start", 30)))) \
+def test_undated_input_does_not_default_to_1970():
+    assert timeline(series(cib(None, 1), cib(None, 2, operation("start", 30)))) \
         == [(30, False), (30, False)]
 
 
@@ -92,11 +93,11 @@ def report(tmp_path):
 
 @pytest.mark.parametrize("form", ["report", "above", "bz2", "gz", "xz"])
 def test_report_is_read_with_the_fencings_in_its_logs(report, tmp_path, form):
-    given = {"report": report, "above": report.parent}.get(form, tmp_path / f"report.tar.{form}")
-    if not given.exists():
-        with tarfile.open(given, f"w:{form}") as archive:
+    path = {"report": report, "above": report.parent}.get(form, tmp_path / f"report.tar.{form}")
+    if not path.exists():
+        with tarfile.open(path, f"w:{form}") as archive:
             archive.add(report, "report")
-    [record] = copies.read([str(given)])
+    [record] = copies.read([str(path)])
     assert (record.node, set(record.files)) == ("alice", {"pe-input-1.bz2", NOW, LOG})
     [fencing] = fencings([record], {}, Logs([record], {}, BEGIN))
     assert (fencing.target, fencing.when, fencing.by_hand) == ("bob", 1798079400, True)
@@ -106,11 +107,11 @@ def test_single_input_is_read_packed_or_not(report):
     (report / "alice/unpacked").write_bytes(cib(2, 2))
     inputs, _ = in_order(copies.read([str(report / "alice/pengine/pe-input-1.bz2"),
                                       str(report / "alice/unpacked")]))
-    assert [each.name for each in inputs] == ["alice/pe-input-1.bz2", "alice/unpacked.xml"]
+    assert [entry.name for entry in inputs] == ["alice/pe-input-1.bz2", "alice/unpacked.xml"]
 
 
 @pytest.mark.parametrize("name", ["missing", "torn.tar.bz2"])
-def test_what_cannot_be_read_is_named(tmp_path, name):
+def test_unreadable_path_is_named(tmp_path, name):
     (tmp_path / "torn.tar.bz2").write_bytes(b"BZh91AY")
     with pytest.raises(errors.Failed, match=f"cannot read .*{name}"):
         copies.read([str(tmp_path / name)])

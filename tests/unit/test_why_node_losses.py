@@ -15,7 +15,7 @@ def fenced(at, fields):
     return at, f"fence_ipmi[7]: action=reboot node=bob ip=192.0.2.102 {fields}"
 
 
-def test_reading_of_the_bmc_beats_every_sign_of_a_cut_network():
+def test_bmc_reading_overrides_signs_of_a_network_cut():
     losses = LossAnalyzer(logs(alice=[fenced(105, "orders=2 found=off")],
                                bob=[START, (99, "host: 1 has no active links")]))
     assert losses.explain("bob", BEGIN + 100, cut_from="alice").kind == "power-cut"
@@ -26,7 +26,7 @@ def test_reading_of_the_bmc_beats_every_sign_of_a_cut_network():
     ([fenced(103, "result=failed orders=1"), fenced(105, "orders=2 found=off")], "node-lost"),
     ([fenced(160, "orders=2 found=off")], "node-lost"),
 ])
-def test_only_the_reading_before_the_first_order_of_this_loss_is_a_cause(lines, kind):
+def test_only_the_reading_before_the_first_command_counts(lines, kind):
     losses = LossAnalyzer(logs(alice=lines, bob=[START]))
     assert losses.explain("bob", BEGIN + 100, fenced=BEGIN + 105).kind == kind
 
@@ -43,11 +43,12 @@ def test_name_of_the_node_is_quoted_in_the_option():
 
 
 def test_restart_without_logs_has_an_unknown_cause():
-    said = LossAnalyzer(logs()).explain_restart(["alice", "bob"], BEGIN, BEGIN + 100)
-    assert said.kind == "restart" and "No record shows what happened on alice and bob" in said.more
+    explanation = LossAnalyzer(logs()).explain_restart(["alice", "bob"], BEGIN, BEGIN + 100)
+    assert explanation.kind == "restart" \
+        and "No record shows what happened on alice and bob" in explanation.more
 
 
-def test_corosync_that_was_stopped_in_order_is_no_blackout():
+def test_clean_corosync_exit_is_not_a_blackout():
     losses = LossAnalyzer(logs(alice=[START, (50, "Corosync Cluster Engine exiting normally")]))
     assert losses.explain_restart(["alice"], BEGIN + 10, BEGIN + 100).kind == "shutdown"
 
@@ -64,6 +65,6 @@ PANICS = (121, "pacemaker-controld[88]:  emerg: Signaling sbd[48] to panic")
     ([*RECOVERS, (121, "pacemaker-controld[88]:  crit: We were allegedly just fenced"), PANICS,
       (122, "sbd[57]:    cluster:  warning: notify_parent: Our parent is dead."),
       (160, START[1]), (161, RECOVERS[-1][1])], "it was notified of its own fencing")])
-def test_a_node_that_has_reset_itself_is_explained_by_the_first_reason(log, reason):
-    said = LossAnalyzer(logs(bob=log)).explain("bob", BEGIN + 100, fenced=BEGIN + 120)
-    assert ("reset itself" in said.more) == bool(reason) and reason in said.more
+def test_self_reset_is_explained_by_the_first_reason(log, reason):
+    explanation = LossAnalyzer(logs(bob=log)).explain("bob", BEGIN + 100, fenced=BEGIN + 120)
+    assert ("reset itself" in explanation.more) == bool(reason) and reason in explanation.more

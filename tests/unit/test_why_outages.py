@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What ``mailha why`` reads of the history of a resource, and what it says is left to do."""
+"""How ``mailha why`` finds outages in the history of a resource, and the tasks that it lists."""
 
 from __future__ import annotations
 
@@ -19,17 +19,17 @@ def monitor(at, code):
 
 
 def spans(inputs, **options):
-    return [(each.began - BEGIN, each.ended and each.ended - BEGIN, each.role)
-            for each in find_outages(series(*inputs), **options)]
+    return [(outage.began - BEGIN, outage.ended and outage.ended - BEGIN, outage.role)
+            for outage in find_outages(series(*inputs), **options)]
 
 
-@pytest.mark.parametrize("code, is_away", [(0, False), (7, True), (190, False)])
-def test_a_service_that_runs_degraded_is_not_away(code, is_away):
-    assert bool(spans([cib(200, 1, STARTED + monitor(100, code))])) == is_away
+@pytest.mark.parametrize("code, is_down", [(0, False), (7, True), (190, False)])
+def test_degraded_service_is_not_down(code, is_down):
+    assert bool(spans([cib(200, 1, STARTED + monitor(100, code))])) == is_down
 
 
 @pytest.mark.parametrize("between, since", [(190, BEGIN + 100), (0, 0)])
-def test_time_as_degraded_counts_only_if_it_lasted_until_the_failure(between, since):
+def test_degraded_time_counts_only_if_it_lasts_until_failure(between, since):
     inputs = series(*(cib(at, at, STARTED + monitor(at, code))
                       for at, code in ((100, 190), (200, between), (400, 1))))
     assert degraded_since(inputs, "mail", "alice", BEGIN + 400) == since
@@ -44,19 +44,19 @@ def test_lost_promoted_instance_is_an_outage():
     ]) == [(100, 144, "promoted")]
 
 
-def test_failed_demotion_is_an_outage_without_a_record_of_the_promotion():
+def test_failed_demotion_is_an_outage_without_known_promotion():
     assert spans([cib(10, 1, operation("demote", 9, 1), STARTED, resources=PROMOTABLE)]) \
         == [(9, None, "promoted")]
 
 
-def test_lost_unpromoted_instance_is_no_outage():
+def test_lost_unpromoted_instance_is_not_an_outage():
     assert not spans([cib(10, 1, operation("promote", 1), STARTED, resources=PROMOTABLE,
                           states=("online", "lost"))])
 
 
 @pytest.mark.parametrize("bob, expected", [(STARTED, []),
                                            (operation("stop", 20), [(20, None, "started")])])
-def test_clone_is_away_when_its_last_instance_is(bob, expected):
+def test_clone_is_down_when_its_last_instance_stops(bob, expected):
     assert spans([cib(5, 1, STARTED, STARTED, resources=CLONE),
                   cib(30, 2, operation("stop", 10), bob, resources=CLONE)]) == expected
 
@@ -67,7 +67,7 @@ def test_resource_that_never_ran_did_not_go_down():
     assert down(series(failed)[0]) == {"mail"}
 
 
-def test_outage_whose_end_was_lost_in_a_blackout_does_not_last_until_after_it():
+def test_outage_with_unrecorded_end_stops_at_the_blackout():
     inputs = series(cib(10, 50, operation("stop", 10)), cib(300, 5),
                     cib(320, 20, operation("start", 310, dc="second")))
     first, second = find_outages(inputs,
@@ -76,7 +76,7 @@ def test_outage_whose_end_was_lost_in_a_blackout_does_not_last_until_after_it():
     assert (second.began, second.ended) == (BEGIN + 299, BEGIN + 310)
 
 
-def test_old_monitor_of_a_resource_that_a_probe_has_not_found_is_no_outage():
+def test_stale_monitor_before_a_probe_is_not_an_outage():
     history = monitor(5, 0) + operation("monitor", 20, 7, expected=7)
     assert not spans([cib(30, 1, history), cib(40, 2, history, states=("left", "online"))])
 
@@ -91,7 +91,7 @@ def test_restart_ends_nothing_that_started_after_it():
         == [(309, 310, "started")]
 
 
-def test_node_that_booted_alone_says_that_mail_is_down_and_what_it_waits_for():
+def test_lone_node_reports_mail_down_and_missing_quorum():
     [now] = series(cib(10, 5, states=("online", "left"), quorum=False))
     mail, quorum, _ = incident_text.open_items(now, [], None)
     assert mail.text.startswith("mail was down")
@@ -106,7 +106,7 @@ FOREIGN = '<primitive id="mail" class="ocf" provider="heartbeat" type="pgsql"/>'
 @pytest.mark.parametrize("resources", [
     FOREIGN,
     FOREIGN + '<primitive id="guard" class="ocf" provider="mailha" type="fencing-guard"/>'])
-def test_lone_node_without_a_mail_server_gets_the_command_of_corosync(resources):
+def test_lone_node_without_mail_gets_the_corosync_command(resources):
     [now] = series(cib(10, 5, states=("online", "left"), quorum=False, resources=resources))
     assert "cancel_wait_for_all" in [*incident_text.open_items(now, [], None)][1].command
 
@@ -114,11 +114,11 @@ def test_lone_node_without_a_mail_server_gets_the_command_of_corosync(resources)
 NODE = "a;touch x"
 
 
-@pytest.mark.parametrize("resources, look, confirm, back", [
+@pytest.mark.parametrize("resources, status, confirm, back", [
     (FOREIGN, ["crm_mon", "-1"], ["stonith_admin", "--confirm", NODE],
      ["crm_standby", "--node", NODE, "--delete"]),
     (MAIL, ["mailha", "status"], ["mailha", "takeover"], ["mailha", "maintenance", "off", NODE])])
-def test_commands_fit_the_cluster_and_names_are_quoted(resources, look, confirm, back):
+def test_commands_fit_the_cluster_and_names_are_quoted(resources, status, confirm, back):
     node, resource = NODE, "$(b c)"
     text = cib(10, 1, STARTED, names=(node, "bob"), states=("lost", "online"),
                resources=resources).decode()
@@ -130,6 +130,6 @@ def test_commands_fit_the_cluster_and_names_are_quoted(resources, look, confirm,
     text = text.replace("</resources>", '</resources><constraints><rsc_location id="cli-ban-x" '
                         f'rsc="{resource}" node="bob"/></constraints>')
     [now] = series(text.encode())
-    assert [shlex.split(each.command) for each in incident_text.open_items(now, [], None)] == [
-        look, ["crm_resource", "--clear", "-r", resource], confirm,
+    assert [shlex.split(item.command) for item in incident_text.open_items(now, [], None)] == [
+        status, ["crm_resource", "--clear", "-r", resource], confirm,
         ["crm_resource", "--cleanup", "-r", resource, "-N", node], back]

@@ -21,7 +21,7 @@ STATES = {"online": 'in_ccm="true" crmd="online" join="member" expected="member"
 
 
 def operation(kind, at, code=0, *, expected=0, interval=0, dc="first"):
-    """Return an operation of the resource mail. dc: the UUID of who ordered it."""
+    """Return an operation of the resource mail. dc: the UUID of the DC that scheduled it."""
     return (f'<lrm_rsc_op id="{kind}" operation="{kind}" interval="{interval}" rc-code="{code}" '
             f'op-status="0" exec-time="0" last-rc-change="{BEGIN + at}" '
             f'transition-key="1:{at}:{expected}:{dc}"/>')
