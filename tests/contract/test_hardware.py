@@ -107,7 +107,7 @@ def test_bmc_without_sensors_is_unknown(machine):
 def test_bmc_that_does_not_answer_is_unknown(machine):
     part = read(machine, "python3 /bmc/read")
     assert part["state"] == "unknown"
-    assert "cannot be read: it does not answer; check the address" in part["text"]
+    assert "the BMC of bob: the BMC does not respond; check the address" in part["text"]
 
 
 def test_wrong_password_is_unknown(machine):
@@ -137,7 +137,7 @@ def by_redfish(machine, *entries, supply="OK", system="OK", **more):
              "Severity": severity, "Message": text} for severity, text in entries]}}
     by_uri = {root + path: page for path, page in pages.items()}
     machine.path("/bmc/redfish").write_text(
-        REDFISH.replace("\nclass ", f"\nSAID.update({by_uri})\nclass ") + "print(child)")
+        REDFISH.replace("\nclass ", f"\nPAGES.update({by_uri})\nclass ") + "print(child)")
     fingerprint = machine.run(["openssl", "x509", "-in", "/bmc/pem", "-noout", "-fingerprint",
                                "-sha256"], timeout=LIMIT).stdout.strip().partition("=")[2]
     return read(machine, """
