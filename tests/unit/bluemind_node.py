@@ -97,7 +97,7 @@ class Node:
         """Install a service: its unit, on the port of its profile."""
         fixed = self.profile.services.get(name) or profile.SERVICES[name]
         listens: Dict[Any, Script] = {}
-        for protocol, _, port in (*fixed.listens, *fixed.asked):
+        for protocol, _, port in (*fixed.listens, *fixed.extra_banners):
             listens[("127.0.0.1", port)] = self._script(name, protocol)
         if name == "ysnp":
             listens[MUX] = Script()
@@ -169,7 +169,7 @@ class Node:
         assert not reasons or said.err.endswith(f"{REASON}{reasons[0]}\n"), "the reason comes last"
         stopped_here = code == 7 and action == "monitor" and not more.get("interval")
         assert bool(reasons) == (code != 0 and not stopped_here), said.err
-        assert "Traceback" not in said.err and "defect" not in said.err, said.err
+        assert "Traceback" not in said.err and "internal error in" not in said.err, said.err
         assert SECRET not in said.err
         assert seconds < timeout, "Pacemaker would have killed it"
         return Answer(code, reasons[0] if reasons else "", said.err, seconds)

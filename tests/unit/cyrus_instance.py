@@ -167,7 +167,7 @@ class Node:
         self._capfd.readouterr()
         code = run.perform(agent.AGENT, ["cyrus", action], environment)
         said = self._capfd.readouterr()
-        assert said.out == "" and "Traceback" not in said.err and "defect" not in said.err, said
+        assert said.out == "" and "Traceback" not in said.err and "internal error in" not in said.err, said
         assert said.err.count(REASON) <= 1
         assert self.machine.clock.monotonic() - begin < timeout, "Pacemaker would have killed it"
         return Answer(code, said.err.partition(REASON)[2].rstrip("\n"), said.err)

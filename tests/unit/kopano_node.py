@@ -153,7 +153,7 @@ class Node:
         assert not reasons or said.err.endswith(f"{REASON}{reasons[0]}\n"), "the reason comes last"
         stopped_here = code == 7 and action == "monitor" and not more.get("interval")
         assert bool(reasons) == (code != 0 and not stopped_here), said.err
-        assert "Traceback" not in said.err and "defect" not in said.err, said.err
+        assert "Traceback" not in said.err and "internal error in" not in said.err, said.err
         assert PASSWORD not in said.err
         assert seconds < timeout, "Pacemaker would have killed it"
         return Answer(code, reasons[0] if reasons else "", said.err, seconds)

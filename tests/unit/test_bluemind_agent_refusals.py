@@ -28,7 +28,7 @@ def test_each_directory_that_the_documents_list_has_to_be_mounted(make_bluemind:
         if not set(users) & set(node.names):
             continue
         node.machine.unmount(path)
-        node.refuses(1, path, "no mount point")
+        node.refuses(1, path, "not a mount point")
         node.machine.mount(path, "ext4", "/dev/san")
     node.started()
 
@@ -38,7 +38,7 @@ def test_a_directory_that_was_bound_before_its_disk_was_mounted_is_refused(mailn
     machine = mailnode.machine
     machine.unmount("/var/spool/bm-hsm")
     machine.bind("/var/spool/bm-hsm", "/srv/bluemind/spool/bm-hsm")
-    mailnode.refuses(1, "/var/spool/bm-hsm", "'/srv/bluemind/spool/bm-hsm' of this node's own root")
+    mailnode.refuses(1, "/var/spool/bm-hsm", "'/srv/bluemind/spool/bm-hsm' from this node's root")
     machine.files.put("/var/spool/bm-hsm/.mailha-data", b"")
     mailnode.started()
 

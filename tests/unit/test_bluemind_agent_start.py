@@ -180,7 +180,7 @@ def test_an_administrative_state_is_a_success_with_a_warning(make_bluemind: Make
     node.state = state
     for name in node.names:
         its = node.profile.services[name]
-        for protocol, _, port in (*its.listens, *its.asked):
+        for protocol, _, port in (*its.listens, *its.extra_banners):
             if protocol in ("imap", "pop3", "lmtp", "ping"):
                 node.script(name, port).mood = "mute"
     answer = node.start()

@@ -135,7 +135,7 @@ def test_a_monitor_never_forgets_that_newer_software_ran(mailnode: Node) -> None
 def test_a_package_database_that_does_not_answer_bans_no_node(mailnode: Node) -> None:
     """Under the load of a changeover that says nothing about the package."""
     mailnode.machine.children.answer(["dpkg-query"], takes=1e6)
-    assert "bm-core cannot be found out" in mailnode.refuses(1)
+    assert "cannot determine the version of bm-core" in mailnode.refuses(1)
 
 
 def test_a_record_that_cannot_be_written_takes_no_mail_down(mailnode: Node) -> None:

@@ -32,7 +32,7 @@ def test_a_spool_whose_parts_are_on_disks_of_their_own(mailnode: Node) -> None:
 
 def test_a_spool_of_which_one_part_is_missing(mailnode: Node) -> None:
     split(mailnode, "meta")
-    reason = mailnode.refuses(1, f"'{SPOOL}/data' is no mount point")
+    reason = mailnode.refuses(1, f"'{SPOOL}/data' is not a mount point")
     assert "create" not in reason, "on the node's own disk that would end the check for ever"
 
 

@@ -56,20 +56,20 @@ def test_a_closed_mailbox_is_named_by_check_and_opened(node):
     node.started()
     assert checked(node) == {RESOURCE: MailboxState(closed=["user.anna"])}
     assert call(node.machine, "mailboxes", RESOURCE)[:2] == (1, "user.anna\n")
-    assert call(node.machine, "mailboxes", "--mend", RESOURCE).code == 0
+    assert call(node.machine, "mailboxes", "--repair", RESOURCE).code == 0
     assert checked(node) == {RESOURCE: MailboxState(mended=["user.anna"])}
 
 
 def test_a_mailbox_that_stays_closed_is_not_green(node):
     node.started()
     (node.mailboxes.place("user.anna") / "2.").unlink()
-    assert call(node.machine, "mailboxes", "--mend", RESOURCE).code == 1
+    assert call(node.machine, "mailboxes", "--repair", RESOURCE).code == 1
     answer = node.monitor(10)
-    assert answer.code == 190 and "nobody can open the mailbox user.anna" in answer.reason
+    assert answer.code == 190 and "Cyrus cannot open the mailbox user.anna" in answer.reason
 
 
 @pytest.mark.parametrize("node", ["5.1"], indirect=True)
 def test_bluemind_5_has_no_cyrus_and_no_mending(node):
     assert MENDING not in node.started().alive()
     assert node.monitor(10).code == 0 and checked(node) == {}
-    assert "runs no Cyrus" in call(node.machine, "mailboxes", RESOURCE).err
+    assert "does not run Cyrus" in call(node.machine, "mailboxes", RESOURCE).err

@@ -69,7 +69,7 @@ def test_core_is_asked_where_it_listens() -> None:
 
 
 @pytest.mark.parametrize("script, words", [
-    (Script(mood="mute"), "no answer from"), (Script(mood="refuses"), "Connection refused"),
+    (Script(mood="mute"), "no reply from"), (Script(mood="refuses"), "Connection refused"),
     (Script(mood="resets"), "reset by peer"), (Script(mood="closes"), "closed the connection"),
     (Script(answers={b"GET": b"220 mail\r\n"}), "220 mail"),
     (Script(answers={b"GET": b"HTTP/1.1 503 no\r\n\r\n"}, mood="closes"), "status 503")])
@@ -194,8 +194,8 @@ def test_where_systemd_puts_a_unit(unit: str, path: str) -> None:
 @pytest.mark.parametrize("more, word", [
     ({"services": "tika xmpp"}, "optional_services=none"),
     ({"optional_services": "none tika"}, "none"), ({"services": "core bogus"}, "bogus"),
-    ({"version": "new"}, "release"), ({"version": "6.1"}, "known here, 3.x, 4.x, 5.x"),
-    ({"version": "2.9"}, "none of the releases"), ({"shared_dirs": "/a b"}, "absolute path"),
+    ({"version": "new"}, "release"), ({"version": "6.1"}, "(3.x, 4.x, 5.x)"),
+    ({"version": "2.9"}, "not a supported release"), ({"shared_dirs": "/a b"}, "absolute path"),
     ({"update_timeout": "long"}, "update_timeout")])
 def test_parameters_that_can_be_right_nowhere(mailnode: Node, more: dict[str, str],
                                               word: str) -> None:

@@ -57,7 +57,7 @@ def test_a_newer_release_of_cyrus_is_accepted_for_one_instance(tmp_path: Path) -
     assert "Cyrus 3.6.1 last ran on the data, on node" in " ".join(said.out.split())
     word = release.accepted_version(where, "server1")     # type: ignore[arg-type]
     assert word is not None and word.text == VERSION
-    assert "It is the Cyrus that is installed" in call(
+    assert "This version of Cyrus is installed" in call(
         where, "accept-version", "--show", "server1").out
 
 

@@ -108,14 +108,14 @@ def test_a_path_of_which_nothing_is_known_takes_no_other_one_along(
 
     def touch(machine: Any, path: str, work: Any, timeout: float) -> bytes:
         if path.startswith("/var/spool"):
-            raise paths.DiskTimedOut(f"'{path}' did not answer within 5 s", remedy="look for it")
+            raise paths.DiskTimedOut(f"'{path}' did not respond within 5 s", remedy="look for it")
         return real(machine, path, work, timeout)
 
     monkeypatch.setattr(paths, "access_in_child", touch)
     said = storage(node)
     assert said.code == 3 and "/var/spool/cyrus/mail" in said.err
     [row] = [line for line in said.out.splitlines() if line.endswith("UNKNOWN")]
-    assert row.startswith("/var/spool/cyrus/mail") and "did not answer" in said.out
+    assert row.startswith("/var/spool/cyrus/mail") and "did not respond" in said.out
     assert "/var/lib/cyrus  " in said.out
     code, answer = document(node)
     [path] = [each for each in answer["paths"] if "error" in each]

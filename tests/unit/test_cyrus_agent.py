@@ -213,7 +213,7 @@ def test_a_master_with_another_configuration_in_the_unit_is_not_ours(node: Node)
     node.started()
     node.main(node.one).program.arguments[2] = node.two.imapd
     answer = node.monitor()
-    assert answer.code == 1 and "does not run" in answer.reason
+    assert answer.code == 1 and "is not running" in answer.reason
 
 
 @pytest.mark.parametrize("address", ["0.0.0.0", "::", "127.0.0.1", "::1", "::ffff:0.0.0.0"])
@@ -283,7 +283,7 @@ def test_an_instance_may_have_an_address_of_each_ip_version(node: Node) -> None:
 
     edit(node, "SERVICES {", f'SERVICES {{\n  imap6 cmd="imapd -C {node.one.imapd}" '
          'listen="[2001:db8::111]:143"')
-    node.refuses(1, "2001:db8::111 port 143", "no address of this node")
+    node.refuses(1, "2001:db8::111 port 143", "not an address of this node")
     node.machine.sockets.addresses.add("2001:db8::111")
     program = node.one.master()
     program.listens["2001:db8::111", 143] = node.one.scripts["imap"]
@@ -394,7 +394,7 @@ def tree_read_only(node: Node) -> None:
     node.machine.mount(node.one.root, "ext4", "/dev/server1", "ro")
 
 
-@refusal(1, "192.0.2.11 port 143", "no address of this node")
+@refusal(1, "192.0.2.11 port 143", "not an address of this node")
 def address_elsewhere(node: Node) -> None:
     node.machine.sockets.addresses.remove(node.one.address)
 
@@ -416,7 +416,7 @@ def software_missing(node: Node) -> None:
     del node.machine.files.content[MASTER]
 
 
-@refusal(5, "there is no unit mailha-cyrus@server1.service")
+@refusal(5, "mailha-cyrus@server1.service of service cyrus does not exist")
 def unit_missing(node: Node) -> None:
     node.units["server1"].load = "not-found"
 
@@ -621,14 +621,14 @@ def test_a_listener_that_is_an_orphans_is_a_failure(node: Node) -> None:
     orphan.listens = {(node.one.address, 143): Script()}
     node.machine.processes.run(orphan)
     answer = node.monitor()
-    assert answer.code == 1 and "listened on by another process" in answer.reason
+    assert answer.code == 1 and "another process listens on" in answer.reason
 
 
 def test_the_disk_and_the_address_are_watched(node: Node) -> None:
     node.started()
     node.machine.sockets.addresses.remove(node.one.address)
     answer = node.monitor()
-    assert answer.code == 1 and "no longer an address" in answer.reason
+    assert answer.code == 1 and "is no longer on this node" in answer.reason
     node.machine.sockets.addresses.add(node.one.address)
     node.machine.unmount(node.one.root)
     answer = node.monitor()
@@ -647,7 +647,7 @@ def test_a_lost_record_is_no_reason_to_doubt_what_serves(node: Node) -> None:
     node.started()
     node.machine.files.remove(records.path_of("server1"))
     answer = node.monitor(level=10)
-    assert answer.code == 0 and "is gone" in answer.log
+    assert answer.code == 0 and "is missing" in answer.log
 
 
 def test_after_a_power_loss_nothing_runs_and_nothing_is_marked(node: Node) -> None:
@@ -676,7 +676,7 @@ def test_an_instance_may_be_named_by_its_two_files(node: Node) -> None:
 def test_mail_on_the_nodes_own_disk_beside_the_tree_is_refused(node: Node, tmp_path: Path) -> None:
     node.one.imapd_text += f"partition-old: {tmp_path}/old\n"
     node.write(node.one)
-    node.refuses(1, "own root file system", f"{tmp_path}/old")
+    node.refuses(1, "node's root file system", f"{tmp_path}/old")
 
 
 def test_validate_all_tells_the_first_things_that_a_start_would_be_refused_for(node: Node) -> None:

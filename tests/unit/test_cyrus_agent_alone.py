@@ -33,7 +33,7 @@ def test_a_cyrus_that_hangs_is_noticed_though_its_unit_is_active(node):
     assert node.start().code == 0
     node.one.scripts["imap"].greeting = b""
     answer = node.monitor(level=10)
-    assert answer.code == 1 and ":143 takes connections and says nothing" in answer.reason
+    assert answer.code == 1 and ":143 accepts connections but sends no banner" in answer.reason
 
 
 @pytest.mark.parametrize("name, value", [

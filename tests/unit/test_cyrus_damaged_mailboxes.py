@@ -64,7 +64,7 @@ def test_a_head_that_counts_too_much_is_corrected(tmp_path, version):
     with open(path, "ab") as file:
         file.write(b"a part of a record")
     with LockedIndex(path) as locked:
-        assert locked.closed() and locked.letters() == [1, 2, 3]
+        assert locked.is_damaged() and locked.message_uids() == [1, 2, 3]
         locked.correct()
     assert (tmp_path / "index").read_bytes() == (tmp_path / "whole").read_bytes()
 
@@ -97,5 +97,5 @@ def test_check_names_closed_mailboxes_and_the_command_for_them():
     bad, mended = findings.find_problems({"bob": {"cyrus_imapd": state}, "alice": {}})
     assert (bad.level, bad.check, bad.node) == ("critical", "closed-mailbox", "bob")
     assert "'user/4' and 2 more" in bad.found
-    assert bad.remedy == "mailha mailboxes --mend cyrus_imapd"
+    assert bad.remedy == "mailha mailboxes --repair cyrus_imapd"
     assert mended.level == "note" and "'user/anna'" in mended.found

@@ -252,8 +252,8 @@ def test_metadata_stay_in_a_partition_unless_it_is_said_otherwise(
     found = read(text)
     [data] = [use for use in found.uses if use.key == "partition-a"]
     [archive] = [use for use in found.uses if use.key == "archivepartition-a"]
-    assert found.staying(data, tuple(ALL.split())) == staying
-    assert found.staying(archive, tuple(ALL.split())) == \
+    assert found.remaining_metadata(data, tuple(ALL.split())) == staying
+    assert found.remaining_metadata(archive, tuple(ALL.split())) == \
         [kind for kind in staying if kind == "archivecache"]
 
 

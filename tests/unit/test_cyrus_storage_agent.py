@@ -348,11 +348,11 @@ def test_a_configuration_that_does_not_answer_is_no_fault_of_what_runs(
     serving(node)
 
     def hang(*arguments: object) -> bytes:
-        raise DiskTimedOut("'/etc/imapd.conf' did not answer within 12 s")
+        raise DiskTimedOut("'/etc/imapd.conf' did not respond within 12 s")
 
     monkeypatch.setattr(config_reader, "read_imapd", hang)
     said = node.monitor(level=10)
-    assert said.code == 0 and "did not answer within 12 s" in said.warnings[0]
+    assert said.code == 0 and "did not respond within 12 s" in said.warnings[0]
 
 
 def test_what_the_start_examined_is_examined_while_the_configuration_cannot_be_read(
@@ -690,7 +690,7 @@ def test_a_disk_that_does_not_answer_fails_inside_the_budget(
 
     def hang(machine: object, directory: str, *, timeout: float, mount_point: str) -> str:
         waited.append(timeout)
-        raise DiskTimedOut(f"'{directory}' did not answer", remedy="look for it")
+        raise DiskTimedOut(f"'{directory}' did not respond", remedy="look for it")
 
     serving(node)
     monkeypatch.setattr(data, "probe_write", hang)

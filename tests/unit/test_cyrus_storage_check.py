@@ -119,7 +119,7 @@ def test_what_is_mounted_over_nfs_counts(tree: StorageTree) -> None:
 def test_a_trigger_of_the_automounter_is_refused(tree: StorageTree) -> None:
     tree.mount(SPOOL, "autofs", "systemd-1", device="0:40")
     found = examine(tree)
-    assert not found.fit and "automounter" in found.reason and "automounter" in found.remedy
+    assert not found.fit and "automount point" in found.reason and "automounter" in found.remedy
 
 
 def test_a_disk_over_a_trigger_is_fit_with_a_warning(tree: StorageTree) -> None:
@@ -139,7 +139,7 @@ def test_a_disk_that_is_reached_over_nfs_is_fit_with_a_warning(tree: StorageTree
 def test_overlay_is_refused_for_what_lasts(mounted: StorageTree) -> None:
     mounted.mount(SPOOL, "overlay", "overlay", device="0:60",
                   super_options="rw,lowerdir=/low,upperdir=/up,workdir=/work")
-    assert "layers" in examine(mounted).reason
+    assert "overlay file system" in examine(mounted).reason
 
 
 # --- not mounted, wrong, gone ---------------------------------------------------------------------
@@ -238,7 +238,7 @@ def test_a_removed_mount_point_is_no_mount(tree: StorageTree) -> None:
 @pytest.mark.parametrize("fstype", ["tmpfs", "ramfs", "devtmpfs"])
 def test_memory_is_refused_for_mail_and_fit_for_locks(tree: StorageTree, fstype: str) -> None:
     tree.mount(SPOOL, fstype, "tmpfs", device="0:50")
-    assert "lost with the power" in examine(tree).reason
+    assert "lost on a power failure" in examine(tree).reason
     assert not examine(tree, rule=ANY_LASTING).fit
     assert examine(tree, rule=EPHEMERAL).fit
 
@@ -343,7 +343,7 @@ def test_a_loop_of_links_ends_with_a_reason(tree: StorageTree) -> None:
 def test_a_path_that_is_too_long_is_refused(mounted: StorageTree, place: str, rest: str) -> None:
     mounted.directory(place)
     found = examine(mounted, f"{place}/{rest}")
-    assert not found.fit and "longer than a path can be" in found.reason and found.remedy
+    assert not found.fit and "is too long" in found.reason and found.remedy
 
 
 def touches(monkeypatch: pytest.MonkeyPatch, dead: str = "") -> List[str]:
@@ -353,7 +353,7 @@ def touches(monkeypatch: pytest.MonkeyPatch, dead: str = "") -> List[str]:
     def touch(machine: Any, path: str, work: Callable[[], bytes], timeout: float) -> bytes:
         asked.append(path)
         if dead and path.startswith(dead):
-            raise node_paths.DiskTimedOut(f"'{path}' did not answer")
+            raise node_paths.DiskTimedOut(f"'{path}' did not respond")
         return real(machine, path, work, timeout)
 
     monkeypatch.setattr(node_paths, "access_in_child", touch)

@@ -26,7 +26,7 @@ def test_everything_that_touches_the_node_needs_root(
     monkeypatch.setattr(os, "geteuid", lambda: 65534)
     answer = node.call(action)
     assert answer.code == 4
-    assert "needs root" in answer.reason and "65534" in answer.reason
+    assert "must run as root" in answer.reason and "65534" in answer.reason
     assert node.launched() == []
 
 
@@ -44,7 +44,7 @@ def test_a_resource_needs_a_name_of_which_a_file_can_be_made(
     before = node.state()
     for action in ("start", "stop", "monitor"):
         answer = node.call(action)
-        assert answer.code == 1 and "no name of a resource" in answer.reason
+        assert answer.code == 1 and "not a valid resource name" in answer.reason
     assert node.state() == before
 
 
@@ -99,7 +99,7 @@ def test_all_findings_are_reported_at_once_and_the_gravest_first(node: Node) -> 
     found = [str(each) for each in validation.findings(call, machine)]
     assert "kopano-gateway.service" in found[0]
     assert sum(ADDRESS in each for each in found) >= 2
-    assert "no mount point" in found[-1]
+    assert "not a mount point" in found[-1]
 
 
 # What stands in parameters
@@ -221,7 +221,7 @@ def test_a_data_disk_that_is_dead(node: Node, hanging: str) -> None:
     if hanging == "marker":
         node.machine.unmount(str(node.data))
     node.machine.children.hanging.add(hanging)
-    node.refuses(1, str(node.data), "did not answer", "state D")
+    node.refuses(1, str(node.data), "did not respond", "state D")
     assert node.stop().code == 0
 
 

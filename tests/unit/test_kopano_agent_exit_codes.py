@@ -197,7 +197,7 @@ def lose_address(node: Node) -> None:
     node.machine.sockets.addresses.discard(ADDRESS)
 
 
-GROUND = [(unmount, ["no mount point", "Filesystem"]),
+GROUND = [(unmount, ["not a mount point", "Filesystem"]),
           (mount_read_only, ["read-only", "/dev/drbd1"]),
           (lose_address, [ADDRESS, "not an address of this node", "IPaddr2"])]
 

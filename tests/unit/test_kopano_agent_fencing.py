@@ -71,7 +71,7 @@ def test_without_stonith_no_other_node_may(node: Node) -> None:
 
 def test_a_named_node_that_does_not_exist(node: Node) -> None:
     node.answer_cib("crm_stonith_off.xml")
-    node.refuses(5, "'carol'", "no node of this cluster", manual_node="carol")
+    node.refuses(5, "'carol'", "not a node of this cluster", manual_node="carol")
 
 
 def test_a_guard_in_front_may_answer_for_it(node: Node) -> None:
@@ -82,7 +82,7 @@ def test_a_guard_in_front_may_answer_for_it(node: Node) -> None:
 
 def test_a_silent_cib_without_a_verdict_of_this_boot(node: Node) -> None:
     hang_cib(node)
-    node.refuses(1, "whether STONITH protects this cluster is unknown", "did not end within")
+    node.refuses(1, "cannot check whether STONITH protects this cluster", "timed out after")
 
 
 def test_a_silent_cib_costs_a_bounded_part_of_the_budget(node: Node) -> None:

@@ -358,7 +358,7 @@ def test_an_included_file_on_a_dead_disk_does_not_hang() -> None:
     machine: Any = FakeMachine()
     machine.files.put("/etc/kopano/server.cfg", b"!include /net/dead.cfg\n")
     machine.children.hanging.add("read_included")
-    with pytest.raises(errors.NotAllowedHere, match="/net/dead.cfg.*did not end within 5 s"):
+    with pytest.raises(errors.NotAllowedHere, match="/net/dead.cfg.*timed out after 5 s"):
         configuration.load(machine, "server", DIRECTORY, Version("8.7.25"))
 
 
@@ -389,9 +389,9 @@ def test_a_line_without_an_option_is_not_quoted_since_it_may_hold_a_secret() -> 
 def test_the_servers_database() -> None:
     found = load("server", "mysql_host = 192.0.2.2\nmysql_port = 3307\nmysql_user = kopano\n"
                            "mysql_database = mail\n").database
-    assert found == configuration.Database("192.0.2.2", 3307, "", "kopano", "mail")
+    assert found == configuration.DatabaseAddress("192.0.2.2", 3307, "", "kopano", "mail")
     assert load("server", "mysql_port =\nmysql_socket=/run/m.sock").database == \
-        configuration.Database("localhost", 3306, "/run/m.sock", "root", "kopano")
+        configuration.DatabaseAddress("localhost", 3306, "/run/m.sock", "root", "kopano")
     assert load("spooler", "").database is None
     assert "mysql_port: 'x' has no port" in refusal("server", "mysql_port = x")
 

@@ -174,7 +174,7 @@ def test_a_run_directory_that_cannot_be_made() -> None:
     with pytest.raises(errors.Failed, match="cannot create /run/kopano.*invalid user"):
         files.make_run_directory(machine)
     machine.children.answer(["install"], takes=1000)
-    with pytest.raises(errors.Failed, match="did not end"):
+    with pytest.raises(errors.Failed, match="timed out after"):
         files.make_run_directory(machine)
 
 

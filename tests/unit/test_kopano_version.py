@@ -87,6 +87,6 @@ def test_nothing_that_hangs_takes_more_than_the_time_there_is() -> None:
     machine = machine_with(b"")
     for command in (["dpkg-query"], ["rpm"], ["/usr/sbin/kopano-server", "-V"]):
         machine.children.answer(command, takes=1000)
-    with pytest.raises(errors.Failed, match="did not end within"):
+    with pytest.raises(errors.Failed, match="timed out after"):
         installed.installed_version(machine, 9)
     assert machine.clock.slept <= 9.5

@@ -48,7 +48,7 @@ class Node:
         self._capfd.readouterr()
         code = run.perform(mariadb.AGENT, ["mariadb", action], environment)
         said = self._capfd.readouterr().err
-        assert "defect" not in said, said
+        assert "internal error in" not in said, said
         assert self.machine.clock.monotonic() - begin < TIMEOUTS[action], "Pacemaker killed it"
         return code, said.partition("ocf-exit-reason:")[2].strip()
 
@@ -142,7 +142,7 @@ def test_a_server_that_hangs_is_degraded_for_five_minutes_and_then_restarted(sta
 def test_a_disk_that_hangs_below_a_server_that_greets_is_not_green(started):
     started.server.directory = "/var/lib/mysql"
     assert started.monitor() == (0, "")
-    started.machine.children.hanging.add("look")
+    started.machine.children.hanging.add("check_all")
     assert "a disk has not responded" in started.monitor()[1]
     assert started.watch(200) == [190, 1]
 

@@ -203,7 +203,7 @@ def test_names_that_cannot_be_resolved() -> None:
     machine.children.answer(["getent"], stdout=b"\n")
     assert "has no address" in reason(machine, where)
     machine.children.answer(["getent"], takes=1000)
-    assert "did not end within" in reason(machine, where)
+    assert "timed out after" in reason(machine, where)
     assert machine.clock.slept <= 10
 
 

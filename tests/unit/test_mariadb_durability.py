@@ -29,7 +29,7 @@ def node(settings, **files):
 
 
 def found(machine, shared=()):
-    return [each.found for each in durability.find_dangers(machine, durability.configured(machine),
+    return [each.setting for each in durability.find_dangers(machine, durability.configured(machine),
                                                            shared)]
 
 

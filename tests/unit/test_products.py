@@ -95,7 +95,7 @@ def test_a_kopano_with_a_remote_database_is_refused() -> None:
     where.files.put("/etc/kopano/server.cfg", b"mysql_host = localhost\n")
     assert KOPANO.databases(where) == []
     where.files.put("/etc/kopano/server.cfg", b"mysql_host = 192.0.2.5\n")
-    with pytest.raises(errors.Failed, match="has its database at 192.0.2.5"):
+    with pytest.raises(errors.Failed, match="uses a database at 192.0.2.5"):
         KOPANO.databases(where)
 
 

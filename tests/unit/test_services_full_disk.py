@@ -136,7 +136,7 @@ def test_a_disk_that_hangs_below_a_server_that_greets_is_not_green_for_ever(node
     answer = node.monitor(level=10)
     assert answer.code == 190
     while answer.code == 190:
-        assert "does not answer" in answer.reason
+        assert "has not responded" in answer.reason
         answer = node.monitor()
     assert answer.code == 1 and 120.0 <= node.machine.clock.monotonic() - begin < 160.0
 
@@ -182,4 +182,4 @@ def test_a_server_that_cannot_start_on_a_full_disk_starts_when_there_is_room(
     node.machine.clock.after(200.0, make_room)
     answer = node.start()
     assert answer.code == 0 and 200 <= answer.seconds < 220, answer
-    assert "is full" in answer.log and "started again when there is room" in answer.log
+    assert "is full" in answer.log and "restarted when there is free space" in answer.log

@@ -167,7 +167,7 @@ def test_a_listener_that_was_made_in_the_unit_s_control_group_is_the_unit_s(
 
     asked: list[int] = []
     monkeypatch.setattr(where.sockets, "listeners", listeners)
-    monkeypatch.setattr(where.cgroups, "number", number)
+    monkeypatch.setattr(where.cgroups, "cgroup_id", number)
     owned = where.sockets.owned_inodes
     monkeypatch.setattr(where.sockets, "owned_inodes", lambda pid, wanted: (
         asked.append(pid), owned(pid, wanted))[1])
@@ -182,7 +182,7 @@ def test_a_listener_that_was_made_in_the_unit_s_control_group_is_the_unit_s(
 
 def test_a_product_without_words_of_its_own_has_its_greetings_read() -> None:
     where = running()
-    call = SimpleNamespace(left=lambda: 60.0)
+    call = SimpleNamespace(time_left=lambda: 60.0)
     server = MailServer(call, where)  # type: ignore[arg-type]
     what = group(optional=["ical"])
     seen = where.call(health.read_states, what, timeout=5.0)

@@ -139,9 +139,9 @@ def test_a_newer_record_replaces_the_older_one_and_leaves_nothing_behind(tmp_pat
 
 
 @pytest.mark.parametrize("content, word", [
-    (b"", "first line"), (b"format 2\n", "first line"), (TEXT[:-4], "no end"),
-    (TEXT[:-1], "no end"), (TEXT.replace(b"kopano", b""), "no software"),
-    (TEXT.replace(b"node alice\n", b""), "no node"), (TEXT.replace(b"8.7.25", b"x"), "no version"),
+    (b"", "first line"), (b"format 2\n", "first line"), (TEXT[:-4], "truncated"),
+    (TEXT[:-1], "truncated"), (TEXT.replace(b"kopano", b""), "no software"),
+    (TEXT.replace(b"node alice\n", b""), "no node"), (TEXT.replace(b"8.7.25", b"x"), "valid version"),
     (TEXT.replace(b"2023-11", b"2023-13"), "time"), (b"\xff" + TEXT, "first line"),
     (TEXT + b"x" * 5000, "bytes")])
 def test_a_damaged_record_is_told_from_a_missing_one(tmp_path: Path, content: bytes,

@@ -139,7 +139,7 @@ def test_a_hanging_disk_delays_the_fencing_no_longer_than_the_storage_may_take(
 
 def test_a_stop_does_not_wait_again_for_a_disk_that_the_monitor_has_given_up(node: Node) -> None:
     node.started()
-    node.machine.children.hanging.add("look")
+    node.machine.children.hanging.add("check_all")
     while node.monitor(level=10).code == 190:
         pass
     wait_for_disk(node, "server")
@@ -150,7 +150,7 @@ def test_a_stop_does_not_wait_again_for_a_disk_that_the_monitor_has_given_up(nod
 def test_what_waits_for_a_server_on_a_dead_disk_does_not_get_all_its_time(node: Node) -> None:
     """The spooler sleeps until its database answers, and held the failover up for 75 s."""
     node.started()
-    node.machine.children.hanging.add("look")
+    node.machine.children.hanging.add("check_all")
     while node.monitor(level=10).code == 190:
         pass
     node.main("spooler").program.ignores_term = True

@@ -61,7 +61,7 @@ def test_a_stopped_process_without_systemd_is_woken_and_need_not_be_killed() -> 
     where.processes.table[where.processes.find("/usr/sbin/kopano-gateway")[0].pid].state = "T"
     log = stop(where, group(manager=DIRECT))
     assert alive(where) == []
-    assert "killed" not in log.warnings()
+    assert "SIGKILL" not in log.warnings()
 
 
 def test_the_database_is_never_touched() -> None:
@@ -78,7 +78,7 @@ def test_children_of_a_spooler_that_go_on_sending_are_waited_for() -> None:
     log = stop(where)
     assert alive(where) == []
     assert where.clock.monotonic() - begin < 60.0
-    assert "killed" not in log.warnings()
+    assert "SIGKILL" not in log.warnings()
 
 
 def test_processes_that_a_unit_leaves_behind_are_ended_too() -> None:
